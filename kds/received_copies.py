@@ -18,6 +18,7 @@ part of its changes is written already.
   the kind are applied meanwhile.
 - It looks like a loss if one kind lacks suspiciously much (kds/rules/mass_deletion.py), or if several resources are
   missing because nothing of their kinds was listed, also if each kind had only one.
+- The deletion of a Mesh that has proxies here is held, too, also if it comes as a change.
 - What was held on the previous connection stays held: by now the peer may have some new resources of the kind, beside
   which the missing ones look few.
 """
@@ -30,7 +31,7 @@ from typing import NamedTuple
 
 from kds.link_status import Held, Problem
 from kds.rules.incoming import IncomingRules
-from kds.rules.mass_deletion import is_suspicious
+from kds.rules.mass_deletion import is_suspicious, meshes_in_use
 from kds.rules.receiver import Refused
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
@@ -133,7 +134,12 @@ class ReceivedCopies:
         else:
             removed = [key for key in message.removed if key not in has]  # a key that is both was sent later
             self._follow(message.kind, has, removed)
-            deletions = list(self._deletions(reader, removed))
+            if self._rule.sends_meshes and meshes_in_use(removed, reader):
+                listed = {mesh.key for mesh in reader.list("Mesh")}.union(has).difference(removed)
+                self._complete.setdefault("Mesh", listed)
+                deletions, held = self._missing(reader, "Mesh", allowed)
+            else:
+                deletions = list(self._deletions(reader, removed))
         return Judgement((*deletions, *changes), tuple(refused), held, tuple(waiting))
 
     def retry(self, reader: Reader, kind: str, allowed: int = 0) -> Judgement:
@@ -184,7 +190,8 @@ class ReceivedCopies:
         owned = list(self._rule.owned(kind, reader))
         gone = [stored for stored in owned if stored.key not in has]
         is_lost = self._is_suspicious or kind in self._held or sum(self._emptied.values()) > 1
-        if len(gone) > allowed and (is_lost or not all(self._rule.is_copy(stored) for stored in gone)):
+        in_use = meshes_in_use((stored.key for stored in gone), reader)
+        if len(gone) > allowed and (is_lost or in_use or not all(map(self._rule.is_copy, gone))):
             names = tuple(f"{each.mesh}/{each.name}" if each.mesh else each.name for each in gone)
             return [], Held(kind, len(gone), len(owned), names[:HELD_NAMES_MAX])
         if len(gone) > allowed and not self._is_settled:

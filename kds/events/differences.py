@@ -12,7 +12,7 @@ from kds.events.frames import Ask, Compare, Contents, Digests, Frame
 from kds.events.limits import NAMES_MAX, SLICE
 from kds.link_status import Held
 from kds.rules.incoming import IncomingRules
-from kds.rules.mass_deletion import is_suspicious
+from kds.rules.mass_deletion import is_suspicious, meshes_in_use
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -65,11 +65,12 @@ class Differences:
         return []
 
     def decide(
-        self, held: Collection[str], allowed: Mapping[str, int]
+        self, view: View, held: Collection[str], allowed: Mapping[str, int]
     ) -> tuple[list[ResourceKey], tuple[Held, ...]]:
         """What is to be deleted, and what is held until the operator allows it.
 
-        held: kinds that were held before. allowed: how many deletions of each kind the operator has allowed.
+        view: the present state. held: kinds that were held before.
+        allowed: how many deletions of each kind the operator has allowed.
         """
         present = Counter(item.key.kind for item in self._own.items()) if self._own is not None else Counter()
         by_kind: dict[str, list[ResourceKey]] = {}
@@ -77,6 +78,7 @@ class Differences:
             by_kind.setdefault(key.kind, []).append(key)
         delete: list[ResourceKey] = []
         waiting: list[Held] = []
+        in_use = meshes_in_use(self._absent, view)
         # Meshes last: with a Mesh, everything in it is deleted, so it is held if anything is.
         for kind, keys in sorted(by_kind.items(), key=lambda each: each[0] == "Mesh"):
             asks = (
@@ -84,7 +86,8 @@ class Differences:
                 or kind in held
                 or is_suspicious(kind, present[kind], len(keys), received=present[kind] - len(keys))
                 or not all(self._is_copy(key) for key in keys)
-                or (kind == "Mesh" and bool(waiting))
+                or any(key.mesh in in_use for key in keys)
+                or (kind == "Mesh" and bool(waiting or in_use))
             )
             if len(keys) <= allowed.get(kind, 0) or not asks:
                 delete += keys

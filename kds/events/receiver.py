@@ -6,7 +6,8 @@ from a view that includes the previous one: what is already there is not written
 part, because it exceeds a transaction, can be received again.
 
 A deletion comes from the event of a deletion, or from a comparison. The latter is held and reported if it is suspicious
-(kds/rules/mass_deletion.py), or if the sender's log was restored, until the operator allows it.
+(kds/rules/mass_deletion.py), or if the sender's log was restored, until the operator allows it. An event that deletes
+a mesh with proxies is not applied: the receiver asks for a comparison instead, which holds the mesh and its contents.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from kds.events.writes import Batch, transactions
 from kds.link_status import ALLOWED, OTHER_GLOBAL, Held, allowed_deletions
 from kds.rules.incoming import IncomingRules
 from kds.rules.known_global import FromKnownGlobal
+from kds.rules.mass_deletion import meshes_in_use
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.types import Delete, Guard, Key, Outcome, Txn, VersionIs, Write
@@ -79,6 +81,7 @@ class Receiver:
         self._ended: Differences | None = None  # until its result is written
         self._compared_index = -1  # of this cluster's state in the last comparison
         self._comparing = False  # a comparison is requested or under way
+        self._skipping = False  # events, until the comparison begins that replaces them
         self._answers: list[Frame] = []
         self._has_asked = False  # for a comparison, because held deletions are allowed now
         self._last = 0  # the last event that was taken from the queue
@@ -133,9 +136,12 @@ class Receiver:
         """Whether the result of a comparison with this cluster's state at `index`, or a later one, is written. Asks the
         sender for a comparison if none is under way."""
         if self._compared_index < index and not self._comparing:
-            self._comparing = True
-            self._answers.append(self._resume(compare=True))
+            self._ask_for_comparison()
         return self._compared_index >= index
+
+    def _ask_for_comparison(self) -> None:
+        self._comparing = True
+        self._answers.append(self._resume(compare=True))
 
     def _resume(self, *, compare: bool) -> Resume:
         return Resume(self._stored.cluster, self.index, compare)
@@ -166,7 +172,7 @@ class Receiver:
         if outcome.failed_guard == 0:
             raise Superseded("another replica applies the events of this link")
         if outcome.failed_guard is not None:
-            # A controller of this cluster has changed the status of one of the resources.
+            # A controller of this cluster has changed the status of one of the resources, or a proxy has joined.
             self._steps.clear()
             self._queue.extendleft(reversed(self._taken))
             self._differences, self._ended = self._differences or self._ended, None
@@ -179,6 +185,8 @@ class Receiver:
             self.last = min(self._last, self.index)
             if self._ended is not None:
                 self._compared_index, self._ended, self._comparing = self._ended.index, None, False
+                if self._stored.incomplete:
+                    self._ask_for_comparison()
 
     def _next_steps(self, view: View) -> list[_Step]:
         batch = Batch(view, self._rules)
@@ -194,10 +202,16 @@ class Receiver:
             self.processed_bytes = max(self.processed_bytes, queued.end_bytes)
             match frame:
                 case frames.Compare():
+                    self._skipping = False
                     self._look_at_identity(view)
                     self._differences = self.differences_type(
                         view, self._rules, frame, to_global=self._to_global
                     )
+                case frames.Commit() | frames.Bookmark() if self._skipping:
+                    pass
+                case frames.Commit() if self._deletes_mesh_in_use(frame, view):
+                    self._skipping = True
+                    self._ask_for_comparison()
                 case frames.Commit():
                     batch.apply(frame.changes)
                     index = self._last = frame.index
@@ -211,6 +225,12 @@ class Receiver:
                     return self._end_of_comparison(batch, view, frame.index)
         self._report(batch)
         return self._planned(batch, index)
+
+    def _deletes_mesh_in_use(self, commit: frames.Commit, view: View) -> bool:
+        deleted = (
+            ResourceKey(each.kind, each.mesh, each.name) for each in commit.changes if each.value is None
+        )
+        return self._rules.sends_meshes and bool(meshes_in_use(deleted, view))
 
     def _planned(self, batch: Batch, index: int) -> list[_Step]:
         """The transactions of a batch of events up to `index`."""
@@ -235,17 +255,20 @@ class Receiver:
         differences, self._differences, self._has_asked = self._differences, None, False
         self._ended = differences
         held: tuple[Held, ...] = ()
+        again = False
         if differences is not None:
             allowed = allowed_deletions(view, self._zone)
-            delete, held = differences.decide({each.kind for each in self.held}, allowed)
+            delete, held = differences.decide(view, {each.kind for each in self.held}, allowed)
             batch.apply(Change(*key) for key in delete)
+            # With a mesh go the copies that Global still has in it, from a zone that holds the deletion.
+            again = any(key.kind == "Mesh" for key in delete)
             if allowed:
                 batch.writes.append(Delete(Key("Config", "", ALLOWED + self._zone)))
         if isinstance(self._rules, FromKnownGlobal) and not self._rules.is_known:
             held = (OTHER_GLOBAL, *(each for each in held if each.kind != OTHER_GLOBAL.kind))
         self._report(batch)
         self._last = index
-        return self._divided(batch, Position(self._peer, index, self._releases, held=held))
+        return self._divided(batch, Position(self._peer, index, self._releases, again, held))
 
     def _look_at_identity(self, view: View) -> None:
         """Whether this is the Global that the zone knows, as far as it was found out before."""

@@ -15,7 +15,7 @@ from mesh.proxies import mtls_rollout
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.limits import KEY_PART_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_WRITES_MAX, VALUE_BYTES_MAX
-from raftstore.types import Absent, Delete, DeleteScope, Guard, Key, Put, Scope, VersionIs, Write
+from raftstore.types import Absent, AbsentScope, Delete, DeleteScope, Guard, Key, Put, Scope, VersionIs, Write
 
 # The position and the keys need some of a transaction.
 _TXN_WRITES_MAX = TXN_WRITES_MAX - 1
@@ -26,7 +26,8 @@ _KEY_BYTES = 200
 class Batch:
     """The writes of one transaction, made for the resources in `view`.
 
-    guards: what must not have changed since: the status of copies, which this cluster computes itself.
+    guards: what must not have changed since: the status of copies, which this cluster computes itself, and that a
+    deleted mesh has no proxies.
     refused: copies that are not stored.
     """
 
@@ -63,6 +64,8 @@ class Batch:
         if key.kind == "Mesh":
             self._mesh_deleted = True
             self.writes.append(DeleteScope(Scope(None, key.name)))
+            if not self._view.list("Dataplane", key.name):
+                self.guards.append(AbsentScope(Scope("Dataplane", key.name)))
 
     def _put(self, key: ResourceKey, value: bytes) -> Refused | None:
         try:

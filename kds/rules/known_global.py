@@ -7,13 +7,12 @@ new Global also has another identity. Until an operator accepts it, a zone takes
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 
 from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import CLUSTER_ID
 from kds.rules.receiver import Refused
-from mesh.reader import Reader
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource
 
 _KEPT = frozenset({"Mesh", "Secret", "GlobalSecret", "Config"})
 IDENTITY = "Config"
@@ -31,19 +30,10 @@ class FromKnownGlobal(FromGlobal):
         super().__init__()
         self.is_known = True
         self.is_accepted = False
-        self._in_use: frozenset[ResourceKey] = frozenset()
-
-    def owned(self, kind: str, reader: Reader) -> Iterator[Resource]:
-        """See FromGlobal."""
-        if kind == "Mesh":
-            self._in_use = frozenset(
-                mesh.key for mesh in reader.list("Mesh") if reader.list("Dataplane", mesh.name)
-            )
-        return super().owned(kind, reader)
 
     def is_copy(self, stored: Resource) -> bool:
-        """See FromGlobal. A mesh with proxies is never deleted without a question."""
-        return self.is_known and stored.key not in self._in_use and super().is_copy(stored)
+        """See FromGlobal."""
+        return self.is_known and super().is_copy(stored)
 
     def begin(self, held: Collection[str], allowed: Collection[str]) -> None:
         """Begin with what is known from the last connection. held, allowed: kinds of deletions."""

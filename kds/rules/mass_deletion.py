@@ -3,13 +3,25 @@ deleted everything. Such deletions are held until an operator allows them (raftm
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
+
+from mesh.reader import Reader
+from mesh.resource import ResourceKey
 
 # More deletions than this, and than this share of the kind, are held.
 DELETIONS_MAX = 10
 SHARE_MAX = 0.1
 # On Kubernetes each rollout replaces these by others of new names.
 REPLACED: Final = frozenset({"Dataplane", "DataplaneInsight"})
+
+
+def meshes_in_use(deleted: Iterable[ResourceKey], reader: Reader) -> set[str]:
+    """The names of the deleted meshes that have proxies here.
+
+    Global refuses to delete such a mesh, but it does not know of proxies that joined while the zone was cut off.
+    """
+    return {key.name for key in deleted if key.kind == "Mesh" and reader.list("Dataplane", key.name)}
 
 
 def is_suspicious(kind: str, present: int, deleted: int, received: int = 0) -> bool:

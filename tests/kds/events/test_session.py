@@ -208,10 +208,10 @@ def test_a_mesh_is_deleted_with_everything_in_it() -> None:
         again = (Commit(8, (Change("Mesh", "", "default"),)), Commit(9, (mesh, policy)))
         one.received(message(Commit(7, (mesh, policy)), counted=True), 0.0)
         await write(zone, one)
-        await zone.write(dataplane("web"))
+        await zone.write(timeout("own"))
         one.received(message(*again, counted=True), 0.0)
         await write(zone, one)
-        assert zone.live.view.count("Dataplane") == 0 and zone.live.view.count("MeshTimeout") == 1
+        assert [each.name for each in zone.live.view.list("MeshTimeout")] == ["t1"]
 
     receiving(deletes)
 

@@ -70,6 +70,14 @@ def test_a_mesh_with_proxies_is_not_deleted_without_a_question() -> None:
     assert copies.retry(unused, "Mesh").changes
 
 
+def test_the_removal_of_a_mesh_with_proxies_waits_for_the_operator() -> None:
+    copies = ReceivedCopies(FromKnownGlobal())
+    copies.settle()
+    judged = copies.judge(VIEW, Message("Mesh", (), (MESH.key,)))
+    assert judged.held is not None and not judged.changes
+    assert [change.key for change in copies.retry(VIEW, "Mesh", allowed=1).changes] == [MESH.key]
+
+
 def test_running_proxies_switch_mtls_in_steps() -> None:
     changes = (
         ReceivedCopies(FromKnownGlobal()).judge(VIEW, complete("Mesh", resource("Mesh", "default"))).changes
