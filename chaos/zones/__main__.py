@@ -9,7 +9,6 @@ import argparse
 import logging
 import sys
 from collections.abc import Sequence
-from functools import partial
 
 from chaos.sim.runner import in_order
 from chaos.zones import directed
@@ -27,13 +26,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--jobs", type=int, default=1, metavar="J", help="number of processes")
     parser.add_argument("--seed", type=int, metavar="N", help="run only this seed, and print its faults")
     parser.add_argument("--build", metavar="NAME", help="with --seed: use this broken build")
-    parser.add_argument("--meshes", action="store_true", help="users also create and delete a mesh")
     options = parser.parse_args(arguments)
     logging.disable(logging.CRITICAL)  # links log many errors under faults
     try:
         if options.seed is not None:
-            return _one(options.seed, options.build, options.meshes)
-        return _many(options.first_seed, options.seeds, options.jobs, options.meshes)
+            return _one(options.seed, options.build)
+        return _many(options.first_seed, options.seeds, options.jobs)
     except ValueError as error:
         print(f"chaos.zones: {error}", file=sys.stderr)
         return 2
@@ -41,14 +39,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
         logging.disable(logging.NOTSET)
 
 
-def violation(seed: int, *, meshes: bool = False) -> str:
+def violation(seed: int) -> str:
     """The violation of a seed, or ""."""
-    found = Schedule(seed, deletes_meshes=meshes).violation()
+    found = Schedule(seed).violation()
     return "" if found is None else f"{type(found).__name__}: {found}"
 
 
-def _one(seed: int, build: str | None, meshes: bool) -> int:
-    schedule = Schedule(seed, by_name(build) if build else RIGHT, deletes_meshes=meshes)
+def _one(seed: int, build: str | None) -> int:
+    schedule = Schedule(seed, by_name(build) if build else RIGHT)
     found = schedule.violation()
     print("\n".join(schedule.faults))
     if found is not None:
@@ -56,8 +54,7 @@ def _one(seed: int, build: str | None, meshes: bool) -> int:
     return int(found is not None)
 
 
-def _many(first: int, seeds: int, jobs: int, meshes: bool) -> int:
-    judged = partial(violation, meshes=meshes)
+def _many(first: int, seeds: int, jobs: int) -> int:
     violations, steps = 0, 0
     for of_global in (False, True):
         try:
@@ -65,13 +62,10 @@ def _many(first: int, seeds: int, jobs: int, meshes: bool) -> int:
         except BrokenPromise as broken:
             violations += 1
             print(f"an interrupted hand-over: {type(broken).__name__}: {broken}", flush=True)
-    for seed, found in zip(range(first, first + seeds), in_order(judged, first, jobs), strict=False):
+    for seed, found in zip(range(first, first + seeds), in_order(violation, first, jobs), strict=False):
         if found:
             violations += 1
-            print(
-                f"seed {seed}: {found}\n  replay: python -m chaos.zones --seed {seed}{' --meshes' * meshes}",
-                flush=True,
-            )
+            print(f"seed {seed}: {found}\n  replay: python -m chaos.zones --seed {seed}", flush=True)
     print(f"links: {steps} interrupted hand-overs, {seeds} schedules, {violations} violations")
     return int(violations > 0)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from msgspec import structs
 
 from kds.events.differences import Differences
-from kds.events.frames import Compare, Frame
+from kds.events.frames import Commit, Compare, Frame
 from kds.events.link import Link
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender
@@ -100,13 +100,20 @@ class _DeletesAll(Differences):
     """Deletes whatever a comparison does not find at the sender."""
 
     def decide(
-        self, held: Collection[str], allowed: Mapping[str, int]
+        self, view: View, held: Collection[str], allowed: Mapping[str, int]
     ) -> tuple[list[ResourceKey], tuple[Held, ...]]:
         return sorted(self._absent), ()
 
 
 class _TrustsComparisons(Receiver):
     differences_type = _DeletesAll
+
+
+class _DeletesMeshesInUse(Receiver):
+    """Deletes a mesh with the proxies of which Global did not know."""
+
+    def _deletes_mesh_in_use(self, commit: Commit, view: View) -> bool:
+        return False
 
 
 @dataclass(frozen=True)
@@ -132,6 +139,7 @@ BROKEN = (
     Build("link: skips events when busy", sender=_SkipsWhenBusy),
     Build("link: restored log not noticed", sender=_RestoreUnnoticed),
     Build("link: deletes what a comparison lacks", receiver=_TrustsComparisons),
+    Build("link: deletes a mesh that has proxies", receiver=_DeletesMeshesInUse),
 )
 
 

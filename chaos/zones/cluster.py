@@ -83,14 +83,14 @@ class Replica:
             release=cluster.release,
             replica=f"{cluster.name}-{number}",
         )
-        self.tasks: set[asyncio.Task[Any]] = set()
+        self.tasks: dict[asyncio.Task[Any], None] = {}  # in order, so that a seed repeats
         self.links: list[Link] = []
         self.spawn(self.live.run())
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.ensure_future(work)
-        self.tasks.add(task)
-        task.add_done_callback(self.tasks.discard)
+        self.tasks[task] = None
+        task.add_done_callback(self.tasks.pop)
         return task
 
     def link(self, zone: str, *, is_global: bool) -> Link:
@@ -116,7 +116,7 @@ class SimCluster:
         self.lost_answers = 0.0
         self.lag = 0.0
         self.backup = self.restored_from = State()
-        self._writes: set[asyncio.Task[Outcome]] = set()
+        self._writes: dict[asyncio.Task[Outcome], None] = {}
         self.store = self._new_store(State())
         self.replicas = [Replica(self, number) for number in range(REPLICAS)]
         self.leader = 0
@@ -129,8 +129,8 @@ class SimCluster:
 
     def spawn(self, write: Coroutine[Any, Any, Outcome]) -> asyncio.Task[Outcome]:
         task = asyncio.ensure_future(write)
-        self._writes.add(task)
-        task.add_done_callback(self._writes.discard)
+        self._writes[task] = None
+        task.add_done_callback(self._writes.pop)
         return task
 
     def restart(self, number: int) -> None:

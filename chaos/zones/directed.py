@@ -15,7 +15,7 @@ from chaos.stored_resources import resource, transaction_of
 from chaos.zones.broken_links import RIGHT, Build
 from chaos.zones.cluster import REPLICAS
 from chaos.zones.promises import NoPhantomDelete
-from chaos.zones.world import World
+from chaos.zones.world import SECOND, World
 from kds.events import position
 from kds.link_status import ALLOWED, Allowed, record
 from mesh.resource import Resource
@@ -42,12 +42,12 @@ def run(
     return virtual_time.run(whole())
 
 
-def timeout(name: str) -> Resource:
+def timeout(name: str, mesh: str = "default") -> Resource:
     """A policy of Global."""
     to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "1s"}}]
     document = {
         "type": "MeshTimeout",
-        "mesh": "default",
+        "mesh": mesh,
         "name": name,
         "spec": {"targetRef": {"kind": "Mesh"}, "to": to},
     }
@@ -162,6 +162,56 @@ async def restored_twice(world: World) -> None:
     world.cut_zone(ZONE, up=False, down=False)
 
 
+def _proxy() -> Resource:
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
+    return resource({"type": "Dataplane", "mesh": SECOND, "name": "web", "networking": networking}, ZONE)
+
+
+async def mesh_held_in_one_zone(world: World) -> None:
+    """One zone holds a deleted mesh, and another one deletes it in a comparison. When Global creates it again, the
+    second zone has the services of the first."""
+    spec = {"selector": {"dataplaneTags": {"app": "web"}}, "ports": [{"port": 80, "targetPort": 80}]}
+    service = resource({"type": "MeshService", "mesh": SECOND, "name": "web", "spec": spec}, ZONE)
+    await world.change_mesh()
+    await asyncio.sleep(3)
+    for name in world.zones:
+        world.cut_zone(name, up=True, down=True)
+    await world.zones[ZONE].store.submit(transaction_of(_proxy(), service))
+    await world.change_mesh()
+    for zone in world.zones.values():
+        zone.release = "2"  # so that it compares
+        world.restart(zone, *range(REPLICAS))
+        world.cut_zone(zone.name, up=False, down=False)
+        await asyncio.sleep(5)
+    await world.change_mesh()
+
+
+async def mesh_deleted_while_cut(world: World) -> None:
+    """A proxy joins a mesh while its zone is cut off, and Global deletes the mesh. The zone keeps it with its policies
+    until the operator allows the deletion."""
+    zone = world.zones[ZONE]
+    await world.change_mesh()
+    await world.global_.store.submit(transaction_of(timeout("kept", SECOND)))
+    await asyncio.sleep(3)
+    world.cut_zone(ZONE, up=True, down=True)
+    proxy = _proxy()
+    await zone.store.submit(transaction_of(proxy))
+    await world.change_mesh()
+    await world.global_.store.submit(transaction_of(timeout("later")))
+    world.cut_zone(ZONE, up=False, down=False)
+    await asyncio.sleep(5)
+    live = zone.replicas[0].live
+    if live.view.get(*proxy.key) is None:
+        raise NoPhantomDelete("a proxy was deleted with its mesh without a question")
+    assert {each.display_name for each in _timeouts(world)} == {"kept", "later"}
+    held = {each.kind: each.deleted for each in position.read(live.view, ZONE)[0].held}
+    assert held == {"Mesh": 1, "MeshTimeout": 1}
+    world.allowed = frozenset(held)
+    await zone.store.submit(transaction_of(resource(record(ALLOWED + ZONE, Allowed(held)))))
+    await asyncio.sleep(5)
+    assert live.view.get(*proxy.key) is None and position.read(live.view, ZONE)[0].held == ()
+
+
 # Every STEPS-th message of a hand-over is enough to find a broken build; tests interrupt it at each.
 STEPS, MESSAGES = 5, 45
 
@@ -173,6 +223,7 @@ def violation(build: Build) -> Exception | None:
         partial(run, hand_over, build=build),
         partial(run, restored_global, build=build),
         partial(run, restored_twice, build=build),
+        partial(run, mesh_deleted_while_cut, build=build),
         *(
             partial(interrupted_hand_over, step, of_global=side, build=build)
             for step in steps

@@ -6,7 +6,7 @@ receiver writes with the events; what travels, and how it is stored, is asked of
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -56,12 +56,18 @@ class State(NamedTuple):
 
 @dataclass(frozen=True)
 class Applied:
-    """One transaction of a receiver: the position that it wrote, and its events."""
+    """One transaction of a receiver: the position that it wrote, and its events.
+
+    cleared: resources that the receiver has deleted with their mesh since its previous transaction, or in this one.
+    had: the receiver's resources before it.
+    """
 
     index: int
     before: Position
     position: Position
     events: tuple[tuple[ResourceKey, bytes | None], ...]
+    cleared: frozenset[ResourceKey]
+    had: View
 
 
 def copies(
@@ -112,22 +118,26 @@ def content_of(copy: Resource) -> bytes:
     return value_of(replace(copy, labels={}, status=None))
 
 
-def applied(log: Iterable[Commit], zone: str) -> Iterator[Applied]:
-    """The transactions in which the receiver of a link moved its position."""
+def _content(copy: Resource | None) -> bytes | None:
+    return None if copy is None else content_of(copy)
+
+
+def applied(log: Iterable[Commit], base: View, zone: str) -> Iterator[Applied]:
+    """The transactions in which the receiver of a link moved its position. base: the state before the log."""
     key, before = position.key_of(zone), Position()
+    cleared: set[ResourceKey] = set()
+    view = base
     for commit in log:
-        written = [event for event in commit.events if event.key == key]
-        if written:
-            after, _ = position.read(
-                View.empty().with_changes(1, [(ResourceKey(*key), _resource(written[-1]))])[0], zone
-            )
-            events = tuple(
-                (ResourceKey(*event.key), None if (new := _resource(event)) is None else content_of(new))
-                for event in commit.events
-                if event.key != key and event.key.kind != "Config"
-            )
-            yield Applied(commit.index, before, after, events)
-            before = after
+        changed = [(ResourceKey(*event.key), _resource(event)) for event in commit.events]
+        had, (view, _) = view, view.with_changes(commit.index, changed)
+        deleted = [each for each, new in changed if new is None]
+        meshes = {each.name for each in deleted if each.kind == "Mesh"}
+        cleared.update(each for each in deleted if each.mesh in meshes)
+        if any(event.key == key for event in commit.events):
+            after, _ = position.read(view, zone)
+            events = tuple((each, _content(new)) for each, new in changed if each.kind != "Config")
+            yield Applied(commit.index, before, after, events, frozenset(cleared), had)
+            before, cleared = after, set()
 
 
 def held_of(receiver: View, zone: str) -> frozenset[str]:
@@ -142,8 +152,12 @@ def check_events(history: dict[ResourceKey, list[State]], cluster: str, log: Seq
         if txn.position.cluster != cluster or txn.before.cluster != cluster:
             reached = {}
             continue
+        for key in txn.cleared:
+            reached.pop(key, None)  # a comparison brings it back if the sender still has it
         for key, content in txn.events:
             if content is None:
+                if key in txn.cleared:
+                    reached.pop(key, None)
                 continue
             # A zone that was restored from a backup has a state again that it had before.
             since = [state.since for state in history.get(key, ()) if state.content == content]
@@ -161,10 +175,12 @@ def check_events(history: dict[ResourceKey, list[State]], cluster: str, log: Seq
             reached[key] = at
 
 
-def check_complete(history: dict[ResourceKey, list[State]], cluster: str, log: Sequence[Applied]) -> None:
-    """Between two positions nothing is skipped. Only for links that have compared their resources once, at first."""
+def check_complete(
+    history: dict[ResourceKey, list[State]], cluster: str, log: Sequence[Applied], compared: Collection[int]
+) -> None:
+    """Between two positions nothing is skipped. compared: the positions that a comparison may lead to."""
     for txn in log:
-        if txn.before.cluster != cluster or txn.before.incomplete:
+        if txn.before.cluster != cluster or txn.before.incomplete or txn.position.index in compared:
             continue
         due = {
             (key, state.content)
@@ -172,7 +188,9 @@ def check_complete(history: dict[ResourceKey, list[State]], cluster: str, log: S
             for state in states
             if txn.before.index < state.since <= txn.position.index
         }
-        if missing := due - set(txn.events):
+        # What the receiver has already, such as a copy whose deletion it held, is not written again.
+        had = {(key, _content(txn.had.get(*key))) for key, _ in due}
+        if missing := due - set(txn.events) - had:
             key, content = min(missing, key=lambda each: each[0])
             raise EventsComplete(
                 f"{'/'.join(key)} ({'deleted' if content is None else 'changed'}) is missing between positions "
@@ -186,10 +204,13 @@ def check_deletions(
     log: Iterable[Applied],
     allowed: frozenset[str] = frozenset(),
 ) -> None:
-    """Whatever the receiver deletes was deleted in the log of the sender. allowed: kinds that the operator released."""
+    """Whatever the receiver deletes was deleted in the log of the sender. A mesh takes all that is in it along,
+    but no proxy. allowed: kinds that the operator released."""
     for txn in log:
         for key, content in txn.events:
             if content is not None or txn.position.cluster != cluster:
+                continue
+            if key in txn.cleared and (key.kind != "Dataplane" or "Mesh" in allowed):
                 continue
             states = history.get(key, [])
             deleted = [

@@ -14,13 +14,9 @@ DURATION_S = 40.0
 
 
 class Schedule:
-    """One seed. Two of three restore Global or a zone from a backup, twice.
+    """One seed. Two of three restore Global or a zone from a backup, twice. Odd ones also create and delete a mesh."""
 
-    deletes_meshes: users also create and delete a mesh.
-    """
-
-    def __init__(self, seed: int, build: Build = RIGHT, *, deletes_meshes: bool = False) -> None:
-        self._deletes_meshes = deletes_meshes
+    def __init__(self, seed: int, build: Build = RIGHT) -> None:
         self.seed, self.build = seed, build
         self.faults: list[str] = []
 
@@ -34,7 +30,7 @@ class Schedule:
 
     async def _run(self) -> None:
         world = World(self.seed, build=self.build)
-        world.deletes_meshes = self._deletes_meshes
+        world.deletes_meshes = self.seed % 2 == 1
         try:
             await world.prepare()
             users = [asyncio.ensure_future(self._write(world, cluster)) for cluster in world.clusters]

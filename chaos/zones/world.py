@@ -14,7 +14,7 @@ from chaos.zones import promises
 from chaos.zones.broken_links import RIGHT, Build
 from chaos.zones.cluster import REPLICAS, Replica, SimCluster
 from chaos.zones.network import Connection, Disconnected
-from kds.events.frames import ProtocolError
+from kds.events.frames import Compare, Decoder, ProtocolError
 from kds.events.link import LOG_ID
 from kds.events.receiver import Superseded
 from kds.events.session import Silent
@@ -37,6 +37,7 @@ _EXPECTED = (Disconnected, ProtocolError, Silent, StoreError, Superseded)
 class World:
     """errors: exceptions that a link must not raise. comparisons, messages: of all links.
 
+    compared: by zone and sending cluster, the indexes of the states that were compared.
     allowed: kinds whose held deletions the operator has allowed. deletes_meshes: users also create and delete a mesh.
     interrupt: called when so many messages were sent (interrupt_at).
     """
@@ -48,9 +49,10 @@ class World:
             f"zone-{number}": SimCluster(f"zone-{number}", self.random, build) for number in range(zones)
         }
         self.cut = dict.fromkeys(self.zones, (False, False))
-        self.connections: set[Connection] = set()
+        self.connections: dict[Connection, None] = {}  # in order, so that a seed repeats
         self.errors: list[Exception] = []
         self.comparisons = 0
+        self.compared: dict[tuple[str, str], set[int]] = {}
         self.allowed: frozenset[str] = frozenset()
         self.deletes_meshes = False
         self.messages = 0
@@ -82,7 +84,7 @@ class World:
         while True:
             connection = Connection(zone, self.random.randrange(REPLICAS), self.random, self._count)
             self.set_cut(connection)
-            self.connections.add(connection)
+            self.connections[connection] = None
             self.global_.replicas[connection.replica].spawn(self._serve(connection))
             link = replica.link(zone, is_global=False)
             await self._run(connection, link, connection.down, connection.up)
@@ -93,17 +95,27 @@ class World:
         await self._run(connection, link, connection.up, connection.down)
 
     async def _run(self, connection: Connection, link: Any, incoming: Any, outgoing: Any) -> None:
+        sender = connection.zone if outgoing is connection.up else self.global_.name
+        compared = self.compared.setdefault((connection.zone, sender), set())
+        decoder = Decoder()
+        decoder.trusted()
+
+        async def send(message: bytes) -> None:
+            for frame in decoder.feed(message):
+                if isinstance(frame, Compare):
+                    self.comparisons += 1
+                    compared.add(frame.index)
+            await outgoing.send(message)
+
         try:
-            await link.run(incoming.messages(), outgoing.send)
+            await link.run(incoming.messages(), send)
         except _EXPECTED:
             pass
         except Exception as error:  # noqa: BLE001 - any other one is a finding
             self.errors.append(error)
         finally:
-            if link.session is not None and link.session.sender is not None:
-                self.comparisons += link.session.sender.comparisons
             connection.reset()
-            self.connections.discard(connection)
+            self.connections.pop(connection, None)
 
     def _count(self) -> None:
         self.messages += 1
@@ -151,7 +163,7 @@ class World:
     async def write(self, cluster: SimCluster, changes: int = 1) -> None:
         """One transaction of a user: resources created, changed or deleted. No state is ever written twice."""
         if self.deletes_meshes and cluster is self.global_ and self.random.random() < 0.1:
-            await self._change_mesh()
+            await self.change_mesh()
         puts: dict[str, Resource] = {}
         deletes: dict[str, Key] = {}
         for _ in range(changes):
@@ -165,7 +177,7 @@ class World:
         gone = tuple(Delete(key) for name, key in deletes.items() if name not in puts)
         await cluster.store.submit(structs.replace(txn, writes=(*txn.writes, *gone)))
 
-    async def _change_mesh(self) -> None:
+    async def change_mesh(self) -> None:
         """Create the second mesh, or delete it with everything in it."""
         key = Key("Mesh", "", SECOND)
         if self.global_.store.state.get(key) is None:
@@ -243,15 +255,16 @@ class World:
             to_zone = ToZone(Receiver(name=zone, is_kuma=False))
             down = promises.copies(global_log, base, to_zone, FromGlobal())
             up = promises.copies(log, view_of(cluster.restored_from), ToGlobal(zone), FromZone(zone))
-            self._check_link(down, self.global_, list(promises.applied(log, zone)))
-            self._check_link(up, cluster, list(promises.applied(global_log, zone)))
+            self._check_link(
+                zone, down, self.global_, list(promises.applied(log, view_of(cluster.restored_from), zone))
+            )
+            self._check_link(zone, up, cluster, list(promises.applied(global_log, base, zone)))
 
-    def _check_link(self, history: Any, cluster: SimCluster, log: list[promises.Applied]) -> None:
+    def _check_link(self, zone: str, history: Any, cluster: SimCluster, log: list[promises.Applied]) -> None:
         sender = f"{cluster.id}/{log_id_of(cluster)}"
         promises.check_deletions(history, sender, log, self.allowed)
         promises.check_events(history, sender, log)
-        if self.comparisons <= 2 * len(self.zones):
-            promises.check_complete(history, sender, log)
+        promises.check_complete(history, sender, log, self.compared[zone, cluster.name])
 
     async def close(self) -> None:
         for cluster in self.clusters:

@@ -13,7 +13,8 @@ from chaos.zones.broken_links import BROKEN, Build
 from chaos.zones.schedule import Schedule
 
 # 302: a replica that did not know its successor compared its old view with what that had sent.
-FOUND = (302,)
+# 17: a zone deleted a proxy with its mesh, of which Global had not heard yet.
+FOUND = (302, 17)
 
 
 @pytest.mark.parametrize("seed", [0, 1, *FOUND])
@@ -33,6 +34,14 @@ def test_what_a_restored_global_lacks_is_kept_until_the_operator_allows_its_dele
 
 def test_a_global_may_be_restored_twice_from_the_same_backup() -> None:
     directed.run(directed.restored_twice)
+
+
+def test_a_mesh_that_got_a_proxy_while_global_deleted_it_is_held() -> None:
+    directed.run(directed.mesh_deleted_while_cut)
+
+
+def test_a_mesh_that_one_zone_held_is_complete_everywhere_when_it_is_created_again() -> None:
+    directed.run(directed.mesh_held_in_one_zone, zones=2)
 
 
 def test_fifty_zones_come_back_at_once() -> None:
