@@ -2,7 +2,7 @@
 
 `builtin`: two Secrets of the mesh that the control plane creates, with Kuma's names, so that
 a migrated mesh keeps its authority. `provided`: the user's certificate and key, each a
-DataSource.
+DataSource. External ones (cp/external/): only their roots, which are read like a provided certificate.
 """
 
 from __future__ import annotations
@@ -16,19 +16,30 @@ from typing import Any
 from cp.certificates.source_files import NotReadYet
 from cp.certificates.x509 import NoAuthority, Pair
 from cp.settings.data_source_files import PROVIDED, Unreadable
-from mesh.formats.durations import parse_long_ms
-from mesh.kinds.mesh import AuthorityConf, CaCert, CertificateAuthorityBackend
+from mesh.formats.durations import parse_long_ms, parse_s
+from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf, CaCert, CertificateAuthorityBackend, external_roots
 from mesh.kinds.mesh_backends import read_conf
 from mesh.limits import NEW_RSA_BITS_MAX
 from mesh.reader import Reader
+from xds.envoy.inputs.secret_material import without_private_keys
 
 BUILTIN = "builtin"
 CA_LIFETIME = "10y"
 LEAF_LIFETIME = "24h"
+REQUEST_TIMEOUT = "10s"
 # Smaller RSA keys are insecure; larger ones take a minute to generate, which delays other meshes.
 RSA_BITS_MIN, RSA_BITS_MAX = 2048, NEW_RSA_BITS_MAX
 # With a shorter lifetime, certificates would be renewed continuously.
 LEAF_LIFETIME_S_MIN = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class External:
+    """An entry of the setting `externalAuthorities`, and how long it may take to sign."""
+
+    type: str
+    name: str
+    timeout_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +49,7 @@ class Backend:
     name: str
     pair: Pair
     leaf_lifetime_s: float
+    external: External | None = None  # then `pair` has the roots, and no key
 
 
 def cert_secret(mesh: str, backend: str) -> str:
@@ -69,6 +81,9 @@ def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None
     found = enabled(reader, mesh)
     if found is None:
         return None
+    if found.type in EXTERNAL_TYPES:
+        roots = without_private_keys(_source(reader, mesh, external_roots(mesh, found), "cert", read_file))
+        return Backend(found.name, Pair(roots, b""), leaf_lifetime_s(found), external_of(found))
     if found.type == BUILTIN:
         names = cert_secret(mesh, found.name), key_secret(mesh, found.name)
         certificate, key = (_secret(reader, mesh, name) for name in names)
@@ -80,6 +95,12 @@ def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None
     else:
         raise NoAuthority(f"mtls.backends: type {found.type!r} is not supported; use {BUILTIN} or {PROVIDED}")
     return Backend(found.name, Pair(certificate, key), leaf_lifetime_s(found))
+
+
+def external_of(backend: CertificateAuthorityBackend) -> External:
+    """The external authority that a backend names."""
+    timeout_s = parse_s((backend.dp_cert and backend.dp_cert.request_timeout) or REQUEST_TIMEOUT)
+    return External(backend.type, str((backend.conf or {}).get("authority", "")), timeout_s)
 
 
 def leaf_lifetime_s(backend: CertificateAuthorityBackend) -> float:

@@ -2,8 +2,6 @@
 
     RenewalSchedule (what is due, pure)  ──>  a thread that signs  ──>  the proxy's secrets, reported to its source
 
-Authorities with very large keys have a separate thread, so that they do not delay other meshes.
-
 Every worker issues for its own proxies, since its view has the authority's key: this needs no leader and no
 round trip, and renewal continues without a quorum. Keys of proxies never enter the log. Another provider serves
 proxies whose identity comes from a MeshIdentity (docs/adr/0017).
@@ -15,13 +13,13 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from cp.certificates.authorities import ReadFile, backend_of
 from cp.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
+from cp.certificates.signing import IssueRemotely, NotSigned, Signing, authority_of
 from cp.certificates.source_files import NotReadYet, SourceFiles
-from cp.certificates.x509 import Authority, KeyType, Leaf, NoAuthority
+from cp.certificates.x509 import KeyType, Leaf, NoAuthority
 from cp.reconciliation.waiting import timer_s
 from cp.view.live import LiveView
 from mesh.reader import Reader
@@ -75,7 +73,12 @@ class Issuer:
     """
 
     def __init__(
-        self, live: LiveView, now_s: Callable[[], float] = time.time, *, source_dir: str = ""
+        self,
+        live: LiveView,
+        now_s: Callable[[], float] = time.time,
+        *,
+        source_dir: str = "",
+        remotely: IssueRemotely | None = None,
     ) -> None:
         self._live = live
         self._files = SourceFiles(source_dir, self._look_again)
@@ -84,8 +87,7 @@ class Issuer:
         self._handles: dict[Entry, Handle] = {}
         self._problems: dict[str, str] = {}
         self._issued: dict[tuple[str, str], Issued] = {}
-        self._thread = ThreadPoolExecutor(1, "certificates")
-        self._slow_thread = ThreadPoolExecutor(1, "slow certificates")
+        self._signing = Signing(now_s, remotely)
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._unsubscribe = live.subscribe(self._moved)
@@ -124,8 +126,7 @@ class Issuer:
             self._timer.cancel()
         for task in self._tasks:
             task.cancel()
-        for thread in (self._thread, self._slow_thread):
-            thread.shutdown(wait=False, cancel_futures=True)
+        self._signing.close()
 
     # --- who issues ---
 
@@ -178,14 +179,14 @@ class Issuer:
         uris = uris_of(entry.identity)
         loop, lifetime_s = asyncio.get_running_loop(), signer.backend.leaf_lifetime_s
         try:
-            leaf = await loop.run_in_executor(
-                self._slow_thread if signer.authority.slow else self._thread,
-                lambda: signer.authority.issue(self._now_s(), lifetime_s, uris=uris, key=signer.key),
+            leaf = await self._signing.issue(
+                signer.authority, entry.identity.mesh, lifetime_s, uris, signer.key
             )
         except Exception as error:  # e.g. a tag value that is not valid in a URI, or an expired authority
             expected = isinstance(error, ValueError)
             pause_s = self._schedule.failed(entry, loop.time())
-            log.error(
+            log.log(
+                logging.DEBUG if isinstance(error, NotSigned) else logging.ERROR,
                 "cannot issue a certificate for %s.%s: %s; trying again in %.0f s",
                 entry.identity.mesh,
                 entry.identity.dataplane,
@@ -219,7 +220,7 @@ def signer_of(reader: Reader, mesh: str, read_file: ReadFile, known: Signer | No
     key = key_type(reader, mesh)
     if known is not None and known.backend == backend:
         return known if known.key == key else Signer(backend, key, known.authority)
-    return Signer(backend, key, Authority(backend.pair))
+    return Signer(backend, key, authority_of(backend))
 
 
 def key_type(reader: Reader, mesh: str) -> KeyType:

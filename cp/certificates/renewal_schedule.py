@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from cp.certificates.authorities import Backend
+from cp.certificates.signing import Remote
 from cp.certificates.x509 import Authority, KeyType, Leaf
 from cp.reconciliation.work_queue import WorkQueue
 from xds.envoy.inputs.identity_provider import Identity
@@ -31,7 +32,7 @@ class Signer:
 
     backend: Backend
     key: KeyType
-    authority: Authority = field(compare=False, repr=False)
+    authority: Authority | Remote = field(compare=False, repr=False)
 
 
 @dataclass(eq=False)

@@ -57,6 +57,16 @@ class CertificateAuthorityBackend(Model):
     root_chain: RootChain | None = None
 
 
+EXTERNAL_TYPES = ("vault", "acmpca", "command")
+"""Types of authorities that keep their key: `conf.authority` names one in the settings of the control plane."""
+
+
+def external_roots(mesh: str, backend: CertificateAuthorityBackend) -> Conf:
+    """The DataSource of an external authority's roots: `conf.cert`, or a Secret that the control plane creates."""
+    given = (backend.conf or {}).get("cert")
+    return given if isinstance(given, dict) else {"secret": f"{mesh}.ca-external-cert-{backend.name}"}
+
+
 class Mtls(Model):
     """mTLS of the whole mesh. It is enabled while `enabledBackend` names a backend."""
 

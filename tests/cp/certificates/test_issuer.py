@@ -164,7 +164,7 @@ async def test_a_very_large_key_keeps_no_other_mesh_waiting(
 def in_virtual_time(scenario: Callable[[World], Awaitable[None]]) -> None:
     async def main() -> None:
         world = World("")
-        world.issuer._thread = AtOnce()
+        world.issuer._signing._thread = AtOnce()
         assert await world.live.wait_for(0, 60.0)
         await scenario(world)
         world.issuer.close()

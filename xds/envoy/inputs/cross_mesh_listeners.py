@@ -12,6 +12,7 @@ import binascii
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
+from mesh.kinds.mesh import EXTERNAL_TYPES, external_roots
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
 from mesh.resource import SERVICE_TAG, ZONE_TAG
@@ -103,7 +104,9 @@ def mesh_roots(ctx: Context, mesh: str) -> bytes:
         return b""
     if backend.type == "builtin":
         return _secret(ctx, mesh, f"{mesh}.ca-builtin-cert-{backend.name}")
-    given = (backend.conf or {}).get("cert")
+    given = (
+        external_roots(mesh, backend) if backend.type in EXTERNAL_TYPES else (backend.conf or {}).get("cert")
+    )
     return without_private_keys(_source(ctx, mesh, given)) if isinstance(given, Mapping) else b""
 
 
