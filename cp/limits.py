@@ -71,8 +71,6 @@ HISTORY_CHUNK = 64 << 10
 # Tolerance for clients whose clock is ahead of ours, before a time is refused as being in the future.
 AT_AHEAD_S_MAX = 5.0
 WATCH_BOOKMARK_S = 10.0
-# Interval at which the token of an open watch is checked again, when an event or bookmark is sent.
-USER_LOOK_S = 5.0
 # Per worker. One client can use half of them (cp/api/requests/quota.py).
 WATCHES_MAX = 2_000
 

@@ -20,6 +20,7 @@ Two rules keep a lagging replica from breaking a proxy:
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -102,6 +103,17 @@ class AlwaysFresh:
 
     async def wait(self, resumed: bool) -> None:
         return None
+
+
+EndStream = Callable[[str, str], None]
+"""Ends a stream with the name of a gRPC status and its detail."""
+WatchToken = Callable[[NodeInfo, Mapping[str, str], EndStream], AbstractContextManager[None]]
+"""During the block, ends an admitted stream as soon as the token in its headers is no longer valid."""
+
+
+def unwatched(node: NodeInfo, headers: Mapping[str, str], end: EndStream) -> AbstractContextManager[None]:
+    """The WatchToken of servers whose proxies need no token."""
+    return nullcontext()
 
 
 class AdmitAll:

@@ -73,8 +73,7 @@ UNADMITTED_PER_ADDRESS_MAX = 2_000
 # during which a proxy with an unreliable link may reconnect a few times.
 STREAMS_PER_PROXY_MAX = 8
 
-# How often the token of a health stream is checked again: a proxy whose token was revoked can report the health of its
-# own services for so long.
+# How often a health stream is admitted again: its Dataplane may have got tags that its token does not cover.
 HEALTH_ADMISSION_S = 20.0
 
 # The minimum pause between two reports on a health stream. Envoy is told to report every few seconds.

@@ -13,6 +13,7 @@ from cp.api.encoding.sse_messages import Messages
 from cp.api.requests.quota import Quota
 from cp.auth.access import Access
 from cp.auth.token_keys import Verifier
+from cp.auth.token_watch import TokenWatch
 from cp.limits import WATCHES_MAX
 from cp.metrics import Metrics
 from cp.proxy_lifecycle.connections import Connections
@@ -35,6 +36,7 @@ class Context:
     user_tokens: Verifier
     access: Access
     view_check: ViewCheck
+    tokens: TokenWatch
     documents: Documents = field(default_factory=Documents)
     messages: Messages = field(default_factory=Messages)
     watches: Quota = field(default_factory=lambda: Quota(WATCHES_MAX, "watches"))

@@ -2,7 +2,7 @@
 
 RS256 JSON web tokens with Kuma's claims. A signing key is a secret, `<prefix>-<serial>`; the
 highest serial signs, and every existing key verifies. To rotate a key, add one, and remove the old one
-once the tokens that it signed have expired. To revoke a token, list its `jti` in a secret.
+once the tokens that it signed have expired. Another secret lists the revoked tokens (cp/auth/revocations.py).
 
 Pure functions of a view and a time; parsed keys are cached by content.
 """
@@ -22,6 +22,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cp.auth.private_keys import load_private_key
+from cp.auth.revocations import Revocations, name_in, parse
 from mesh.reader import Reader
 from raftstore.net.certificate_parts import private_pem
 
@@ -31,6 +32,7 @@ ALGORITHM = "RS256"
 SKEW_S = 5
 TEN_YEARS_S = 10 * 365 * 24 * 3600
 TOKEN_CHARS_MAX = 16_384
+LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logging in
 
 
 class InvalidToken(Exception):
@@ -55,6 +57,11 @@ class Keys:
     revocations: str
     claims: frozenset[str]
 
+    @property
+    def public_prefix(self) -> str:
+        """The name prefix of the public keys that a zone gets from Global."""
+        return self.prefix.replace("-signing-key", "-signing-public-key")
+
     def exist(self, reader: Reader) -> bool:
         """Whether there is at least one key."""
         return any(True for _ in self.serials(reader))
@@ -65,7 +72,7 @@ class Keys:
 
     def of_global(self, reader: Reader) -> Iterator[tuple[int, bytes]]:
         """(serial, PEM) of the public keys with which a zone verifies what Global has signed."""
-        yield from self._numbered(reader, self.prefix.replace("-signing-key", "-signing-public-key"))
+        yield from self._numbered(reader, self.public_prefix)
 
     def _numbered(self, reader: Reader, prefix: str) -> Iterator[tuple[int, bytes]]:
         for secret in reader.list(self.kind, self.mesh):
@@ -137,8 +144,9 @@ def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, val
         where = f" in mesh {keys.mesh!r}" if keys.mesh else ""
         raise NoSigningKey(f"there is no signing key {keys.prefix}-N{where}")
     serial, pem = found
+    issued_s = revoked(reader, keys).issue_time(name_in(claims), now_s)
     try:
-        return sign(pem, str(serial), claims, now_s, valid_s)
+        return sign(pem, str(serial), {**claims, "iat": issued_s}, now_s, valid_s)
     except ValueError as error:
         raise NoSigningKey(f"the signing key {keys.prefix}-{serial} is not usable: {error}") from error
 
@@ -146,7 +154,7 @@ def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, val
 def sign(pem: bytes, kid: str, claims: Mapping[str, Any], now_s: int, valid_s: float) -> str:
     """Sign a token with a private key in PEM format, which verifiers know as `kid`. Raises ValueError."""
     times = {
-        "iat": now_s,
+        "iat": claims.get("iat", now_s),
         "nbf": now_s - SKEW_S,
         "exp": int(now_s + valid_s),
         "jti": str(uuid.uuid4()),
@@ -176,6 +184,19 @@ def user_claims(name: str, groups: Sequence[str]) -> dict[str, Any]:
 
 
 # --- verifying ----------------------------------------------------------------------------
+
+
+def token_in(headers: Mapping[str, str]) -> str:
+    """The token in the metadata of a gRPC call, with or without `Bearer`; "" if there is none."""
+    return headers.get("authorization", "").removeprefix("Bearer ").strip()
+
+
+def unverified_claims(token: str) -> dict[str, Any]:
+    """What a token claims, whoever signed it; {} if it is no token."""
+    try:
+        return jwt.decode(token, options={"verify_signature": False})
+    except (jwt.PyJWTError, ValueError):
+        return {}
 
 
 def verify(
@@ -210,7 +231,7 @@ def verify(
     if foreign := claims.keys() & (_OF_USERS | _OF_ZONES | _OF_DATAPLANES) - keys.claims:
         raise InvalidToken(f"the token is of another type: it has the claims {', '.join(sorted(foreign))}")
     _check_times(claims, now_s)
-    if str(claims.get("jti", "")) in revoked(reader, keys):
+    if revoked(reader, keys).covers(claims):
         raise InvalidToken("the token is revoked")
     return dict(claims)
 
@@ -231,15 +252,13 @@ def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
     if not isinstance(begins, int | float):
         raise InvalidToken("the token has no start time (nbf)")
     if now_s > expires + SKEW_S:
-        raise InvalidToken("the token has expired; generate a new one")
+        remedy = "run `raftmesh login`" if claims.get("iss") == LOGIN else "generate a new one"
+        raise InvalidToken(f"the token has expired; {remedy}")
     if now_s < begins - SKEW_S:
         raise InvalidToken("the token is not valid yet")
 
 
-def revoked(reader: Reader, keys: Keys) -> frozenset[str]:
-    """The ids (`jti`) of the revoked tokens of this type."""
+def revoked(reader: Reader, keys: Keys) -> Revocations:
+    """The revoked tokens of this type."""
     secret = reader.get(keys.kind, keys.mesh, keys.revocations)
-    if secret is None:
-        return frozenset()
-    text = secret.spec.value().decode(errors="replace")
-    return frozenset(part.strip() for part in text.replace("\n", ",").split(",")) - {""}
+    return parse(secret.spec.value() if secret is not None else b"")

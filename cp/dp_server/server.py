@@ -7,12 +7,13 @@ from pathlib import Path
 
 from aiohttp import web
 
+from cp.auth.token_watch import TokenWatch
 from cp.certificates.server_tls import server_context, server_files, trust_anchors
 from cp.dp_server.balance import Balancer
 from cp.dp_server.bootstrap import Bootstrap, Settings
 from cp.dp_server.listener import DpServer
 from cp.dp_server.stream_authorization import TokenAdmission
-from cp.dp_server.token_watch import TokenWatch
+from cp.dp_server.token_watch import ProxyTokens
 from cp.dp_server.xds_metrics import XdsMetrics
 from cp.metrics import Metrics
 from cp.proxy_lifecycle.connections import Connections
@@ -47,7 +48,7 @@ class Proxies:
         self._config = config
         self._live = live
         self._admission = TokenAdmission(live, config)
-        self._tokens = TokenWatch(live, self._admission.check)
+        self._tokens = ProxyTokens(TokenWatch(live), self._admission.check)
         self._registrar = Registrar(
             config,
             store,
@@ -86,6 +87,7 @@ class Proxies:
             authentication=self._admission,
             has_valid_token=self._admission.has_valid_token,
             health=self._health,
+            watch_token=self._tokens.watching,
         )
         self._server: DpServer | None = None
 
@@ -145,7 +147,6 @@ class Proxies:
 
     async def stop(self) -> None:
         """End the streams, so that proxies connect to another replica. Their Dataplanes are kept."""
-        self._tokens.close()
         await self._background.stop()
         await self._registrar.stop()
         if self._health is not None:

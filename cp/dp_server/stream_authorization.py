@@ -9,11 +9,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Mapping
 
-import jwt
-
 from cp.auth.proxy_claims import check_dataplane, check_names, check_scope, check_zone_proxy
 from cp.auth.token_keys import verifier
-from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes
+from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, token_in, unverified_claims
 from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
 from cp.settings.schema import Config
 from cp.view.live import LiveView
@@ -49,7 +47,7 @@ class TokenAdmission:
     def check(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """Raises StreamRefused. For a proxy without a stored or sent Dataplane, only mesh and name are checked."""
         proxy = proxy_of(node)
-        token = _token_in(headers)
+        token = token_in(headers)
         try:
             if proxy.kind == "Dataplane":
                 if self._dataplanes:
@@ -63,12 +61,12 @@ class TokenAdmission:
         """Whether a request has a valid token, for any proxy; always true if some proxies need none."""
         if not (self._dataplanes and self._zone_proxies):
             return True
-        token = _token_in(headers)
+        token = token_in(headers)
         try:
-            mesh = jwt.decode(token, options={"verify_signature": False}).get("Mesh")
+            mesh = unverified_claims(token).get("Mesh")
             tokens, keys = (self._of_dataplanes, of_dataplanes(str(mesh))) if mesh else (self._of_zones, ZONE)
             tokens.verify(self._live.view, keys, token, self._clock())
-        except (jwt.PyJWTError, InvalidToken):
+        except InvalidToken:
             return False
         return True
 
@@ -95,10 +93,6 @@ class TokenAdmission:
                 yield decode(proxy.document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
             except (BadRequest, Invalid) as error:
                 raise StreamRefused("INVALID_ARGUMENT", f"dataplane.resource: {error}") from error
-
-
-def _token_in(headers: Mapping[str, str]) -> str:
-    return headers.get("authorization", "").removeprefix("Bearer ").strip()
 
 
 def _given(token: str) -> str:

@@ -21,6 +21,7 @@ from cp.api.context import Context
 from cp.auth.access import Access
 from cp.auth.open_access import grants, log_level, summary
 from cp.auth.token_keys import verifier
+from cp.auth.token_watch import TokenWatch
 from cp.certificates.issuer import Issuer
 from cp.certificates.server_tls import api_context, server_context
 from cp.controllers.config_audit import Auditor
@@ -84,6 +85,7 @@ class Worker:
             verifier(config.api_server.authn.tokens.validator, "apiServer.authn.tokens.validator"),
             Access(config, self.live),
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
+            tokens=TokenWatch(self.live),
             connections=self.connections,
         )
         self.ports: dict[str, int] = {}

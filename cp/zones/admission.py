@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Mapping
 
 from cp.auth.token_keys import verifier
-from cp.auth.tokens import ZONE, InvalidToken
+from cp.auth.tokens import ZONE, InvalidToken, token_in
 from cp.proxy_lifecycle.registration import wall_time
 from cp.settings.schema import Config
 from cp.view.live import LiveView
@@ -53,7 +53,7 @@ class ZoneAdmission:
                 f"client-id: {zone[:80]!r} is not the name of a zone: it must consist of at most {NAME_CHARS_MAX} "
                 "lower case alphanumeric characters or '-'",
             )
-        token = headers.get("authorization", "").removeprefix("Bearer ").strip()
+        token = token_in(headers)
         if not self._is_required:
             return bool(token)
         if not token:

@@ -16,6 +16,8 @@ import logging
 import uuid
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 
+from cp.auth.token_watch import TokenWatch
+from cp.auth.tokens import ZONE, token_in
 from cp.proxy_lifecycle.registration import wall_time
 from cp.settings.schema import Config
 from cp.version import BASED_ON_KUMA, version
@@ -80,6 +82,7 @@ class GlobalSide:
         self._report = report
         self._progress = progress
         self._admission = ZoneAdmission(config, live)
+        self._tokens = TokenWatch(live)
         self._claims = Claims(store, live, self._node_id, self._serves, is_complete)
         self._encoder = Encoder()
         self._checked: dict[str, str] = {}
@@ -132,6 +135,13 @@ class GlobalSide:
         self._progress(call.zone)
         return self._health_interval_s
 
+    def readmit(self, call: ZoneCall, connection: ZoneConnection) -> None:
+        """End the connection if this call would no longer be admitted."""
+        try:
+            self.admit(call.zone, call.headers)
+        except CallRefused as refused:
+            connection.end(refused.code, refused.detail)
+
     def of(self, zone: str) -> list[ZoneConnection]:
         """The connections of a zone to this replica."""
         return [each for each in self.connections.values() if each.zone == zone]
@@ -160,7 +170,8 @@ class GlobalSide:
             other.end("CANCELLED", SUPERSEDED)
         connection.calls[call] = wall_time()
         try:
-            yield connection
+            with self._tokens.watching(ZONE, token_in(call.headers), lambda: self.readmit(call, connection)):
+                yield connection
         finally:
             del connection.calls[call]
             if not connection.calls:

@@ -1,6 +1,6 @@
 """Ends the connections of zones that may not, or cannot, be served here any more.
 
-- The token has expired or was revoked, or the exception for its zone was withdrawn.
+- The zone may no longer connect without a token. (Tokens are watched by cp/auth/token_watch.py.)
 - This replica is cut off from its cluster: the zone would get no changes, but another replica has them.
 - The zone has not reported its health for longer than the settings allow.
 - It has not answered a response for minutes, so it gets no changes of that kind. Perhaps a new connection helps.
@@ -12,11 +12,9 @@ import asyncio
 
 from cp.settings.schema import Config
 from cp.zones.global_side import GlobalSide
-from kds.port import CallRefused
 from raftstore.errors import StoreError
 from raftstore.port import Store
 
-# Checking a token takes 50 microseconds.
 LOOK_S = 5.0
 # Longer than an election.
 WITHOUT_QUORUM_S = 10.0
@@ -42,11 +40,8 @@ async def supervise(config: Config, store: Store, side: GlobalSide) -> None:
                 )
                 connection.end("DEADLINE_EXCEEDED", reason)
             for call in list(connection.calls):
-                try:
-                    side.admit(call.zone, call.headers)
-                except CallRefused as refused:
-                    connection.end(refused.code, refused.detail)
-                    break
+                if not call.has_token:
+                    side.readmit(call, connection)
                 if (
                     silence_s
                     and REPORTS_HEALTH in call.features

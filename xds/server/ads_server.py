@@ -26,7 +26,15 @@ from typing import Any, NamedTuple
 import grpc
 import grpc.aio
 
-from xds.config_source import Admission, AdmitAll, ConfigSource, Freshness, StreamRefused
+from xds.config_source import (
+    Admission,
+    AdmitAll,
+    ConfigSource,
+    Freshness,
+    StreamRefused,
+    WatchToken,
+    unwatched,
+)
 from xds.limits import (
     ACCEPT_WAIT_MAX_S,
     CLIENT_PING_INTERVAL_MIN_S,
@@ -129,19 +137,23 @@ class AdsServer:
         authentication: Admission | None = None,
         has_valid_token: HasValidToken = _always,
         health: HealthSource | None = None,
+        watch_token: WatchToken = unwatched,
     ) -> None:
         """has_valid_token: whether the headers of a stream contain a valid token, whose ever it is. If not, the
         stream may send short messages only until it is admitted.
         authentication: says whose a stream is without any effect; asked before a stream joins the queue of those
         that wait to be admitted, and for health streams.
         health: which health checks proxies run; none by default.
+        watch_token: for the streams of which observers are not notified.
         """
         self._freshness = freshness
         self._gate = gate if gate is not None else Gate()
         self._drain_rate = drain_rate
         self._source = source
         self._admission = admission if admission is not None else AdmitAll()
-        self._health = HealthStreams(authentication or self._admission, first_request_timeout, health)
+        self._health = HealthStreams(
+            authentication or self._admission, first_request_timeout, health, watch_token
+        )
         self._authentication = authentication if authentication is not None else AdmitAll()
         self._has_valid_token = has_valid_token
         self._quota = Quota()

@@ -1,8 +1,8 @@
 """Health discovery (HDS) streams: Envoy is told which checks to run, and reports their results.
 
 Envoy opens one stream, besides that of its configuration and possibly to another replica. What it should check and
-what the results mean is up to a HealthSource. The stream is admitted and counted like others, and its token is
-checked again periodically: results decide whether a proxy gets traffic.
+what the results mean is up to a HealthSource. The stream is admitted and counted like others, and ends
+with its token: results decide whether a proxy gets traffic.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Protocol
 
-from xds.config_source import Admission, NodeInfo, StreamRefused
+from xds.config_source import Admission, NodeInfo, StreamRefused, WatchToken, unwatched
 from xds.limits import (
     FIRST_REQUEST_CHECKS,
     HEALTH_ADMISSION_S,
@@ -99,9 +99,14 @@ class HealthStreams:
     """The health streams of one server. admission: must not register the proxy: this is not its main stream."""
 
     def __init__(
-        self, admission: Admission, first_request_timeout: float, source: HealthSource | None = None
+        self,
+        admission: Admission,
+        first_request_timeout: float,
+        source: HealthSource | None = None,
+        watch_token: WatchToken = unwatched,
     ) -> None:
         self._admission = admission
+        self._watch_token = watch_token
         self._source = source if source is not None else NoChecks()
         self._timeout_s = first_request_timeout
         self._quota = Quota()
@@ -126,9 +131,10 @@ class HealthStreams:
             self._quota.admit(stream, node.id)
             handle = self._source.connect(node, stream.wake)
             try:
-                await self._converse(
-                    stream, handle, requests, send, lambda: self._admission.admit(node, headers)
-                )
+                with self._watch_token(node, headers, stream.end):
+                    await self._converse(
+                        stream, handle, requests, send, lambda: self._admission.admit(node, headers)
+                    )
             finally:
                 handle.close()
         finally:

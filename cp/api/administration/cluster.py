@@ -28,7 +28,7 @@ from aiohttp import web
 
 from cp.api.administration.meta import status_body
 from cp.api.context import Context
-from cp.api.requests.auth import user_of
+from cp.api.requests.auth import user_of, while_authenticated
 from cp.certificates.kept_certificate import kept_certificate
 from cp.http.answers import json_answer
 from cp.http.request_body import read_json, read_object
@@ -147,7 +147,10 @@ class _Cluster:
                 "the log is kept in memory only; set raft.dataDir to make backups possible",
             )
         await self._keep_certificate()
-        async with aclosing(cast(AsyncGenerator[bytes], store.backup())) as chunks:
+        async with (
+            while_authenticated(request, self._context),
+            aclosing(cast(AsyncGenerator[bytes], store.backup())) as chunks,
+        ):
             first = await anext(chunks)  # an error before the first chunk still gets an error response
             response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
             await response.prepare(request)

@@ -7,8 +7,10 @@ public paths (cp/auth/rights.py), unless `apiServer.authn.openToNetwork` is set.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import time
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -21,7 +23,6 @@ from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import InvalidToken
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
-from cp.limits import USER_LOOK_S
 from cp.problems import Problem
 
 USER = web.RequestKey("user", User)
@@ -45,14 +46,14 @@ class Gate:
         user = user_of(request, self._context)
         if user is ANONYMOUS and not self._context.config.api_server.authn.open_to_network:
             raise _no_user(request)
-        if _token_of(request) is None and (reason := foreign_page(request, self._names, self._cors.allows)):
+        if token_of(request) is None and (reason := foreign_page(request, self._names, self._cors.allows)):
             raise Problem(403, "Access Denied", f"the request needs a token: {reason}")
         self._context.access.authorize_path(user, right)
 
 
 def _no_user(request: web.Request) -> Problem:
     reason = not_local(request) or "apiServer.authn.localhostIsAdmin is false"
-    remedy = "send Authorization: Bearer TOKEN (see raftmesh generate user-token)"
+    remedy = "send Authorization: Bearer TOKEN (see raftmesh login, or raftmesh generate user-token)"
     headers = {"WWW-Authenticate": "Bearer"}
     return Problem(
         401, "Authentication required", f"the request needs a token: {reason}; {remedy}", headers=headers
@@ -68,14 +69,14 @@ def user_of(request: web.Request, context: Context) -> User:
     return known
 
 
-def _token_of(request: web.Request) -> str | None:
+def token_of(request: web.Request) -> str | None:
     """The bearer token; "" for an empty one, which must fail instead of making the client someone else."""
     scheme, _, token = request.headers.get("Authorization", "").strip().partition(" ")
     return token.strip() if scheme.lower() == "bearer" else None
 
 
 def _authenticate(request: web.Request, context: Context) -> User:
-    token = _token_of(request)
+    token = token_of(request)
     if token is not None:
         return _of_token(token, context)
     certificate = _client_certificate(request, context)
@@ -86,29 +87,34 @@ def _authenticate(request: web.Request, context: Context) -> User:
     return ANONYMOUS
 
 
-class SessionCheck:
-    """Whether the user of an open stream is still authenticated: its token may expire or be revoked."""
+@contextlib.asynccontextmanager
+async def while_authenticated(request: web.Request, context: Context) -> AsyncIterator[None]:
+    """Interrupt the block with Problem (401) as soon as the request's token expires or is revoked. For streams."""
+    token, task = token_of(request), asyncio.current_task()
+    assert task is not None
+    if token is None:
+        yield
+        return
+    refusals: list[Problem] = []
 
-    def __init__(self, request: web.Request, context: Context) -> None:
-        self._request = request
-        self._context = context
-        self._checked = self._state()
-
-    def is_valid(self) -> bool:
-        """Cheap: the token is verified again only after a change of revocations or some seconds."""
-        revocations, checked_s = self._state()
-        if revocations is self._checked[0] and checked_s - self._checked[1] < USER_LOOK_S:
-            return True
-        self._checked = revocations, checked_s
+    def check() -> None:
         try:
-            _authenticate(self._request, self._context)
-        except Problem:
-            return False
-        return True
+            if not refusals:
+                _of_token(token, context)
+        except Problem as refused:
+            refusals.append(refused)
+            task.cancel()  # now: the task may be about to send a change that followed the revocation
 
-    def _state(self) -> tuple[object, float]:
-        revocations = self._context.live.view.get(USER_KEYS.kind, USER_KEYS.mesh, USER_KEYS.revocations)
-        return revocations, time.monotonic()
+    _of_token(token, context)
+    watched = context.tokens.add(USER_KEYS, token, check)
+    try:
+        yield
+    except asyncio.CancelledError:
+        if not refusals or task.uncancel():
+            raise
+        raise refusals[0] from None
+    finally:
+        context.tokens.remove(watched)
 
 
 def _of_token(token: str, context: Context) -> User:

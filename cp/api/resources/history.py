@@ -18,7 +18,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.events import event_body
-from cp.api.requests.auth import user_of
+from cp.api.requests.auth import user_of, while_authenticated
 from cp.api.requests.consistency import INDEX, moment, view_for
 from cp.api.requests.kinds import may_see
 from cp.api.resources.lists import next_page, page_of
@@ -68,7 +68,8 @@ class _History:
             )
         await view_for(request, self._context)  # waits for the index that the client requires
         if form == "jsonl":
-            return await self._export(request, with_changes)
+            async with while_authenticated(request, self._context):
+                return await self._export(request, with_changes)
         return await self._page(request, with_changes)
 
     # --- pages ----------------------------------------------------------------------------

@@ -22,11 +22,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.encoding.documents import Documents
 from cp.api.encoding.sse_messages import encoded, message
-from cp.api.requests.auth import SessionCheck
+from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment
 from cp.http.headers import INDEX_HEADER
 from cp.limits import WATCH_BOOKMARK_S, WATCH_CHUNK
-from cp.problems import bad_parameter
+from cp.problems import Problem, bad_parameter
 from cp.view.live import LiveView
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -103,11 +103,10 @@ async def watch(
         contextlib.suppress(ConnectionResetError),  # the client disconnected
     ):
         await response.prepare(request)
-        session = SessionCheck(request, context)
-        async for chunk in _messages(context, asked, since):
-            if not session.is_valid():
-                break
-            await response.write(chunk)
+        with contextlib.suppress(Problem):  # the client reconnects, and gets the reason then
+            async with while_authenticated(request, context):
+                async for chunk in _messages(context, asked, since):
+                    await response.write(chunk)
     return response
 
 

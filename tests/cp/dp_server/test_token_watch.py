@@ -11,9 +11,10 @@ import jwt
 import pytest
 
 from chaos.stored_resources import resource, view_of
-from cp.auth.tokens import SKEW_S, dataplane_claims, key_document, new_key, of_dataplanes, sign
+from cp.auth.token_watch import TokenWatch
+from cp.auth.tokens import SKEW_S, dataplane_claims, key_document, new_key, of_dataplanes, public_pem, sign
 from cp.dp_server.stream_authorization import TokenAdmission
-from cp.dp_server.token_watch import TokenWatch
+from cp.dp_server.token_watch import ProxyTokens
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
 from cp.settings.loader import load
 from cp.view.live import LiveView
@@ -39,7 +40,8 @@ class World:
         self.live = LiveView(MemoryStore())
         self.live.view = view_of([key_document(KEYS, PEM), dataplane()])
         self.admission = TokenAdmission(self.live, load(None, environ).config, self.now)
-        self.watch = TokenWatch(self.live, self.admission.check, self.now)
+        self.tokens = TokenWatch(self.live, self.now)
+        self.watch = ProxyTokens(self.tokens, self.admission.check)
         self.source = StaticSource()
         self.source.put(cluster("a"))
 
@@ -118,6 +120,20 @@ def test_when_the_key_is_gone_all_that_it_signed_are_sent_away_a_few_at_a_time()
     run(work())
 
 
+def test_a_zone_ends_the_streams_of_a_key_that_global_has_removed() -> None:
+    async def work() -> None:
+        world = World()
+        public = key_document(KEYS, public_pem(PEM).encode()) | {"name": f"{KEYS.public_prefix}-1"}
+        world.put(public)
+        world.put(key_document(KEYS, PEM), present=False)
+        wire = await world.connect(token())
+        assert wire.ends == []
+        world.put(public, present=False)
+        assert ended(wire, "no signing key")
+
+    run(work())
+
+
 def test_the_stream_ends_with_its_token() -> None:
     async def work() -> None:
         world = World()
@@ -134,9 +150,9 @@ def test_streams_that_ended_are_forgotten_long_before_their_tokens_end() -> None
     async def work() -> None:
         world = World()
         await world.connect(token(6000))
-        (stream,) = world.watch._open[KEYS]
+        (stream,) = world.watch._open
         stream.on_close()
-        assert (world.watch._open, world.watch._ends) == ({}, {})
+        assert (world.watch._open, len(world.tokens)) == ({}, 0)
 
     run(work())
 
@@ -159,8 +175,7 @@ def test_tokens_that_nobody_verified_may_claim_any_time(expires: float) -> None:
         wire = await world.connect(jwt.encode({"exp": expires}, PEM, algorithm="RS256"))
         await asyncio.sleep(CLOCK_CHECK_S)
         assert (len(wire.sent), wire.ends) == (1, [])
-        assert all(each < 1e12 for each in world.watch._ends.values())
-        world.watch.close()
+        assert all(each < 1e12 for each in world.tokens._ends.values())
 
     run(work())
 
@@ -185,15 +200,13 @@ def test_the_end_of_a_token_meets_everything_else(event: str, offset: float) -> 
         happen: dict[str, Callable[[], object]] = {
             "revoke": lambda: world.revoke(given),
             "change": lambda: world.source.put(cluster("b")),
-            "close": lambda: [
-                stream.on_close() for streams in list(world.watch._open.values()) for stream in list(streams)
-            ],
+            "close": lambda: [stream.on_close() for stream in list(world.watch._open)],
         }
         asyncio.get_running_loop().call_at(60 + SKEW_S + 0.001 + offset, happen[event])
         await asyncio.sleep(100)
         assert len(wire.ends) <= 1 and (wire.ends or event == "close")
         assert all(handle.closed for handle in world.source.handles)
-        assert (world.watch._open, world.watch._ends, world.watch._unchecked) == ({}, {}, {})
+        assert (world.watch._open, len(world.tokens)) == ({}, 0)
 
     run(work())
 

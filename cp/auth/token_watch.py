@@ -1,0 +1,147 @@
+"""Checks the tokens of open streams again as soon as they may have become invalid.
+
+A token is checked when a stream opens, and streams may stay open for months. So it is checked again when its
+revocation list or signing keys change, and when it expires. Nothing is polled: the check runs in the event-loop
+iteration that applies the change to the view. Streams of proxies, of zones and of the API all use this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from cp.auth.tokens import SKEW_S, Keys, revoked, unverified_claims
+from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
+from cp.view.live import LiveView
+from mesh.resource import ResourceKey
+from mesh.view import Changes, View
+from raftstore.types import Commit
+
+# Added to the expiry time of a token: `verify` still accepts it at exactly that time.
+_TICK_S = 0.001
+# The year 33658. Later times, infinity and not-a-number are no times to wait for.
+UNIX_S_MAX = 1e12
+_REVOKED_BY = ("jti", "iat", "Name", "Zone")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class WatchedToken:
+    """The token of one stream. claims: those by which it can be revoked."""
+
+    keys: Keys
+    claims: Mapping[str, Any]
+    check: Callable[[], None]
+
+
+class TokenWatch:
+    """The tokens of the open streams of one server. clock: Unix seconds."""
+
+    def __init__(self, live: LiveView, clock: Callable[[], float] = time.time) -> None:
+        self._clock = clock
+        self._open: dict[Keys, dict[WatchedToken, None]] = {}
+        self._ends: dict[WatchedToken, float] = {}
+        self._unchecked: dict[WatchedToken, None] = {}
+        self._checking: asyncio.Handle | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._wake_s = 0.0  # when the timer is to fire
+        live.subscribe(self._on_view_change)
+
+    def __len__(self) -> int:
+        """The number of tokens of which anything is kept."""
+        return len(set(self._ends).union(self._unchecked, *self._open.values()))
+
+    def add(self, keys: Keys, token: str, check: Callable[[], None]) -> WatchedToken:
+        """Watch a token until `remove`. check: verifies it, and ends the stream if it is invalid; must not block."""
+        claims = unverified_claims(token)
+        watched = WatchedToken(keys, {name: claims[name] for name in _REVOKED_BY if name in claims}, check)
+        self._open.setdefault(keys, {})[watched] = None
+        expires_s = claims.get("exp")
+        # Where streams need no token nobody has verified this one: it may claim any number, or none.
+        if isinstance(expires_s, int | float) and 0 <= expires_s < UNIX_S_MAX:
+            self._ends[watched] = end_s = expires_s + SKEW_S + _TICK_S
+            if self._timer is None or end_s < self._wake_s:
+                self._arm(end_s)
+        return watched
+
+    def remove(self, watched: WatchedToken) -> None:
+        """Forget the token of a stream that has ended."""
+        del self._open[watched.keys][watched]
+        if not self._open[watched.keys]:
+            del self._open[watched.keys]
+        self._ends.pop(watched, None)
+        self._unchecked.pop(watched, None)
+        if not self._ends and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    @contextlib.contextmanager
+    def watching(self, keys: Keys, token: str, check: Callable[[], None]) -> Iterator[None]:
+        """Watch a token during a block, and check it at once: it may have been revoked since its admission."""
+        watched = self.add(keys, token, check)
+        try:
+            check()
+            yield
+        finally:
+            self.remove(watched)
+
+    # --- revocations, keys and time ---------------------------------------------------------------
+
+    def _on_view_change(self, view: View, changes: Changes, commit: Commit | None) -> None:
+        if self._open and (
+            secrets := [key for key in changes.keys if key.kind in ("Secret", "GlobalSecret")]
+        ):
+            for keys, tokens in list(self._open.items()):
+                self._recheck(_affected(view, secrets, keys, tokens))
+
+    def _on_time(self) -> None:
+        self._timer = None
+        now_s = self._clock()
+        ended = [watched for watched, end_s in self._ends.items() if end_s <= now_s]
+        for watched in ended:
+            del self._ends[watched]
+        self._recheck(ended)
+        if self._ends:
+            self._arm(min(self._ends.values()))
+
+    def _arm(self, end_s: float) -> None:
+        """Set the timer for the expiry of a token. It also fires periodically: the system clock may be changed."""
+        if self._timer is not None:
+            self._timer.cancel()
+        wait_s = min(max(end_s - self._clock(), 0.0), CLOCK_CHECK_S)
+        self._wake_s = self._clock() + wait_s
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._on_time)
+
+    # --- checking ---------------------------------------------------------------------------------
+
+    def _recheck(self, tokens: Iterable[WatchedToken]) -> None:
+        """Check these tokens: the first ones now, the others in the next event-loop iterations."""
+        self._unchecked.update(dict.fromkeys(tokens))
+        if self._checking is None:
+            self._check_some()
+
+    def _check_some(self) -> None:
+        self._checking = None
+        for watched in list(islice(self._unchecked, TOKENS_AT_ONCE)):
+            if watched in self._unchecked:  # a check may end other streams, too
+                del self._unchecked[watched]
+                watched.check()
+        if self._unchecked:
+            self._checking = asyncio.get_running_loop().call_soon(self._check_some)
+
+
+def _affected(
+    view: View, secrets: Iterable[ResourceKey], keys: Keys, tokens: Iterable[WatchedToken]
+) -> list[WatchedToken]:
+    """The tokens that may be affected by these changed secrets."""
+    names = {key.name for key in secrets if (key.kind, key.mesh) == (keys.kind, keys.mesh)}
+    if any(name.startswith((keys.prefix, keys.public_prefix)) for name in names):
+        return list(tokens)
+    if keys.revocations not in names:
+        return []
+    revocations = revoked(view, keys)
+    return [watched for watched in tokens if revocations.covers(watched.claims)]
