@@ -135,6 +135,22 @@ services:
         spec:
           targetRef: {kind: Mesh}
           from: [{targetRef: {kind: Mesh}, default: {action: Allow}}]
+        ---
+        # Without it, proxies do not notice a network that drops packets, and each request waits for its timeout.
+        type: MeshHealthCheck
+        mesh: default
+        name: backend
+        spec:
+          targetRef: {kind: Mesh}
+          to:
+            - targetRef: {kind: MeshService, name: backend}
+              default:
+                interval: 1s
+                noTrafficInterval: 1s
+                timeout: 2s
+                unhealthyThreshold: 2
+                failTrafficOnPanic: true
+                http: {path: /}
         END
         again raftmesh apply -f /tmp/mesh.yaml
         for zone in zone-1 zone-2; do
@@ -145,6 +161,7 @@ services:
           again raftmesh generate dataplane-token --name $$name --valid-for 24h >/tokens/$$name
         done
         chown -R raftmesh /tokens
+        chmod 600 /tokens/*
     volumes: ["tokens:/tokens"]
 
   # --- zone-1 ---

@@ -21,7 +21,7 @@ def services(topology: str) -> dict[str, Any]:
     document = yaml.safe_load((COMPOSE / f"{topology}.yml").read_text())
     assert "version" not in document, "obsolete in v2, which warns of it"
     found: dict[str, Any] = document["services"]
-    if topology != "cluster-5":
+    if topology in ("cluster-3", "mesh"):
         found |= yaml.safe_load((COMPOSE / "small-volumes.yml").read_text())["services"]
     return found
 
@@ -31,7 +31,7 @@ def comes_after(name: str, all_: dict[str, Any], seen: frozenset[str] = frozense
     return direct | {each for one in direct for each in comes_after(one, all_, seen | direct)}
 
 
-@pytest.mark.parametrize("topology", TOPOLOGIES)
+@pytest.mark.parametrize("topology", [*TOPOLOGIES, "zones"])
 def test_one_service_builds_the_image_and_all_others_come_after_it(topology: str) -> None:
     found = services(topology)
     assert {service["image"] for service in found.values()} == {"raftmesh"}
