@@ -76,18 +76,16 @@ test: ## run all checks and tests
 	    took+=" $$stage $$((SECONDS - began)) s,"; \
 	done; echo "make test: all stages passed;$${took%,}"
 
-# In two processes, because the tests of the API take about half of the time.
-FAST := $(BIN)/python -m pytest -p no:cacheprovider -m 'not process and not envoy and not sim and not compose'
+# Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other.
+PYTEST := $(BIN)/python -m pytest --ignore tests/conformance --dist loadfile
 
 .PHONY: test-fast
 test-fast: setup ## run the tests that start no processes
-	@out=$$(mktemp); $(FAST) tests/cp $(ARGS) >$$out 2>&1 & api=$$!; \
-	$(FAST) --ignore tests/cp --ignore tests/conformance $(ARGS); rest=$$?; \
-	wait $$api; api=$$?; cat $$out; rm $$out; [ $$rest = 0 ] && [ $$api = 0 ]
+	$(PYTEST) -n 2 -m 'not process and not envoy and not sim and not compose' $(ARGS)
 
 .PHONY: test-process
 test-process: setup ## run the tests with real processes and real Envoys
-	$(BIN)/python -m pytest -m 'process or envoy' --ignore tests/conformance $(ARGS)
+	$(PYTEST) -n 3 -m 'process or envoy' $(ARGS)
 
 .PHONY: conformance
 conformance: setup ## run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]

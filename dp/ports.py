@@ -17,12 +17,16 @@ EPHEMERAL = Path("/proc/sys/net/ipv4/ip_local_port_range")
 ADDRESSES_IPV6 = Path("/proc/net/if_inet6")
 # Above the well-known ports of services, including those of Kuma.
 LOWEST = 20_000
+# "1/3": use only the second of three parts of the range. Tests that run side by side then never get the same port.
+PART = "FREE_PORTS_PART"
 
 
 def free_ports(count: int) -> list[int]:
     """`count` different ports without a listener. Raises OSError if there are fewer."""
     beyond = _first_ephemeral()
     span = range(LOWEST, beyond) if beyond > LOWEST + 1000 else range(LOWEST, 65_536)
+    part, parts = map(int, os.environ.get(PART, "0/1").split("/"))
+    span = span[len(span) * part // parts : len(span) * (part + 1) // parts]
     # From a random one on, so that two concurrent callers rarely get the same port.
     start = int.from_bytes(os.urandom(4)) % len(span)
     return free_among((*span[start:], *span[:start]), count)

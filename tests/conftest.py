@@ -11,6 +11,12 @@ import os
 
 from hypothesis import settings
 
+from dp.ports import PART
+
+if worker := os.environ.get("PYTEST_XDIST_WORKER"):
+    workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
+    os.environ[PART] = f"{int(worker.removeprefix('gw')) % workers}/{workers}"
+
 settings.register_profile("same", derandomize=True, deadline=None)
 settings.register_profile("explore", deadline=None, print_blob=True)
 settings.load_profile("explore" if os.environ.get("RAFTMESH_EXPLORE") else "same")

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from dp.ports import EPHEMERAL, LOWEST, free_among, free_port, free_ports
+from dp.ports import EPHEMERAL, LOWEST, PART, free_among, free_port, free_ports
 
 
 def test_none_is_the_same_as_another_and_none_is_listened_on() -> None:
@@ -29,3 +29,11 @@ def test_a_port_in_use_is_passed_over() -> None:
 def test_too_few_is_an_error_not_a_short_list() -> None:
     with pytest.raises(OSError, match="1 of 2"):
         free_among([free_port()], 2)
+
+
+def test_parts_of_the_range_share_no_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(PART, "0/100")
+    first = free_ports(50)
+    monkeypatch.setenv(PART, "1/100")
+    second = free_ports(50)
+    assert max(first) < min(second) < LOWEST + 1000
