@@ -14,7 +14,18 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from cp.api import openapi
-from cp.api.administration import checks, cluster, global_link, gui, meta, takeover, tokens, zone_links
+from cp.api.administration import (
+    checks,
+    cluster,
+    global_link,
+    gui,
+    login,
+    meta,
+    revocations,
+    takeover,
+    tokens,
+    zone_links,
+)
 from cp.api.administration.gui import path_of as gui_path
 from cp.api.context import CONTEXT, Context
 from cp.api.inspection import envoy_admin, explain, insights, inspect, proxy_config, streams
@@ -45,6 +56,8 @@ ROUTES = (
     history.routes,
     transactions.routes,
     tokens.routes,
+    login.routes,
+    revocations.routes,
     inspect.routes,
     proxy_config.routes,
     explain.routes,

@@ -120,7 +120,9 @@ _ABOUT = (
 def _needs(route: web.RouteDef) -> Spec:
     """The required right, in words."""
     right = RIGHTS.get((route.method, pattern_free(route.path)), Right.NOTHING)  # the GUI's path is a setting
-    return {"description": f"Needs {right.value}."} | ({"security": []} if right is Right.NOTHING else {})
+    return {"description": f"Needs {right.value}."} | (
+        {"security": []} if right in (Right.NOTHING, Right.LOGIN) else {}
+    )
 
 
 # --- routes -------------------------------------------------------------------------------

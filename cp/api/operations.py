@@ -214,6 +214,36 @@ OPERATIONS: dict[str, Spec] = {
         _TOKEN,
         body=obj({"name": TEXT, "validFor": _DURATION}, {"groups": array(TEXT)}),
     ),
+    "POST /tokens/revocations": _op(
+        "tokens",
+        "Revoke the token with an id, or all that were issued for a name so far",
+        json(obj({"warnings": array(TEXT)})),
+        body=obj({"type": one_of("user", "dataplane", "zone")}, {"mesh": TEXT, "id": TEXT, "name": TEXT}),
+    ),
+    "POST /login/device": _op(
+        "tokens",
+        "Begin a login at the OpenID Connect provider",
+        json(
+            obj(
+                {"deviceCode": TEXT, "userCode": TEXT, "verificationUri": TEXT}
+                | {"expiresInSeconds": NUMBER, "intervalSeconds": NUMBER}
+            )
+        ),
+    ),
+    "POST /login/token": _op(
+        "tokens",
+        "A short-lived token for the person who has confirmed a login",
+        {
+            "200": json(
+                obj({"token": TEXT, "name": TEXT, "groups": array(TEXT), "expiresInSeconds": NUMBER})
+            ),
+            "202": json(obj({"slowDown": FLAG}), "not confirmed yet; ask again after the interval"),
+        },
+        body=obj({"deviceCode": TEXT}),
+    ),
+    "POST /logout": _op(
+        "tokens", "Revoke this request's token of a login", json(obj({"warnings": array(TEXT)}))
+    ),
     # --- history and transactions -----------------------------------------------------
     "GET /history": _op(
         "history",

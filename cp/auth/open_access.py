@@ -39,6 +39,8 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
     else:
         what = "only use /, /healthy, /ready, the page of the GUI, and join tokens"
         yield Grant("clients without a token or client certificate", what)
+    if authn.oidc.issuer:
+        yield Grant("people in apiServer.authn.oidc.mappings", f"log in at {authn.oidc.issuer}")
     if authn.localhost_is_admin:
         remedy = "set apiServer.authn.localhostIsAdmin to false if a reverse proxy runs there"
         yield Grant("clients on the replica's machine", f"do everything ({remedy})")

@@ -20,6 +20,7 @@ class Right(Enum):
 
     NOTHING = "nothing: every client may use these"
     JOIN_TOKEN = "a join token, in the body"
+    LOGIN = "a login at the provider in `apiServer.authn.oidc`; without this setting the paths answer 404"
     READ = "a user"
     READ_RESOURCES = "a user; for secrets `adminResources`, or a role that may write them"
     WRITE = "a user; for secrets and roles `adminResources`. With `rbac`: a role that may write"
@@ -48,6 +49,10 @@ _TABLE = {
         GET /gui/{path}
     """,
     Right.JOIN_TOKEN: "POST /cluster/join",
+    Right.LOGIN: """
+        POST /login/device
+        POST /login/token
+    """,
     Right.OPERATE: """
         POST /cluster/transfer-leader
         POST /cluster/members
@@ -90,6 +95,7 @@ _TABLE = {
     """,
     Right.WRITE: """
         POST /transactions
+        POST /tokens/revocations
         PUT /{plural}/{name}
         DELETE /{plural}/{name}
         PUT /meshes/{mesh}/{plural}/{name}
@@ -111,6 +117,7 @@ _TABLE = {
         GET /openapi.json
         GET /docs
         GET /who-am-i
+        POST /logout
         GET /cluster
         GET /global-link
         GET /zone-links

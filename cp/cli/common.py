@@ -45,25 +45,32 @@ def add_at_flag(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def client_of(args: argparse.Namespace, *, at: str = "") -> Client:
+def client_of(args: argparse.Namespace, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
     """The client that the connection flags ask for; with `at`, one that reads the past."""
     try:
         timeout_s = parse_s(args.api_timeout)
     except ValueError as error:
         raise CommandError(f"--api-timeout: {error}") from None
-    return Client(control_plane_of(args), timeout_s=timeout_s, at=at)
+    return Client(control_plane or control_plane_of(args), timeout_s=timeout_s, at=at)
 
 
 def control_plane_of(args: argparse.Namespace) -> ControlPlane:
-    addresses = args.cp_address or [
-        part for part in os.environ.get("RAFTMESH_CP_ADDRESS", "").split(",") if part
-    ]
-    if addresses:
+    if addresses := _addresses(args):
         token = os.environ.get("RAFTMESH_CP_TOKEN", "")
         return ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
-    if args.no_config:
-        return ControlPlane()
-    return ContextFile(Path(args.config_file) if args.config_file else default_path()).current(args.context)
+    file = context_file_of(args)
+    return file.current(args.context) if file else ControlPlane()
+
+
+def context_file_of(args: argparse.Namespace) -> ContextFile | None:
+    """The file that the command takes its control plane from; None if flags or the environment choose that."""
+    if args.no_config or _addresses(args):
+        return None
+    return ContextFile(Path(args.config_file) if args.config_file else default_path())
+
+
+def _addresses(args: argparse.Namespace) -> list[str]:
+    return args.cp_address or [part for part in os.environ.get("RAFTMESH_CP_ADDRESS", "").split(",") if part]
 
 
 def served_kinds(body: Any) -> list[dict[str, Any]] | None:

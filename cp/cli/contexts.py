@@ -186,6 +186,16 @@ class ContextFile:
         self.document["contexts"].append({"name": control_plane.name, "controlPlane": control_plane.name})
         self.document["currentContext"] = control_plane.name
 
+    def set_token(self, name: str, token: str) -> None:
+        """Replace the token of a control plane, and nothing else; "" removes it."""
+        for each in self.document["controlPlanes"] or []:
+            if each["name"] == name:
+                coordinates = each["coordinates"] = each.get("coordinates") or {}
+                server = coordinates["apiServer"] = coordinates.get("apiServer") or {}
+                server.update(authType="tokens", authConf={"token": token})
+                if not token:
+                    del server["authType"], server["authConf"]
+
     def remove(self, name: str) -> bool:
         """Remove a control plane and its contexts; returns whether it existed."""
         known = any(each.name == name for each in self.control_planes())

@@ -24,6 +24,7 @@ import msgspec
 
 from cp.settings import kuma_names
 from cp.settings.federation import addresses_of
+from cp.settings.login import login_errors
 from cp.settings.schema import Config, Section
 from mesh.formats import yaml_loader
 from mesh.formats.durations import format_s, parse_s
@@ -165,6 +166,7 @@ def check(config: Config) -> list[str]:
         ]
     problems += _check_source_dir(config)
     problems += _check_networks(config)
+    problems += login_errors(config.api_server.authn)
     if not _ADDRESS.match(config.raft.listen):
         problems.append(f"raft.listen: {config.raft.listen!r} must be HOST:PORT, e.g. 0.0.0.0:5683")
     for peer in config.raft.peers:

@@ -127,6 +127,34 @@ class TokenAuth(Section, frozen=True):
     validator: Validator = Validator()
 
 
+class LoginMapping(Section, frozen=True):
+    """group or user: as the provider names it. member_of: the groups that its tokens get."""
+
+    group: str = ""
+    user: str = ""
+    member_of: tuple[str, ...] = ()
+
+
+class Oidc(Section, frozen=True):
+    """The OpenID Connect provider of `raftmesh login` (docs/tokens.md).
+
+    issuer: its URL; "": no logins. client_id: of a client that may use the device flow. client_secret: "" for a
+    public client. ca_cert_file: "" for the system's authorities. scopes: asked for besides `openid`. username_claim:
+    one that users cannot change. groups_claim: lists the user's groups. mappings: who may log in, and with which
+    groups. token_lifetime: of the token that a login gives.
+    """
+
+    issuer: str = ""
+    client_id: str = ""
+    client_secret: Secret = ""
+    ca_cert_file: str = ""
+    scopes: tuple[str, ...] = ("email",)
+    username_claim: str = "email"
+    groups_claim: str = "groups"
+    mappings: tuple[LoginMapping, ...] = ()
+    token_lifetime: Annotated[float, Meta(ge=60, le=24 * 3600, extra={"duration": True})] = 3600.0
+
+
 class ApiAuthn(Section, frozen=True):
     """open_to_network: all clients that can reach the API may read and write without a token, as in Kuma.
     host_names: further names of this control plane, for requests without a token (docs/adr/0027)."""
@@ -136,6 +164,7 @@ class ApiAuthn(Section, frozen=True):
     open_to_network: bool = False
     host_names: tuple[str, ...] = ()
     tokens: TokenAuth = TokenAuth()
+    oidc: Oidc = Oidc()
 
 
 class ApiAuth(Section, frozen=True):

@@ -116,25 +116,32 @@ class _Tokens:
         return json_answer({"name": user.name, "groups": list(user.groups)})
 
     async def _issued(self, keys: Keys, claims: dict[str, Any], valid_s: float) -> web.Response:
-        def issued(view: View) -> str:
-            try:
-                return issue(view, keys, claims, int(time.time()), valid_s)
-            except NoSigningKey as error:
-                raise Problem(404, "Signing Key not found", str(error)) from error
-
-        await self._wait_for_key(keys)
-        # The mesh may have been created a moment ago, through another replica.
-        token = await self._context.resources.judged(issued)
+        token = await issued_token(self._context, keys, claims, valid_s)
         return web.Response(text=token, content_type="text/plain")
 
-    async def _wait_for_key(self, keys: Keys) -> None:
-        """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key."""
-        live, clock = informed(self._context), asyncio.get_running_loop().time
-        if keys.mesh or (keys == ZONE and is_federated(self._context.config, live.view)):
-            return
-        deadline = clock() + INDEX_WAIT_S
-        while not keys.exist(live.view) and clock() < deadline:
-            await live.wait_for(live.index + 1, deadline - clock())
+
+async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
+    """A new token. Raises Problem (404) without a signing key."""
+
+    def issued(view: View) -> str:
+        try:
+            return issue(view, keys, claims, int(time.time()), valid_s)
+        except NoSigningKey as error:
+            raise Problem(404, "Signing Key not found", str(error)) from error
+
+    await _wait_for_key(context, keys)
+    # The mesh may have been created a moment ago, through another replica.
+    return await context.resources.judged(issued)
+
+
+async def _wait_for_key(context: Context, keys: Keys) -> None:
+    """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key."""
+    live, clock = informed(context), asyncio.get_running_loop().time
+    if keys.mesh or (keys == ZONE and is_federated(context.config, live.view)):
+        return
+    deadline = clock() + INDEX_WAIT_S
+    while not keys.exist(live.view) and clock() < deadline:
+        await live.wait_for(live.index + 1, deadline - clock())
 
 
 class _Body:

@@ -26,7 +26,7 @@ from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
 from cp.problems import Problem
 
 USER = web.RequestKey("user", User)
-_OPEN = (Right.NOTHING, Right.JOIN_TOKEN)
+_OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.LOGIN)
 
 
 class Gate:

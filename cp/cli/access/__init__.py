@@ -1,0 +1,1 @@
+"""Commands that give and take away access: `login`, `logout`, `revoke`."""

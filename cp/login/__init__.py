@@ -1,0 +1,1 @@
+"""Logins of people by OpenID Connect: the provider says who somebody is, the settings in which groups."""

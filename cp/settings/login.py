@@ -1,0 +1,44 @@
+"""Checks of the settings for logins (`apiServer.authn.oidc`)."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from cp.settings.schema import ApiAuthn, Oidc
+
+_PATH = "apiServer.authn.oidc"
+
+
+def is_confidential(url: str) -> bool:
+    """Whether the network cannot read what is sent to a URL: it uses TLS, or leads to this machine."""
+    try:
+        parts = urlsplit(url)
+        host = parts.hostname or ""
+        if parts.scheme == "http":
+            return host == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+    return parts.scheme == "https" and bool(host)
+
+
+def login_errors(authn: ApiAuthn) -> Iterator[str]:
+    """One message for each error; none if nothing of the section is set."""
+    oidc = authn.oidc
+    if oidc == Oidc():
+        return
+    if not is_confidential(oidc.issuer):
+        yield f"{_PATH}.issuer: {oidc.issuer!r} must be the https URL of the provider"
+    if not oidc.client_id:
+        yield f"{_PATH}.clientId: must be the id of a client of the provider that may use the device flow"
+    if oidc.ca_cert_file and not Path(oidc.ca_cert_file).is_file():
+        yield f"{_PATH}.caCertFile: file does not exist: {oidc.ca_cert_file}"
+    if not oidc.mappings:
+        yield f"{_PATH}.mappings: must list who may log in, e.g. [{{group: platform, memberOf: [ops]}}]"
+    for position, mapping in enumerate(oidc.mappings):
+        if bool(mapping.group) == bool(mapping.user):
+            yield f"{_PATH}.mappings[{position}]: exactly one of group and user must be set"
+    if not (authn.tokens.enable_issuer and authn.tokens.validator.use_secrets):
+        yield f"{_PATH}: a login issues a token, so enableIssuer and useSecrets of apiServer.authn.tokens must be true"

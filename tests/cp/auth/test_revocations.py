@@ -1,0 +1,34 @@
+"""What a revocation list covers, and its text."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cp.auth.revocations import KEPT_S, Revocations, parse
+
+
+def test_a_list_that_was_written_by_hand() -> None:
+    assert parse(b" a, b\nname:c,,\n") == Revocations(frozenset({"a", "b", "name:c"}))
+    assert not parse(b",").covers({})
+
+
+@given(st.text(min_size=1))
+def test_no_name_can_add_or_change_other_entries(name: str) -> None:
+    written = Revocations().with_id("a", 7).with_id("b").with_name(name + ",expires:b:1", 9)
+    assert parse(written.encode()) == written
+
+
+def test_a_name_covers_earlier_tokens_also_within_one_second() -> None:
+    once = Revocations().with_name("jane", 100)
+    assert once.covers({"Name": "jane", "iat": 100}) and once.covers({"Name": "jane"})
+    assert not once.covers({"Name": "joe", "iat": 100})
+    new = {"Name": "jane", "iat": once.issue_time("jane", 100)}
+    assert not once.covers(new)
+    assert once.with_name("jane", 100).covers(new)
+
+
+def test_only_tokens_that_expired_long_ago_are_dropped() -> None:
+    known = Revocations().with_id("short", 100).with_id("unknown")
+    assert known.pruned(99 + KEPT_S) == known
+    assert known.pruned(100 + KEPT_S).encode() == b"unknown"

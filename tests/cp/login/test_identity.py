@@ -1,0 +1,68 @@
+"""ID tokens and claims that a sound provider never sends."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import jwt
+import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from msgspec.structs import replace
+
+from cp.auth.users import User
+from cp.login.identity import LoginRefused, mapped_user, verified_claims
+from cp.settings.schema import LoginMapping, Oidc
+
+NOW = 1_700_000_000
+KEY, OTHER = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
+KEYS = {"keys": [{"kty": "RSA"}, jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key(), as_dict=True)]}
+SETTINGS = Oidc(issuer="https://id.example", client_id="mesh", mappings=(LoginMapping("ops", "", ("a",)),))
+CLAIMS = {"iss": SETTINGS.issuer, "aud": "mesh", "sub": "1", "exp": NOW + 60}
+JANE = {"email": "jane@example.com", "email_verified": True, "groups": ["ops", "mesh-system:admin"]}
+
+
+def signed(**changed: Any) -> str:
+    return jwt.encode(CLAIMS | changed, KEY, "ES256")
+
+
+INVALID = {
+    "forged": (signed(sub="2").rpartition(".")[0] + "." + signed().rpartition(".")[2], "keys"),
+    "wrong key": (jwt.encode(CLAIMS, OTHER, "ES256"), "keys"),
+    "algorithm none": (jwt.encode(CLAIMS, None, "none"), "algorithm"),
+    "symmetric algorithm": (jwt.encode(CLAIMS, "s" * 32, "HS256"), "algorithm"),
+    "expired": (signed(exp=NOW - 61), "expired"),
+    "not yet valid": (signed(nbf=NOW + 61), "not valid yet"),
+    "without expiry": (signed(exp=None), "exp"),
+    "other issuer": (signed(iss="https://id"), "issuer"),
+    "other audience": (signed(aud="wiki"), "Audience"),
+    "other client": (signed(aud=["wiki", "mesh"], azp="wiki"), "another client"),
+}
+
+
+@pytest.mark.parametrize("name", INVALID)
+def test_invalid_id_tokens(name: str) -> None:
+    assert verified_claims(SETTINGS, signed(), KEYS, NOW) == CLAIMS
+    with pytest.raises(LoginRefused, match=INVALID[name][1]):
+        verified_claims(SETTINGS, INVALID[name][0], KEYS, NOW)
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"groups": "devops"},
+        {"groups": [""]},
+        {"groups": None},
+        {"email_verified": "false"},
+        {"email": "a\nb"},
+        {"email": 1},
+    ],
+)
+def test_claims_that_give_no_user(changed: dict[str, Any]) -> None:
+    assert mapped_user(SETTINGS, JANE) == User("oidc:jane@example.com", ("a",))
+    with pytest.raises(LoginRefused):
+        mapped_user(SETTINGS, JANE | changed)
+
+
+def test_no_account_has_the_name_of_the_administrator() -> None:
+    user = mapped_user(replace(SETTINGS, username_claim="sub"), {"sub": "mesh-system:admin", "groups": "ops"})
+    assert user == User("oidc:mesh-system:admin", ("a",))
