@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
@@ -135,13 +135,13 @@ class TokenWatch:
 
 
 def _affected(
-    view: View, secrets: Iterable[ResourceKey], keys: Keys, tokens: Iterable[WatchedToken]
+    view: View, secrets: Sequence[ResourceKey], keys: Keys, tokens: Iterable[WatchedToken]
 ) -> list[WatchedToken]:
     """The tokens that may be affected by these changed secrets."""
     names = {key.name for key in secrets if (key.kind, key.mesh) == (keys.kind, keys.mesh)}
     if any(name.startswith((keys.prefix, keys.public_prefix)) for name in names):
         return list(tokens)
-    if keys.revocations not in names:
+    if not any(key in secrets for key in keys.revocation_lists):
         return []
     revocations = revoked(view, keys)
     return [watched for watched in tokens if revocations.covers(watched.claims)]

@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cp.auth.private_keys import load_private_key
 from cp.auth.revocations import Revocations, name_in, parse
 from mesh.reader import Reader
+from mesh.resource import ResourceKey
 from raftstore.net.certificate_parts import private_pem
 
 KEY_BITS = 2048
@@ -61,6 +62,12 @@ class Keys:
     def public_prefix(self) -> str:
         """The name prefix of the public keys that a zone gets from Global."""
         return self.prefix.replace("-signing-key", "-signing-public-key")
+
+    @property
+    def revocation_lists(self) -> tuple[ResourceKey, ...]:
+        """The secrets that list revoked tokens. Users of Kuma keep that of a mesh in either kind of secret."""
+        own = ResourceKey(self.kind, self.mesh, self.revocations)
+        return (own, ResourceKey("GlobalSecret", "", self.revocations)) if self.mesh else (own,)
 
     def exist(self, reader: Reader) -> bool:
         """Whether there is at least one key."""
@@ -260,5 +267,5 @@ def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
 
 def revoked(reader: Reader, keys: Keys) -> Revocations:
     """The revoked tokens of this type."""
-    secret = reader.get(keys.kind, keys.mesh, keys.revocations)
-    return parse(secret.spec.value() if secret is not None else b"")
+    secrets = (reader.get(*key) for key in keys.revocation_lists)
+    return parse(b",".join(secret.spec.value() for secret in secrets if secret is not None))

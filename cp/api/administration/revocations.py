@@ -24,7 +24,7 @@ from cp.problems import Problem, bad_request
 from cp.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
 from mesh.registry import KINDS
-from mesh.resource import ResourceKey
+from mesh.resource import Resource, ResourceKey
 
 TITLE = "Could not revoke"
 # Some 13,000 ids; in base64, this fits a value of the log.
@@ -73,7 +73,9 @@ class _Lists:
         except msgspec.ValidationError as error:
             raise bad_request(str(error), TITLE) from None
         keys = asked.keys
-        context.access.authorize_resource(user_of(request, context), KINDS[keys.kind], _key_of(keys))
+        context.access.authorize_resource(
+            user_of(request, context), KINDS[keys.kind], keys.revocation_lists[0]
+        )
         if context.config.api_server.read_only:
             raise Problem(405, TITLE, "apiServer.readOnly is true: this control plane accepts no writes")
         if keys != USER and is_federated(context.config, context.live.view):
@@ -123,7 +125,7 @@ class _Lists:
                     await context.store.read_index(timeout_s=INDEX_WAIT_S), INDEX_WAIT_S
                 )
                 try:
-                    await context.resources.write([self._operation(keys, change)], origin)
+                    await context.resources.write(self._operations(keys, change), origin)
                 except Problem as problem:
                     if problem.status != 412:
                         raise
@@ -133,23 +135,24 @@ class _Lists:
             409, TITLE, f"write conflict: the list changed during all {WRITE_RACES_MAX} attempts; retry"
         )
 
-    def _operation(self, keys: Keys, change: Callable[[Revocations], Revocations]) -> PutOp:
+    def _operations(self, keys: Keys, change: Callable[[Revocations], Revocations]) -> list[PutOp]:
         view = self._context.live.view
         value = change(revoked(view, keys).pruned(time.time())).encode()
         if len(value) > LIST_BYTES_MAX:
             raise Problem(
                 409, TITLE, f"{keys.revocations} is full; rotate the signing key, then delete this secret"
             )
-        stored = view.get(*_key_of(keys))
-        document = {
-            "type": keys.kind,
-            "name": keys.revocations,
-            "labels": dict(stored.labels) if stored else {},
-            "data": base64.b64encode(value).decode(),
-        }
-        expect = Expect(version=stored.version) if stored else Expect(absent=True)
-        return PutOp(document | {"mesh": keys.mesh} if keys.mesh else document, expect=expect)
+        # Global writes both secrets of a mesh, for zones that run Kuma.
+        lists = keys.revocation_lists if self._context.config.mode == "global" else keys.revocation_lists[:1]
+        return [_replacing(key, view.get(*key), value) for key in lists]
 
 
-def _key_of(keys: Keys) -> ResourceKey:
-    return ResourceKey(keys.kind, keys.mesh, keys.revocations)
+def _replacing(key: ResourceKey, stored: Resource | None, value: bytes) -> PutOp:
+    document = {
+        "type": key.kind,
+        "name": key.name,
+        "labels": dict(stored.labels) if stored else {},
+        "data": base64.b64encode(value).decode(),
+    }
+    expect = Expect(version=stored.version) if stored else Expect(absent=True)
+    return PutOp(document | {"mesh": key.mesh} if key.mesh else document, expect=expect)

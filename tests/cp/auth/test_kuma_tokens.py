@@ -12,12 +12,13 @@ import pytest
 
 from cp.auth.tokens import USER, ZONE, unverified_claims
 from cp.up.client import Api
+from cp.up.scenario import until
 from dp.ports import free_ports
 from tests.cp.auth.endpoints import DELTA, MESH, REQUESTS, Endpoints, grpc_call, started, store
 from tests.cp.conftest import ApiFactory
 from tests.cp.test_token_life import ISSUER, REMOTE
 from tests.process.test_kuma_zones import kuma_process
-from tests.zones.peers import ControlPlane, path_of, program
+from tests.zones.peers import ControlPlane, linked, path_of, program
 
 pytestmark = pytest.mark.process
 
@@ -67,7 +68,7 @@ async def refusal(port: int, certificate: Path, token: str) -> str:
 
 
 @pytest.mark.parametrize("line", ["2", "3"])
-async def test_tokens_and_revocations_mean_the_same(make_api: ApiFactory, tmp_path: Path, line: str) -> None:
+async def test_tokens_mean_the_same(make_api: ApiFactory, tmp_path: Path, line: str) -> None:
     (port,), certificate = free_ports(1), tmp_path / "tls" / "server.pem"
     settings = {
         "KUMA_DP_SERVER_PORT": str(port),
@@ -111,14 +112,29 @@ async def test_tokens_and_revocations_mean_the_same(make_api: ApiFactory, tmp_pa
                         f"{address}/who-am-i", headers=REMOTE | {"Authorization": f"Bearer {ours}"}
                     ) as me:
                         assert (await me.json())["name"] == "jane"
-            token = await client.post(address, "/tokens/dataplane", {"mesh": "default", "validFor": "1h"})
-            for which in ({"name": "db"}, {"id": unverified_claims(token)["jti"]}):
-                await zone.call(
-                    "POST", "/tokens/revocations", {"type": "dataplane", "mesh": "default"} | which
-                )
-            await kuma.put((await zone.get(f"/meshes/default/secrets/{MESH.revocations}")).json)
-            async with asyncio.timeout(60):  # Kuma caches secrets
-                while "revoked" not in await refusal(port, certificate, token):
-                    await asyncio.sleep(0.2)
         finally:
             await process.kill()
+
+
+@pytest.mark.parametrize("line", ["2", "3"])
+async def test_a_zone_of_kuma_obeys_a_revocation_on_global(tmp_path: Path, line: str) -> None:
+    program(line)
+    async with linked(tmp_path, "raftmesh", east=line) as world:
+        top, east, client = world.top, world.zones["east"], world.top.client
+        server = (await client.get(east.address, "/config"))["dpServer"]
+        await east.until_has("Secret", f"{MESH.prefix}-1")
+        await east.put(dataplane(line))
+        token = await client.post(top.address, "/tokens/dataplane", {"mesh": "default", "validFor": "1h"})
+
+        async def is_admitted() -> bool:
+            return not await refusal(server["port"], Path(server["tlsCertFile"]), token)
+
+        async def is_revoked() -> bool:
+            return "revoked" in await refusal(server["port"], Path(server["tlsCertFile"]), token)
+
+        await until("the zone admits the token", is_admitted)
+        for which in ({"name": "db"}, {"id": unverified_claims(token)["jti"]}):
+            await client.post(
+                top.address, "/tokens/revocations", {"type": "dataplane", "mesh": "default"} | which
+            )
+        await until("the zone refuses it", is_revoked)

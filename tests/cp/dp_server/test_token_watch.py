@@ -120,6 +120,19 @@ def test_when_the_key_is_gone_all_that_it_signed_are_sent_away_a_few_at_a_time()
     run(work())
 
 
+def test_the_list_of_a_mesh_may_be_a_global_secret() -> None:
+    async def work() -> None:
+        world, given = World(), token()
+        wire = await world.connect(given)
+        data = base64.b64encode(
+            jwt.decode(given, options={"verify_signature": False})["jti"].encode()
+        ).decode()
+        world.put({"type": "GlobalSecret", "name": KEYS.revocations, "data": data})
+        assert ended(wire, "revoked")
+
+    run(work())
+
+
 def test_a_zone_ends_the_streams_of_a_key_that_global_has_removed() -> None:
     async def work() -> None:
         world = World()
