@@ -134,3 +134,14 @@ TRANSFER_RESUME_S = 60.0
 SNAPSHOTS_HELD = 4
 # Feed items that a worker has received and not yet read; more stay in the store.
 FEED_INBOX_ITEMS = 1_000
+
+# --- queries to all workers (raftstore/replica/queries.py) ---------------------------------
+# A query, or the answers of one replica: 32 ms of a 1 Gbit/s link, which heartbeats share.
+QUERY_BYTES_MAX = 4 * MIB
+# A link with more unsent bytes is left to Raft.
+QUERY_BACKLOG_BYTES_MAX = MIB
+# Queries of peers that a replica answers at once.
+QUERIES_MAX = 64
+# A peer waits for its workers, so it gets more time than they do.
+QUERY_WORKER_S = 2.0
+QUERY_PEER_S = 3.0

@@ -7,9 +7,9 @@ and their workers use their own store.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from raftstore.types import FeedItem, Outcome, Txn
 
@@ -83,3 +83,16 @@ class Store(Protocol):
     async def status(self) -> Status: ...
 
     async def close(self) -> None: ...
+
+
+@runtime_checkable
+class Workers(Protocol):
+    """All workers of all replicas, for state that is not in the log. An embedded store has only one, and lacks this."""
+
+    async def query_workers(self, query: bytes) -> Mapping[str, Sequence[bytes]]:
+        """For each member, the answers that its workers gave in time, with the caller's own. Raises Unavailable."""
+        ...
+
+    async def answer_queries(self, answer: Callable[[bytes], bytes]) -> None:
+        """Answer the queries of all workers until cancelled, also across restarts of the store."""
+        ...

@@ -5,6 +5,9 @@ connects again, with back-off and jitter. Both sides begin with one hello frame:
 
     {"protocol": 1, "cluster": id, "node": id of the sender, "to": id of the expected peer (client side only)}
 
+It also has "queries": true if the sender knows the frames of raftstore/replica/queries.py; older releases would
+disconnect at one.
+
 The certificate identifies a replica (raftstore/net/certificates.py), and the hello must match it. A connection is
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
 node, cluster or protocol is not the expected one, or if the bytes are not valid frames.
@@ -78,6 +81,7 @@ class Link(asyncio.Protocol):
         self.expected = expected  # the peer that this replica connects to
         self.peer: str | None = None  # set after a valid hello
         self.claimed: str | None = None  # the node id of the certificate
+        self.answers_queries = False
         self.received_at = self.sent_at = 0.0
         self.closed = asyncio.Event()
         self.where = "?"
@@ -160,6 +164,7 @@ class Link(asyncio.Protocol):
                 return False
             self._decoder.bytes_max = limits.PEER_FRAME_BYTES_MAX
             self.peer = self.claimed
+            self.answers_queries = isinstance(value, dict) and value.get("queries") is True
             self._owner.up(self)
         elif not self._owner.is_live(self):
             return False
@@ -234,6 +239,10 @@ class Transport:
     def connected(self, peer: str) -> bool:
         return peer in self._links
 
+    def answers_queries(self, peer: str) -> bool:
+        """Whether `peer` is connected, and has announced that it does."""
+        return peer in self._links and self._links[peer].answers_queries
+
     def backlog_bytes(self, peer: str) -> int:
         """Bytes that are not sent yet because `peer` reads slowly; 0 if it is not connected."""
         link = self._links.get(peer)
@@ -265,7 +274,13 @@ class Transport:
         return self._loop.time()
 
     def hello(self, to: str | None) -> dict[str, object]:
-        return {"protocol": PROTOCOL, "cluster": self._me.cluster_id, "node": self._me.node_id, "to": to}
+        return {
+            "protocol": PROTOCOL,
+            "cluster": self._me.cluster_id,
+            "node": self._me.node_id,
+            "to": to,
+            "queries": True,
+        }
 
     def check_identity(self, cluster_id: str, node_id: str, expected: str | None) -> None:
         """Check the identity of a verified certificate. Raises BadCertificate with the reason."""

@@ -17,6 +17,7 @@ from raftstore.net.transport import Transport
 from raftstore.port import Checksum, Status
 from raftstore.replica.core import ReplicaCore
 from raftstore.replica.operators import Operators
+from raftstore.replica.queries import Queries
 from raftstore.replica.startup import Opened, open_replica
 from raftstore.requests.reads_and_writes import ENDED
 from raftstore.settings import StoreConfig
@@ -66,13 +67,15 @@ class Replica:
         links: Links = self.transport or NoLinks()
         self.core = self.core_type(config, opened.storage, self._driver, links, self._ended)
         self.admin = Operators(self.core.admin, self.run)
+        self.queries = Queries(self.id, self.transport)
         self._subscriptions = Subscriptions(self.core.feed)
         # The core handles all events of the transport.
         self.peer_up, self.peer_down = self.core.peer_up, self.core.peer_down
         self.batch_end, self.fail = self.core.batch_end, self.core.fail
 
     def frame(self, peer: str, value: Value) -> None:
-        self.core.frame(peer, value)
+        if isinstance(value, dict) or not self.queries.frame(peer, value):
+            self.core.frame(peer, value)
 
     # --- Store ----------------------------------------------------------------------------
 
@@ -120,6 +123,7 @@ class Replica:
             return
         self._closed = True
         self.core.end()
+        self.queries.close()
         self._refuse_all()
         if self.transport is not None:
             await self.transport.close()

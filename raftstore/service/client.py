@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import count
 from typing import Any, cast
@@ -172,6 +172,22 @@ class SocketStore:
         for request in self._requests.values():
             self._fail(request, Unavailable("the store's client is closed"))
         self._requests.clear()
+
+    # --- Workers (see raftstore/port.py) ----------------------------------------------------------
+
+    async def query_workers(self, query: bytes) -> dict[str, tuple[bytes, ...]]:
+        return dict(await self._ask(next(self._numbers), ("query", query), limits.QUERY_PEER_S + 1))
+
+    async def answer_queries(self, answer: Callable[[bytes], bytes]) -> None:
+        while not self._closed:
+            async with aclosing(self._one_stream(("queries",))) as values:
+                async for value in values:
+                    match value:
+                        case (int(number), "query", bytes(query)):
+                            body = ("answer", number, answer(query))
+                            with suppress(StoreError):  # the worker that asked reports the missing answer
+                                await self._ask(next(self._numbers), body, limits.QUERY_WORKER_S)
+            await asyncio.sleep(RECONNECT_S)
 
     # --- administration ---------------------------------------------------------------------------
 

@@ -7,6 +7,8 @@ A connection then carries either requests, which are answered in any order:
     (id, "read", timeout_s)                   (id, "ok", index)
     (id, "status")                            (id, "ok", status)
     (id, "checksum")                          (id, "ok", (index, sum))
+    (id, "query", bytes)                      (id, "ok", {member: (bytes, ...)})
+    (id, "answer", number, bytes)             (id, "ok", None)
     (id, "transfer" | "add" | "promote" | ..., argument, ...)
                                               (id, "error", name, message, details)
 
@@ -17,6 +19,10 @@ or, after (id, "feed", after or None), the items of a feed, until either side cl
 or, after (id, "backup"), the chunks of a backup and an end:
 
     (id, "chunk", bytes)                      (id, "ok", "end")
+
+or, after (id, "queries"), the queries of all workers, each to be answered by an "answer" request:
+
+    (number, "query", bytes)
 
 There is no queue per reader: a slow reader has a position in the feed's list, and the socket's buffer applies
 back-pressure. Only the user of the process can open the socket (mode 0600), and that user can also read the data
@@ -133,6 +139,7 @@ class Connection(asyncio.Protocol):
         self._wire = None
         self._writable.set()
         self._service.closed(self)
+        self._replica.queries.workers.discard(self._pass_query)
         for task in self._tasks:
             task.cancel()
 
@@ -172,7 +179,27 @@ class Connection(asyncio.Protocol):
             case (int(number), "snapshot"):
                 self._spawn(self._do(number, self._replica.admin.snapshot()))
             case _:
+                self._query_request(value)
+
+    def _query_request(self, value: Value) -> None:
+        match value:
+            case (int(number), "query", bytes(query)):
+                self._spawn(self._do(number, self._query(query)))
+            case (int(), "queries"):
+                self._replica.queries.workers.add(self._pass_query)
+            case (int(number), "answer", int(asked), bytes(answer)):
+                self._replica.queries.answered(asked, answer)
+                self._answer(number, None)
+            case _:
                 raise FrameError("unknown request")
+
+    async def _query(self, query: bytes) -> object:
+        members = (await self._replica.status()).members
+        return await self._replica.queries.ask((member.id for member in members), query)
+
+    def _pass_query(self, number: int, query: bytes) -> None:
+        if self._writable.is_set():
+            self._send((number, "query", query))
 
     def _submit(self, number: int, timeout_s: float, txn: bytes) -> None:
         try:
