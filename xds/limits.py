@@ -115,3 +115,10 @@ PATCH_VALUES_WRITTEN_MAX = 20_000
 
 # Characters of one Envoy resource in a MeshProxyPatch, for the same reason. Scripts are the longest.
 PATCH_CHARS_MAX = 256 << 10
+
+# A load report: about 100 bytes per cluster. The first one is counted with its node, which may contain a Dataplane.
+LOAD_REPORT_BYTES_MAX = 2 << 20
+# After each load report; shorter than any interval that proxies are told.
+LOAD_REPORT_PAUSE_S = 0.25
+# For proxies whose reports are not wanted: Envoy cannot be told to stop.
+LOAD_UNWANTED_INTERVAL_S = 3600.0

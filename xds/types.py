@@ -43,3 +43,7 @@ class Delta(NamedTuple):
 
 # type URL -> resource name -> resource: everything one proxy should have.
 Snapshot = Mapping[str, Mapping[str, Encoded]]
+
+
+LATENCY_METRIC = "named_metrics.latency_us"
+"""The name under which load reports contain latencies (xds/envoy/messages/latency.py)."""

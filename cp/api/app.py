@@ -28,7 +28,7 @@ from cp.api.administration import (
 )
 from cp.api.administration.gui import path_of as gui_path
 from cp.api.context import CONTEXT, Context
-from cp.api.inspection import envoy_admin, explain, insights, inspect, proxy_config, streams
+from cp.api.inspection import envoy_admin, explain, insights, inspect, proxy_config, streams, traffic
 from cp.api.requests.auth import Gate
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
@@ -53,6 +53,7 @@ ROUTES = (
     global_link.routes,
     takeover.routes,
     streams.routes,
+    traffic.routes,
     history.routes,
     transactions.routes,
     tokens.routes,

@@ -18,6 +18,7 @@ from cp.limits import WATCHES_MAX
 from cp.metrics import Metrics
 from cp.proxy_lifecycle.connections import Connections
 from cp.settings.schema import Config
+from cp.traffic.service import Traffic
 from cp.view.live import LiveView
 from cp.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
@@ -36,6 +37,7 @@ class Context:
     user_tokens: Verifier
     access: Access
     view_check: ViewCheck
+    traffic: Traffic
     tokens: TokenWatch
     documents: Documents = field(default_factory=Documents)
     messages: Messages = field(default_factory=Messages)

@@ -89,6 +89,11 @@ _SERVICES = (
     query("name", TEXT, "a part of the name"),
     query("type", TEXT, "internal, external, gateway_delegated, gateway_builtin; several with commas"),
 )
+_EDGE = obj({"mesh": TEXT, "source": ANYTHING, "destination": ANYTHING, "protocol": TEXT, "lastSeen": TIME})
+_COVERAGE = obj({"requestedSeconds": NUMBER, "observedSeconds": NUMBER})
+_WARNED = {"warnings": array(TEXT)}
+_OF_SERVICE = (query("mesh", TEXT, "only this mesh"), query("service", TEXT, "only calls from and to it"))
+_SINCE = query("since", TEXT, "how far to look back, at most 31d (default: 7d)")
 _INCLUDE_CHANGES = query("include", one_of("changes"), "list the changed fields")
 
 OPERATIONS: dict[str, Spec] = {
@@ -376,6 +381,42 @@ OPERATIONS: dict[str, Spec] = {
         body=obj({"id": TEXT}),
     ),
     # --- proxies ----------------------------------------------------------------------
+    "GET /traffic": _op(
+        "inspection",
+        "Requests, errors and connections per second between services, from all replicas",
+        json(
+            obj(
+                {"time": TIME, "proxies": NUMBER, "edges": array(_EDGE), "inbounds": array(ANYTHING)}
+                | _WARNED
+            )
+        ),
+        parameters=(
+            *_OF_SERVICE,
+            query(
+                "window", _DURATION, "of the means, at most 1h (default: 1m); below 1m: the newest reports"
+            ),
+            query("at", TIME, "the end of the window, within the last hour"),
+            query("series", FLAG, "add the rates of each minute of the last hour"),
+            query("live", FLAG, "make proxies report more often for a minute"),
+        ),
+    ),
+    "GET /traffic/calls": _op(
+        "inspection",
+        "Which services called which in the last days",
+        json(obj({"calls": array(_EDGE), "coverage": _COVERAGE} | _WARNED)),
+        parameters=(*_OF_SERVICE, _SINCE),
+    ),
+    "GET /traffic/suggestions": _op(
+        "inspection",
+        "Documents that allow the calls of the last days, and no others",
+        json(obj({"items": array(ANYTHING), "notes": array(TEXT), "coverage": _COVERAGE} | _WARNED)),
+        parameters=(
+            query("type", one_of("reachable-backends", "permissions"), "what to suggest")
+            | {"required": True},
+            query("mesh", TEXT, "the mesh (default: default)"),
+            _SINCE,
+        ),
+    ),
     "GET /xds/streams": _op(
         "inspection",
         "The proxies connected to this worker",

@@ -123,6 +123,9 @@ _TABLE = {
         GET /zone-links
         GET /zone-links/{{zone}}
         GET /xds/streams
+        GET /traffic
+        GET /traffic/calls
+        GET /traffic/suggestions
         GET /global-insight
         GET /global-insights
         GET /service-insights
@@ -169,6 +172,7 @@ OTHER_PORTS = (
     ),
     ("5678", "`POST /bootstrap`", "a dataplane or zone token"),
     ("5678", "aggregated discovery (xDS), both protocols", "a dataplane or zone token, for the whole stream"),
+    ("5678", "load reports (LRS)", "a dataplane token, for the whole stream"),
     ("5678", "health discovery (HDS)", "a dataplane or zone token, for the whole stream"),
     (
         "5680",

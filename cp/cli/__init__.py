@@ -44,6 +44,8 @@ COMMANDS: tuple[tuple[str, str], ...] = (
     ("lint", "cp.cli.resources.lint"),
     ("inspect", "cp.cli.inspection.inspect"),
     ("explain", "cp.cli.inspection.explain"),
+    ("top", "cp.cli.inspection.top"),
+    ("suggest", "cp.cli.inspection.suggest"),
     ("generate", "cp.cli.operations.generate"),
     ("login", "cp.cli.access.login"),
     ("logout", "cp.cli.access.login"),

@@ -46,6 +46,7 @@ from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
 from xds.config_source import Admission, AdmitAll, NodeInfo, StreamRefused
+from xds.envoy.inputs.facts import LATENCY_FEATURE
 
 PORT_MAX = 65535
 CP_ADDRESSES_MAX = 64
@@ -87,6 +88,8 @@ class Settings:
     admin_socket: bool = True
     admin_access_log: str = "/dev/null"
     hds: bool = True
+    load_reports: bool = False
+    latency: bool = False
     dp_token_required: bool = True
     zone_token_required: bool = True
     reloadable_tokens: bool = False
@@ -140,6 +143,7 @@ class Bootstrap:
         resource = await self._resource(request, proxy_type)
         admin_port = self._admin_port(resource)
         addresses = self._addresses(request)
+        latency = (LATENCY_FEATURE,) if self._settings.latency else ()
         parameters = Parameters(
             mesh=resource.mesh,
             name=resource.name,
@@ -148,11 +152,12 @@ class Bootstrap:
             ca_pem=self._ca(request, addresses[0][0]),
             proxy_type=proxy_type,
             workdir=request.workdir or "",
-            features=features_of(request.features or (), request.release),
+            features=features_of(request.features or (), request.release) + latency,
             token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
             token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",
             admin=self._admin(request, admin_port),
             hds=self._settings.hds,
+            load_reports=self._settings.load_reports and proxy_type == SIDECAR,
             connect_timeout=self._settings.connect_timeout,
             builtin_gateway=proxy_type == SIDECAR and resource.spec.is_builtin_gateway,
             gateway_connections_max=self._settings.gateway_connections_max,

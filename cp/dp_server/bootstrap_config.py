@@ -1,7 +1,8 @@
 """The bootstrap configuration of an Envoy: a pure function from parameters to YAML.
 
-It is identical to that of Kuma 2.14, byte for byte, because proxies, scripts and people read it. The only
-addition: if the data-plane runner lists several control planes, all of them become endpoints of the ADS
+It is identical to that of Kuma 2.14, byte for byte, because proxies, scripts and people read it. There are two
+additions. With `traffic.enabled`, Envoy sends load reports (ADR 47).
+And if the data-plane runner lists several control planes, all of them become endpoints of the ADS
 cluster, so that Envoy can fail over, and HTTP/2 keep-alives detect a dead one.
 """
 
@@ -80,6 +81,7 @@ class Parameters:
     token_path: str = ""
     admin: Admin | None = None
     hds: bool = True
+    load_reports: bool = False
     connect_timeout: str = "1s"
     builtin_gateway: bool = False
     gateway_connections_max: int = 50_000
@@ -120,6 +122,8 @@ def build(p: Parameters) -> dict[str, Any]:
     }
     if p.hds:
         config["hdsConfig"] = _api_config(p, "GRPC")
+    if p.load_reports:
+        config["clusterManager"] = {"loadStatsConfig": _api_config(p, "GRPC")}
     if p.admin is not None:
         config["admin"] = _admin(p.admin)
     overload = _overload(p)

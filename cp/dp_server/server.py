@@ -27,6 +27,7 @@ from mesh.resource import Resource
 from raftstore.port import Store
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.server.ads_server import AdsServer
+from xds.server.load_reports import LoadSink
 from xds.server.stream_admission import Gate
 
 
@@ -44,6 +45,7 @@ class Proxies:
         instance: str,
         number: int,
         issued: CertificateOf,
+        loads: LoadSink | None = None,
     ) -> None:
         self._config = config
         self._live = live
@@ -87,6 +89,7 @@ class Proxies:
             authentication=self._admission,
             has_valid_token=self._admission.has_valid_token,
             health=self._health,
+            loads=loads,
             watch_token=self._tokens.watching,
         )
         self._server: DpServer | None = None
@@ -123,6 +126,8 @@ class Proxies:
             admin_socket=params.envoy_admin_unix_socket,
             admin_access_log=params.admin_access_log_path,
             hds=server.hds.enabled,
+            load_reports=self._config.traffic.enabled,
+            latency=self._config.traffic.latency,
             dp_token_required=server.authn.dp_proxy.type != "none",
             zone_token_required=server.authn.zone_proxy.type != "none",
             reloadable_tokens=server.authn.enable_reloadable_tokens,

@@ -41,6 +41,8 @@ from cp.proxy_lifecycle.removal import remove_departed
 from cp.reconciliation.provisioning import Provisioner
 from cp.settings.ports import Unusable
 from cp.settings.schema import Config
+from cp.traffic.metrics import TrafficMetrics
+from cp.traffic.service import Traffic
 from cp.view.live import LiveView
 from cp.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
@@ -48,7 +50,7 @@ from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
 from mesh.admission.effects import stored_without_effect
 from mesh.view import View
-from raftstore.port import Store
+from raftstore.port import Store, Workers
 from xds.envoy.inputs.identity_provider import IdentityProvider
 from xds.envoy.limits import LINGER_S
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -70,6 +72,8 @@ class Worker:
         generate: bool = True,
     ) -> None:
         self.config = config
+        workers = store if isinstance(store, Workers) else None
+        self.traffic = Traffic(config, lambda: self.live.view, workers, number)
         self.store = store
         self.number = number
         self.metrics = Metrics()
@@ -85,6 +89,7 @@ class Worker:
             verifier(config.api_server.authn.tokens.validator, "apiServer.authn.tokens.validator"),
             Access(config, self.live),
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
+            self.traffic,
             tokens=TokenWatch(self.live),
             connections=self.connections,
         )
@@ -107,6 +112,8 @@ class Worker:
         while not await self.live.wait_for(0, 10.0):
             log.info("view: waiting for the feed of the store")
         log.info("view: complete at index %d with %d resources", self.live.index, len(self.live.view))
+        if not self.traffic.unavailable:
+            self._collect_traffic()
         await self._serve_api(unix_sockets[self.number] if unix_sockets else "")
         if self.number == 0:
             await self._serve_diagnostics(unix_sockets)
@@ -162,6 +169,12 @@ class Worker:
 
     # --- services -------------------------------------------------------------------------
 
+    def _collect_traffic(self) -> None:
+        zone, edges_max = self.config.multizone.zone.name, self.config.traffic.metrics_edges
+        self.metrics.registry.register(TrafficMetrics(self.traffic.collector, zone, edges_max))
+        self.traffic.start(self.background)
+        self._stops.append(self.traffic.save)
+
     async def _serve_api(self, unix_socket: str) -> None:
         api = self.config.api_server
         runner = web.AppRunner(
@@ -212,6 +225,7 @@ class Worker:
             self.context.instance,
             self.number,
             issuer.issued,
+            loads=None if self.traffic.unavailable else self.traffic.collector,
         )
         server = self.config.dp_server
         opened = self._open(server.interface, server.port, "dpServer.port")

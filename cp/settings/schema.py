@@ -265,6 +265,20 @@ class Hds(Section, frozen=True):
     check_defaults: CheckDefaults = CheckDefaults()
 
 
+class Traffic(Section, frozen=True):
+    """Load reports of proxies, from which `GET /traffic`, `top`, `suggest` and `plan` know who calls whom.
+
+    enabled, latency: are part of the bootstrap, so they reach a proxy when its Envoy starts. latency: also report the
+    mean time to the response. report_interval: while no user watches. metrics_edges: how many pairs of caller and
+    destination each worker publishes to Prometheus.
+    """
+
+    enabled: bool = True
+    latency: bool = False
+    report_interval: Annotated[float, Meta(ge=1, le=300, extra={"duration": True})] = 30.0
+    metrics_edges: Annotated[int, Meta(ge=0, le=20_000)] = 1_000
+
+
 class DpLimits(Section, frozen=True):
     """connections_per_address: with 0, one address can use at most half of the process's file descriptors."""
 
@@ -482,6 +496,7 @@ class Config(Section, frozen=True):
     bootstrap_server: BootstrapServer = BootstrapServer()
     xds_server: XdsServer = XdsServer()
     monitoring_assignment_server: MonitoringAssignmentServer = MonitoringAssignmentServer()
+    traffic: Traffic = Traffic()
     runtime: Runtime = Runtime()
     proxy: ProxySettings = ProxySettings()
     mesh_service: MeshServiceSettings = MeshServiceSettings()

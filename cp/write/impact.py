@@ -29,6 +29,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from raftstore.errors import Compacted
 from xds.config_source import NodeInfo
+from xds.envoy.explain.paths import Paths
 from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
 from xds.types import Delta
 
@@ -53,10 +54,14 @@ class ProxyChange(NamedTuple):
 
 
 class Impact(NamedTuple):
-    """Changed proxies, in the order of their keys. left_out: number of proxies that were not examined."""
+    """Changed proxies, in the order of their keys. left_out: number of proxies that were not examined.
+
+    paths: of calls, before and after the change, if they were asked for and a proxy changes.
+    """
 
     proxies: tuple[ProxyChange, ...]
     left_out: int
+    paths: tuple[Paths, Paths] | None = None
 
 
 @dataclass
@@ -96,7 +101,7 @@ class Derivation:
         """Move to a newer view; `keys` are those written in between."""
         self._move(view, [(key, view.get(*key)) for key in keys])
 
-    def impact(self, changes: Sequence[Change], meshes: Iterable[str]) -> Impact:
+    def impact(self, changes: Sequence[Change], meshes: Iterable[str], with_paths: bool = False) -> Impact:
         """What `changes` would change for the proxies of these meshes."""
         self._meshes.update(meshes)
         base = self.view
@@ -107,12 +112,23 @@ class Derivation:
         self._move(after, changes)
         forward = self._take_all()
         added = self._added(after, changes)
+        paths = self._paths() if with_paths and forward else None
         self._move(base, back)
         found = _compared(forward, self._take_all())
         gone = [
             ProxyChange(key, "remove", ()) for key, new in changes if new is None and key in self._followed
         ]
-        return Impact(tuple(sorted([*found, *added, *gone])), left_out)
+        return Impact(tuple(sorted([*found, *added, *gone])), left_out, paths and (self._paths(), paths))
+
+    def paths(self, meshes: Iterable[str]) -> Paths:
+        """The paths of calls between the proxies of these meshes."""
+        self._meshes.update(meshes)
+        self._follow()
+        return self._paths()
+
+    def _paths(self) -> Paths:
+        streams = (each.stream for key, each in self._followed.items() if key.kind == "Dataplane")
+        return Paths(self._source.engine, (each.proxy.query for each in streams if each is not None))
 
     def _move(self, view: View, changes: Sequence[Change]) -> None:
         _, differing = self.view.with_changes(view.index, changes)
@@ -213,7 +229,7 @@ class Impacts:
         self._derivation: Derivation | None = None
         self._forget: asyncio.TimerHandle | None = None
 
-    async def of(self, view: View, changes: Sequence[Change]) -> Impact:
+    async def of(self, view: View, changes: Sequence[Change], *, with_paths: bool = False) -> Impact:
         """The impact of `changes` to `view`, which is one of the live view's. Raises what a derivation raises."""
         async with self._lock:
             if self._forget is not None:
@@ -221,7 +237,7 @@ class Impacts:
             try:
                 derivation = await self._at(view)
                 meshes = meshes_of(view, (key for key, _ in changes))
-                found = await asyncio.to_thread(derivation.impact, changes, meshes)
+                found = await asyncio.to_thread(derivation.impact, changes, meshes, with_paths)
             except BaseException:
                 self._derivation = None  # it may be halfway between two views
                 raise

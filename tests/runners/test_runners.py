@@ -165,8 +165,18 @@ async def drain(world: World) -> None:
         assert await exit_status(trial.client.process, STEP_S) == 0, trial.client.process.log_tail()
 
 
+async def reports_load(world: World, trial: Trial) -> None:
+    async def is_on_the_map() -> bool:
+        await world.call(trial, "/")
+        edges = (await world.api.get(world.plane.api, "/traffic?live=true"))["edges"]
+        return any(each["source"]["name"] == trial.client.name and each["rate"] for each in edges)
+
+    if world.name == "raftmesh":
+        await until(f"the calls of {trial.client.name} are reported", is_on_the_map, STEP_S)
+
+
 ROWS: list[Callable[[World, Trial], Awaitable[None]]] = [
-    is_ready, has_traffic, has_names, has_metrics, has_telemetry, has_probes, refuses_tokens
+    is_ready, has_traffic, has_names, has_metrics, has_telemetry, has_probes, refuses_tokens, reports_load
 ]  # fmt: skip
 
 

@@ -9,7 +9,7 @@ grpc_wakeup.py; another transport has to provide `send` and `end`, and to call `
     ...
     await server.stop()
 
-Health streams (HDS) use this port as well: see xds/server/health.py.
+Health streams (HDS) and load reports (LRS) use this port as well: see health.py and load_reports.py.
 
 The options below change defaults of gRPC that lose proxies in a reconnect storm: it refuses streams beyond 1,000
 that wait to be accepted, and cancels those that waited for 30 s; and it closes connections that ping "too often".
@@ -54,6 +54,7 @@ from xds.protocol.sotw import SotwSession
 from xds.server.doubts import Doubts
 from xds.server.grpc_wakeup import Moved, unblock
 from xds.server.health import HealthSource, HealthStreams
+from xds.server.load_reports import LoadSink, LoadStreams
 from xds.server.pacing import Pacer
 from xds.server.quota import Quota, too_many
 from xds.server.relayed_address import client_of
@@ -67,6 +68,8 @@ DELTA_METHOD = "DeltaAggregatedResources"
 SOTW_METHOD = "StreamAggregatedResources"
 HEALTH_SERVICE = "envoy.service.health.v3.HealthDiscoveryService"
 HEALTH_METHOD = "StreamHealthCheck"
+LOAD_SERVICE = "envoy.service.load_stats.v3.LoadReportingService"
+LOAD_METHOD = "StreamLoadStats"
 STOPPING = "the control plane is stopping"
 
 OPTIONS = (
@@ -137,6 +140,7 @@ class AdsServer:
         authentication: Admission | None = None,
         has_valid_token: HasValidToken = _always,
         health: HealthSource | None = None,
+        loads: LoadSink | None = None,
         watch_token: WatchToken = unwatched,
     ) -> None:
         """has_valid_token: whether the headers of a stream contain a valid token, whose ever it is. If not, the
@@ -144,6 +148,7 @@ class AdsServer:
         authentication: says whose a stream is without any effect; asked before a stream joins the queue of those
         that wait to be admitted, and for health streams.
         health: which health checks proxies run; none by default.
+        loads: receives load reports; without one, proxies are told to report nothing.
         watch_token: for the streams of which observers are not notified.
         """
         self._freshness = freshness
@@ -154,6 +159,7 @@ class AdsServer:
         self._health = HealthStreams(
             authentication or self._admission, first_request_timeout, health, watch_token
         )
+        self._loads = LoadStreams(authentication or self._admission, first_request_timeout, loads)
         self._authentication = authentication if authentication is not None else AdmitAll()
         self._has_valid_token = has_valid_token
         self._quota = Quota()
@@ -187,10 +193,12 @@ class AdsServer:
             SOTW_METHOD: grpc.stream_stream_rpc_method_handler(self._handler(SotwSession)),
         }
         health = {HEALTH_METHOD: grpc.stream_stream_rpc_method_handler(self._serve_health)}
+        loads = {LOAD_METHOD: grpc.stream_stream_rpc_method_handler(self._serve_loads)}
         self._server.add_generic_rpc_handlers(
             (
                 grpc.method_handlers_generic_handler(SERVICE, handlers),
                 grpc.method_handlers_generic_handler(HEALTH_SERVICE, health),
+                grpc.method_handlers_generic_handler(LOAD_SERVICE, loads),
             )
         )
         try:
@@ -208,6 +216,7 @@ class AdsServer:
         """
         self._stopping.set()
         self._health.end("UNAVAILABLE", STOPPING)
+        self._loads.end("UNAVAILABLE", STOPPING)
         await self._drain(grace / 2)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(grace / 2):
@@ -257,6 +266,15 @@ class AdsServer:
             await context.abort(grpc.StatusCode.UNAVAILABLE, STOPPING)
         try:
             await self._health.serve(requests, _headers(context), client_of(context.peer()), context.write)
+        except StreamRefused as refused:
+            await context.abort(grpc.StatusCode[refused.code], refused.detail)
+
+    async def _serve_loads(self, requests: AsyncIterator[bytes], context: Any) -> None:
+        if self._stopping.is_set():
+            await context.abort(grpc.StatusCode.UNAVAILABLE, STOPPING)
+        try:
+            # Not by `requests`, which keeps the last message while it waits for the next.
+            await self._loads.serve(context.read, _headers(context), client_of(context.peer()), context.write)
         except StreamRefused as refused:
             await context.abort(grpc.StatusCode[refused.code], refused.detail)
 

@@ -53,6 +53,11 @@ def may_see(request: web.Request, context: Context, kind: Kind, key: ResourceKey
     return True
 
 
+def may_see_proxies(request: web.Request, context: Context, mesh: str) -> bool:
+    """Whether this request's user may read all Dataplanes of a mesh, and so their traffic."""
+    return may_see(request, context, KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
+
+
 def sees_keys(request: web.Request, context: Context) -> SeesKeys:
     """The function that decides whether key material in a readable resource is shown to this request's user: only if
     they may read the Secrets of its mesh, too. For a Secret itself, the right to read it suffices."""

@@ -1,12 +1,13 @@
 """`POST /transactions?dryRun=true`: what a transaction would change, without writing it.
 
 The transaction is planned as for a write: the same checks, errors, labels and default policies. The response has
-each resource with its changed fields, and each proxy with the Envoy resources that would change. Lists are
-limited; `…Total` has the full count.
+each resource with its changed fields, and each proxy with the Envoy resources that would change, and the calls
+of the last days that would fail (ADR 48). Lists are limited; `…Total` has the full count.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from typing import Any
 
@@ -14,13 +15,19 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
-from cp.api.requests.kinds import allowed_for, may_see
+from cp.api.requests.kinds import allowed_for, may_see, may_see_proxies
+from cp.api.requests.parameters import flag
 from cp.http.answers import json_answer
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
-from cp.problems import bad_parameter
+from cp.traffic.coverage import gaps
+from cp.traffic.edges import Query
+from cp.traffic.ended_calls import ended_calls
+from cp.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
+from cp.traffic.reachability import Reachability
+from cp.traffic.summary import Summary
 from cp.write.denied_traffic import with_warnings
 from cp.write.field_diff import field_changes
-from cp.write.impact import Impact, Impacts, ProxyChange
+from cp.write.impact import Impact, Impacts, ProxyChange, meshes_of
 from cp.write.operations import Operation
 from cp.write.planner import Plan, plan
 from mesh.documents.codec import to_document
@@ -31,14 +38,6 @@ from raftstore.types import DeleteScope, Key
 
 Json = dict[str, Any]
 ON_GLOBAL = "on Global, the configuration of proxies is unknown; their zones derive it"
-
-
-def flag(request: web.Request, name: str, *, otherwise: bool) -> bool:
-    """A query parameter that is true or false. Raises Problem."""
-    text = request.query.get(name, str(otherwise).lower())
-    if text not in ("true", "false"):
-        raise bad_parameter(name, f"{text[:40]!r} is not allowed; allowed: true, false")
-    return text == "true"
 
 
 class DryRuns:
@@ -61,7 +60,9 @@ class DryRuns:
             "results": list(self._results(request, view, made, changes)),
         }
         if with_proxies:
-            body |= await self._proxies(view, [change for change in changes if _differs(view, change)])
+            body |= await self._proxies(
+                request, view, made.view, [change for change in changes if _differs(view, change)]
+            )
         return json_answer(body)
 
     def _results(self, request: web.Request, view: View, made: Plan, changes: list[Change]) -> Iterable[Json]:
@@ -76,12 +77,30 @@ class DryRuns:
             elif key in asked:  # the right to write without that to read: the outcome, without the content
                 yield item | {"changes": []}
 
-    async def _proxies(self, view: View, changes: list[Change]) -> Json:
+    async def _proxies(self, request: web.Request, view: View, after: View, changes: list[Change]) -> Json:
         if self._context.config.mode == "global":
             return {"proxies": [], "proxiesTotal": 0, "proxiesReason": ON_GLOBAL}
         if not changes:
             return {"proxies": [], "proxiesTotal": 0}
-        return _impact(await self._impacts.of(view, changes))
+        context, traffic = self._context, self._context.traffic
+        seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0))
+        meshes = meshes_of(view, (key for key, _ in changes))
+        meshes = {mesh for mesh in meshes if may_see_proxies(request, context, mesh)}
+        seen.keep_meshes(meshes.__contains__)
+        impact = await self._impacts.of(view, changes, with_paths=bool(seen.edges))
+        return _impact(impact) | await asyncio.to_thread(self._calls, seen, meshes, impact, view, after)
+
+    def _calls(self, seen: Summary, meshes: set[str], impact: Impact, view: View, after: View) -> Json:
+        zone, ended = self._context.config.multizone.zone.name, []
+        if impact.paths is not None:
+            old, new = impact.paths
+            ended = ended_calls(seen, Reachability(view, old, zone), Reachability(after, new, zone), zone)
+        body: Json = {"endedCalls": ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(ended)}
+        if any(each.op != "add" for each in impact.proxies) and (
+            why := "; ".join(gaps(seen, view, meshes, zone))
+        ):
+            body["endedCallsReason"] = why
+        return body
 
 
 def changes_of(view: View, made: Plan) -> Iterable[Change]:

@@ -17,8 +17,9 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.kinds import allowed_for
+from cp.api.requests.parameters import flag
 from cp.api.resources.crud import origin_of
-from cp.api.resources.dry_run import DryRuns, flag
+from cp.api.resources.dry_run import DryRuns
 from cp.http.answers import json_answer
 from cp.http.headers import INDEX_HEADER
 from cp.http.request_body import read_documents

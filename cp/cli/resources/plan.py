@@ -7,6 +7,7 @@ which Envoy resources of which proxies would change.
         ~ spec.to[0].default.connectionTimeout: "1s" -> "2s"
     2 proxies would change:
         default/web: ~ Cluster backend
+    warning: calls from web to backend would be denied (12.5 requests/s)
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ def dry_run(client: Client, operations: list[Operation]) -> Answer:
 
 def show(answer: Answer) -> None:
     """Print a plan, with colours on a terminal."""
-    for line in [*results_lines(answer["results"]), *proxy_lines(answer)]:
+    for line in [*results_lines(answer["results"]), *proxy_lines(answer), *call_lines(answer)]:
         print(coloured(line))
 
 
@@ -114,3 +115,13 @@ def proxy_lines(answer: Answer) -> Iterator[str]:
         yield f"    and {total - len(proxies)} more"
     if reason := answer.get("proxiesReason"):
         yield f"changes of proxies are unknown: {reason}"
+
+
+def call_lines(answer: Answer) -> Iterator[str]:
+    """The calls of the last days that would fail, and why there may be others."""
+    calls = answer.get("endedCalls") or []
+    yield from (f"warning: {each['message']}" for each in calls)
+    if (more := answer.get("endedCallsTotal", 0) - len(calls)) > 0:
+        yield f"warning: {more} more calls would fail"
+    if reason := answer.get("endedCallsReason"):
+        yield f"not all calls were checked: {reason}"

@@ -24,6 +24,7 @@ Pairs = tuple[tuple[str, str], ...]
 # Unix sockets have paths of at most 107 bytes; Kuma cuts what comes before ".sock" here.
 SOCKET_STEM_CHARS_MAX = 98
 READINESS_SOCKET = "kuma-readiness-reporter.sock"
+LATENCY_FEATURE = "feature-latency-reports"
 HTTP_PROTOCOLS = frozenset({"http", "http2", "grpc"})
 KNOWN_PROTOCOLS = HTTP_PROTOCOLS | {"tcp", "kafka"}
 
@@ -143,6 +144,11 @@ class Client:
         """
         free = self.free_admin_port or (bool(self.admin_socket) and own_port != 0)
         return free or address != self.admin_address
+
+    @property
+    def latency(self) -> bool:
+        """Whether its load reports contain latencies: its bootstrap was made with `traffic.latency`."""
+        return LATENCY_FEATURE in self.features
 
     @property
     def reuse_port(self) -> bool:

@@ -32,6 +32,14 @@ class Identity(NamedTuple):
     provider: str = ""
     spiffe_id: str = ""
 
+    @property
+    def uris(self) -> list[str]:
+        """The URIs in the certificate: its SPIFFE ID, or one for each service and one for each tag."""
+        if self.spiffe_id:
+            return [self.spiffe_id]
+        services = [f"spiffe://{self.mesh}/{service}" for service in self.services]
+        return services + [f"kuma://{tag}/{value}" for tag, value in self.tags]
+
 
 class IdentityHandle(Protocol):
     """The secrets of one proxy while it is connected."""

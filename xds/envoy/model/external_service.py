@@ -12,7 +12,7 @@ from xds.envoy.inputs.policy_config import KindConfigs
 class External:
     """What the cluster of an external service depends on, except its secrets.
 
-    name: of the cluster. service: stored name.
+    name: of the cluster. service: stored name. latency: whether it is measured.
     """
 
     name: str
@@ -23,3 +23,4 @@ class External:
     system_ca: str = ""
     configs: KindConfigs = ()
     client_tags: Pairs = ()
+    latency: bool = False

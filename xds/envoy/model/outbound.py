@@ -21,7 +21,7 @@ class Backend:
 
     http2: None if it does not carry requests. configs: of the kinds that configure clusters. tls_config: MeshTLS of
     the client, which determines versions and ciphers for both directions. client_tags: tags of the client that health
-    checks contain. remote: whether other zones may have endpoints.
+    checks contain. remote: whether other zones may have endpoints. latency: whether it is measured.
     """
 
     name: str
@@ -33,6 +33,7 @@ class Backend:
     tls_config: KindConfigs = ()
     client_tags: Pairs = ()
     remote: bool = False
+    latency: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +44,7 @@ class Outbound:
     client that requests contain, for servers that inject faults by tags. splits: destinations of a TCP route,
     None without one. proxy: configs for the client as a whole. kafka: whether Kafka messages are counted, which this
     Envoy supports. dynamic_routes: routes are a separate resource with the name of the listener (ADR 5).
+    latency: whether its clusters measure it.
     """
 
     name: str
@@ -63,6 +65,7 @@ class Outbound:
     source: TelemetrySource | None = None
     client_tags: Pairs = ()
     kafka: bool = False
+    latency: bool = False
 
     @property
     def http(self) -> bool:

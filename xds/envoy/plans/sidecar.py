@@ -174,6 +174,7 @@ def _profile(
         ipv6=client.ipv6,
         system_ca=client.system_ca_path,
         kafka=client.kafka_filter,
+        latency=client.latency,
         tls_config=policy_config.only(_first_inbound_configs(ctx, facts, matched), ("MeshTLS",)),
         client_tags=facts.tags if policy_config.faults_exist(ctx, facts.mesh) else (),
     )

@@ -66,6 +66,31 @@ def guard(text: str, mesh: str, *, spiffe: bool) -> Draft:
     return by_tags(found.get("from") or (), mesh)
 
 
+def allows(text: str, mesh: str, uris: Sequence[str], sni: str) -> bool:
+    """The decision of the filter of `guard` for a client with these URIs in its certificate, and this server name."""
+    found: Json = msgspec.json.decode(text) if text else {}
+    if "rules" in found:
+        configs = [rule["conf"] for rule in found["rules"]]
+        denied = any(_matches(match, uris, sni) for config in configs for match in config.get("deny") or ())
+        return not denied and any(
+            _matches(match, uris, sni) for config in configs for match in _allowed(config)
+        )
+    return any(
+        all((_uri(tag, mesh) in uris) != bool(tag.get("not")) for tag in rule["tags"])
+        for rule in found.get("from") or ()
+        if rule["conf"].get("action", "Deny") != "Deny"
+    )
+
+
+def _matches(match: Json, uris: Sequence[str], sni: str) -> bool:
+    if (name := match.get("sni")) and name["value"] != sni:
+        return False
+    spiffe = match.get("spiffeID")
+    if spiffe and spiffe["type"] == "Prefix":
+        return any(uri.startswith(spiffe["value"]) for uri in uris)
+    return not spiffe or spiffe["value"] in uris
+
+
 # --- by tags -------------------------------------------------------------------------------------
 
 
@@ -98,12 +123,15 @@ def _principal(tags: Sequence[Json], mesh: str) -> Draft:
     return found[0] if len(found) == 1 else {"and_ids": {"ids": found}}
 
 
-def _tag_principal(tag: Json, mesh: str) -> Draft:
+def _uri(tag: Json, mesh: str) -> str:
     """The identity for a tag in certificates: spiffe://<mesh>/<service> for the service, kuma://<tag>/<value> for
     others."""
     key, value = tag["key"], tag["value"]
-    name = f"spiffe://{mesh}/{value}" if key == SERVICE_TAG else f"kuma://{key}/{value}"
-    principal: Draft = {"authenticated": {"principal_name": {"exact": name}}}
+    return f"spiffe://{mesh}/{value}" if key == SERVICE_TAG else f"kuma://{key}/{value}"
+
+
+def _tag_principal(tag: Json, mesh: str) -> Draft:
+    principal: Draft = {"authenticated": {"principal_name": {"exact": _uri(tag, mesh)}}}
     return {"not_id": principal} if tag.get("not") else principal
 
 

@@ -68,7 +68,7 @@ class Profile:
     requests contain. tags: of the client, only set if a policy uses them for load balancing or health checks.
     gateway: for a builtin gateway, the tags of its listener, which has its own clusters. zone_first: prefer endpoints
     of the own zone even without a policy. kafka: whether Envoy supports the protocol. is_3_0: the rules of Kuma 3.0
-    apply.
+    apply. latency: load reports contain that of requests.
     """
 
     mesh: str
@@ -89,6 +89,7 @@ class Profile:
     system_ca: str = ""
     kafka: bool = False
     is_3_0: bool = False
+    latency: bool = False
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
@@ -206,6 +207,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, port.protocol),
         remote=kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
+        latency=profile.latency and is_http(port.protocol),
     )
     place = replace(locality_of(profile, policies), zone_first=True)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
@@ -272,6 +274,7 @@ def _direct_items(
         protocol=port.protocol,
         ipv6=profile.ipv6,
         system_ca=profile.system_ca,
+        latency=profile.latency and is_http(port.protocol),
         configs=policy_config.only(policies, BACKEND_KINDS),
         client_tags=_client_tags(profile, policies, port.protocol),
     )
@@ -305,6 +308,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, protocol),
         remote=bool(other_zones(ctx, profile.zone)),
+        latency=profile.latency and is_http(protocol),
     )
     return (
         Item(CLUSTER, name, backend_cluster.query(backend)),

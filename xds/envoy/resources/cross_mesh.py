@@ -55,14 +55,19 @@ def cross_mesh_items(
     return ()
 
 
+def cross_mesh_cluster_name(target: CrossMeshListener) -> str:
+    """The cluster by which proxies of other meshes reach a listener."""
+    tags = {SERVICE_TAG: target.service, MESH_TAG: target.mesh, "kuma.io/port": str(target.port)}
+    return tagged_cluster_name(tags)
+
+
 def _items(
     ctx: Context, profile: Profile, target: CrossMeshListener, address: str, port: int
 ) -> Iterator[Item]:
     security = profile.security
     if security is None or security.spiffe:
         return
-    tags = {SERVICE_TAG: target.service, MESH_TAG: target.mesh, "kuma.io/port": str(target.port)}
-    name = tagged_cluster_name(tags)
+    name = cross_mesh_cluster_name(target)
     ca = naming.ca_secret_name(target.mesh, unified=profile.unified)
     policies = policy_config.service_configs(ctx, profile.mesh, profile.matched, target.service)
     backend = Backend(
@@ -76,6 +81,7 @@ def _items(
         ),
         configs=policy_config.only(policies, BACKEND_KINDS),
         tls_config=profile.tls_config,
+        latency=profile.latency,
     )
     outbound = Outbound(
         name=naming.outbound_listener_name(address, port),
@@ -93,6 +99,7 @@ def _items(
         configs=policy_config.only(policies, LISTENER_KINDS),
         proxy=profile.proxy,
         source=profile.source,
+        latency=profile.latency,
     )
     yield Item(LISTENER, outbound.name, outbound_listener.query(outbound))
     if outbound.dynamic_routes:

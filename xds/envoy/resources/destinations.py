@@ -109,6 +109,7 @@ def outbound_items(
         source=profile.source,
         client_tags=profile.client_tags,
         kafka=profile.kafka and port.protocol == "kafka",
+        latency=profile.latency,
     )
     return (*_listener_items(outbound), *backends.items())
 
@@ -153,6 +154,7 @@ def service_items(
         source=profile.source,
         client_tags=profile.client_tags,
         kafka=profile.kafka and protocol == "kafka",
+        latency=profile.latency,
     )
     return (*_listener_items(outbound), *backends.items())
 

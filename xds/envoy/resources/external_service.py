@@ -25,7 +25,7 @@ from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, e
 from xds.envoy.inputs.facts import Pairs, dataplane_facts, destination
 from xds.envoy.inputs.other_zones import ingress_endpoints, zone_egresses
 from xds.envoy.inputs.secret_material import secret_value, without_private_keys
-from xds.envoy.messages import cluster
+from xds.envoy.messages import cluster, latency
 from xds.envoy.model.external_service import External
 from xds.types import CLUSTER, Encoded
 
@@ -125,6 +125,8 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
     if resource.spec.tls is not None and resource.spec.tls.enabled:
         first = endpoints[0].address if endpoints else ""
         draft["transport_socket"] = _socket(ctx, external, resource.spec.tls, first)
+    if external.latency:
+        latency.measure(draft)
     policies.edit_external(draft, external)
     return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))
 

@@ -12,7 +12,7 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, seconds, serialized, wrapped
-from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages import cluster, hcm, latency
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.model.outbound import Backend, Outbound
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
@@ -33,6 +33,8 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
         draft["per_connection_buffer_limit_bytes"] = wrapped(backend.buffer_limit_bytes)
         if backend.http2:
             cluster.http_options(draft)["explicit_http_config"]["http2_protocol_options"] |= HTTP2_WINDOWS
+    if backend.latency:
+        latency.measure(draft)
     policies.edit_backend(draft, backend)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
@@ -95,6 +97,8 @@ def _filter(outbound: Outbound) -> Draft:
         policies.edit_route(draft, route, outbound)
         drafts.append(draft)
     routes = hcm.route_config(outbound.route_config, outbound.virtual_host, drafts)
+    if outbound.latency:
+        latency.hide(routes)
     manager = hcm.http_manager(outbound.service, routes, grpc=outbound.protocol == "grpc")
     manager["typed_config"] |= {
         "common_http_protocol_options": {"idle_timeout": seconds(0)},

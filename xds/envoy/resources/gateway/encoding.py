@@ -15,7 +15,7 @@ from xds.envoy.draft import ADS, Draft, Fields, duration_ns, named, seconds, ser
 from xds.envoy.identity import tls
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.messages import hcm, routes
+from xds.envoy.messages import hcm, latency, routes
 from xds.envoy.model.gateway import GatewayListener
 from xds.envoy.model.outbound import Outbound
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
@@ -54,6 +54,7 @@ class Routes:
     hosts: tuple[Host, ...]
     tags: Pairs
     secure: bool = False
+    latency: bool = False
 
 
 @derivation
@@ -74,6 +75,8 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
         "ignore_port_in_host_matching": True,
         "validate_clusters": wrapped(False),
     }
+    if value.latency:
+        latency.hide(draft)
     return encode(ROUTE, value.name, serialized(hcm.ROUTES, draft))
 
 

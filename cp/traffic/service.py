@@ -1,0 +1,146 @@
+"""The traffic of one worker: answers queries, asks all other workers, and keeps the calls across restarts.
+
+Each worker saves the calls that it knows in DATA_DIR/traffic/, and reads all files there when it starts. The first
+worker of each replica also copies the calls of all others, so they outlive the loss of a replica.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
+from pathlib import Path
+
+import msgspec
+
+from cp.background_tasks import BackgroundTasks
+from cp.settings.schema import Config
+from cp.traffic import limits
+from cp.traffic.collector import Collector
+from cp.traffic.edges import Query, decode_part, encode_part
+from cp.traffic.summary import Summary, summarise
+from mesh.view import View
+from raftstore.errors import StoreError
+from raftstore.port import Workers
+
+log = logging.getLogger(__name__)
+
+ON_GLOBAL = "Global has no traffic: proxies report to their zone; ask the control plane of a zone"
+DISABLED = "proxies report no traffic, because traffic.enabled is false"
+# Each query holds the answers of all workers in memory; further ones wait.
+_QUERIES_AT_ONCE = 4
+
+
+class Traffic:
+    """workers: None if this is the only one. unavailable: why no traffic is collected here, or ""."""
+
+    def __init__(
+        self,
+        config: Config,
+        view: Callable[[], View],
+        workers: Workers | None = None,
+        number: int = 0,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self.collector = Collector(view, config.multizone.zone.name, config.traffic.report_interval, clock)
+        self.unavailable = (
+            ON_GLOBAL if config.mode == "global" else "" if config.traffic.enabled else DISABLED
+        )
+        self.clock = clock
+        self._config = config
+        self._workers = workers
+        self._number = number
+        self._file = Path(config.raft.data_dir) / "traffic" / f"worker-{number}.calls"
+        self._writing = threading.Lock()
+        self._asking = asyncio.Semaphore(_QUERIES_AT_ONCE)
+
+    def start(self, background: BackgroundTasks) -> None:
+        """Read the saved calls, and begin to answer and to save."""
+        for path in (
+            sorted(self._file.parent.glob("*.calls")) if os.access(self._file.parent, os.R_OK) else ()
+        ):
+            try:
+                self.collector.table.merge(decode_part(path.read_bytes()))
+            except (OSError, ValueError) as error:
+                log.warning(
+                    "traffic: %s cannot be read, and its calls count as not observed: %s", path, error
+                )
+        background.keep("saving calls", self._maintain)
+        if (workers := self._workers) is not None:
+            background.keep("queries for traffic", lambda: workers.answer_queries(self.answer))
+
+    async def summary(self, query: Query) -> Summary:
+        """The answer for all workers of all replicas; those that do not answer are named in its warnings."""
+        if self.unavailable:
+            return Summary(query.seen_after, self.clock(), warnings=[self.unavailable])
+        async with self._asking:
+            try:
+                answers, warnings = await self._ask(query), []
+            except StoreError as error:
+                answers, warnings = self._own(query), [f"other replicas were not asked: {error}"]
+            found = await asyncio.to_thread(summarise, query, answers, self.clock())
+        found.warnings += warnings
+        return found
+
+    def answer(self, query: bytes) -> bytes:
+        """This worker's encoded Part for an encoded Query. Raises msgspec.DecodeError."""
+        part = self.collector.answer(msgspec.msgpack.decode(query, type=Query))
+        part.workers = self._config.workers
+        return encode_part(part)
+
+    async def save(self) -> None:
+        """Write the calls to this worker's file. A failure is logged, and the former file stays."""
+        part = self.collector.answer(Query())
+        if part.observed:
+            try:
+                await asyncio.to_thread(self._write, encode_part(part))
+            except OSError as error:
+                log.warning("traffic: cannot write %s; a restart forgets recent calls: %s", self._file, error)
+
+    async def copy_calls(self) -> None:
+        """Learn the calls that the other workers know, as far as they answer."""
+        with contextlib.suppress(StoreError):
+            answers = await self._ask(Query(self.clock() - limits.CALLS_KEPT_S))
+            for data in chain(*answers.values()):
+                with contextlib.suppress(ValueError):
+                    self.collector.table.merge(decode_part(data))
+                await asyncio.sleep(0)
+
+    async def _ask(self, query: Query) -> Mapping[str, Sequence[bytes]]:
+        if self._workers is None:
+            return self._own(query)
+        return await self._workers.query_workers(msgspec.msgpack.encode(query))
+
+    def _own(self, query: Query) -> Mapping[str, Sequence[bytes]]:
+        return {self._config.raft.node_id: [self.answer(msgspec.msgpack.encode(query))]}
+
+    async def _maintain(self) -> None:
+        table, loop = self.collector.table, asyncio.get_running_loop()
+        due, saved = loop.time(), table.added
+        while True:
+            await asyncio.sleep(limits.SAVE_NEW_S)
+            table.expire_counts(self.clock())
+            if loop.time() >= due:
+                due = loop.time() + limits.SAVE_S
+                if self._number == 0 and self._workers is not None:
+                    await self.copy_calls()
+                table.expire_calls(self.clock())
+            elif table.added == saved:
+                continue
+            saved = table.added
+            await self.save()
+
+    def _write(self, data: bytes) -> None:
+        with self._writing:
+            self._file.parent.mkdir(mode=0o700, exist_ok=True)
+            temporary = self._file.with_suffix(".tmp")
+            with temporary.open("wb") as file:
+                file.write(data)
+                file.flush()
+                os.fsync(file.fileno())
+            temporary.replace(self._file)
