@@ -37,6 +37,9 @@ class Reporter:
     def interval_s(self) -> float:
         return min((self._collector.interval_s(), *limits.FIRST_INTERVALS_S[self._reports :])) * self._jitter
 
+    def has_changed(self) -> bool:
+        return self._collector.identify(self.node_id)[1] != self.source
+
     def report(self, seconds: float, loads: Iterator[Load]) -> None:
         self._reports += 1
         self._collector.count(self, seconds, loads)
@@ -74,14 +77,18 @@ class Collector:
         """How often proxies should report now."""
         return self._live_interval_s if self.clock() < self._live_until else self._interval_s
 
+    def identify(self, node_id: str) -> tuple[Resource | None, Source | None]:
+        """The stored Dataplane of a proxy, and the service as which it calls."""
+        mesh, _, name = node_id.partition(".")
+        dataplane = self._view().get("Dataplane", mesh, name)
+        return dataplane, None if dataplane is None else source_of(dataplane)
+
     def count(self, reporter: Reporter, seconds: float, loads: Iterable[Load]) -> None:
         """Count a report for the service that the stored Dataplane names; without one it is dropped."""
         self.reports += 1
         view, now = self._view(), self.clock()
-        mesh, _, name = reporter.node_id.partition(".")
-        dataplane = view.get("Dataplane", mesh, name)
-        source = reporter.source = source_of(dataplane) if dataplane is not None else None
-        reporter.sample = None
+        dataplane, source = self.identify(reporter.node_id)
+        reporter.source, reporter.sample = source, None
         if dataplane is None or source is None:
             return
         self._expire_names(view, now)

@@ -118,7 +118,9 @@ class Derivation:
         gone = [
             ProxyChange(key, "remove", ()) for key, new in changes if new is None and key in self._followed
         ]
-        return Impact(tuple(sorted([*found, *added, *gone])), left_out, paths and (self._paths(), paths))
+        return Impact(
+            tuple(sorted([*found, *added, *gone])), left_out, (self._paths(), paths) if paths else None
+        )
 
     def paths(self, meshes: Iterable[str]) -> Paths:
         """The paths of calls between the proxies of these meshes."""

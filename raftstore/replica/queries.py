@@ -95,7 +95,7 @@ class Queries:
         return True
 
     async def _wait(self, member: str, number: int, timeout_s: float) -> Answers:
-        waiting = self._waiting[member, number] = asyncio.get_running_loop().create_future()
+        waiting = self._waiting[member, number] = asyncio.Future[Answers]()
         try:
             async with asyncio.timeout(timeout_s):
                 return await waiting

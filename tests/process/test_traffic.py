@@ -244,7 +244,6 @@ async def calls_outlive_all_replicas(world: World) -> None:
     )
 
 
-@pytest.mark.timeout(400)
 async def test_traffic_of_a_real_mesh(world: World) -> None:
     await world.statuses_become(backend=200, db=200, edge=200)
     await every_replica_shows_all_calls(world)

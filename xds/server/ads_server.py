@@ -159,7 +159,9 @@ class AdsServer:
         self._health = HealthStreams(
             authentication or self._admission, first_request_timeout, health, watch_token
         )
-        self._loads = LoadStreams(authentication or self._admission, first_request_timeout, loads)
+        self._loads = LoadStreams(
+            authentication or self._admission, first_request_timeout, loads, watch_token
+        )
         self._authentication = authentication if authentication is not None else AdmitAll()
         self._has_valid_token = has_valid_token
         self._quota = Quota()

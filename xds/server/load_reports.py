@@ -1,7 +1,7 @@
 """Load reporting (LRS) streams: Envoy is told an interval, and reports the requests of each cluster.
 
 Envoy opens one stream, possibly to another replica than that of its configuration. What the numbers mean is up to a
-LoadSink. The token is checked again with each report. Thousands of these streams are idle most of the time, so one
+LoadSink. A stream ends with its token. Thousands of these streams are idle most of the time, so one
 keeps neither a task of its own nor its last message.
 """
 
@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any, Protocol
 
-from xds.config_source import Admission, NodeInfo, StreamRefused
+from xds.config_source import Admission, NodeInfo, StreamRefused, WatchToken
 from xds.limits import LOAD_REPORT_BYTES_MAX, LOAD_REPORT_PAUSE_S, LOAD_UNWANTED_INTERVAL_S
 from xds.proto import duration, msg, parse, serialize
 from xds.server.health import NO_REQUEST, Send
@@ -35,6 +35,9 @@ class LoadHandle(Protocol):
 
     def interval_s(self) -> float:
         """How often it should report. Each change restarts Envoy's timer."""
+
+    def has_changed(self) -> bool:
+        """Whether the proxy stands for another service than at its last report: its token has to cover that, too."""
 
     def report(self, seconds: float, loads: Iterator[Load]) -> None:
         """Process a report that covers `seconds`, as the proxy says. Idle clusters are left out."""
@@ -97,10 +100,17 @@ class _Stream:
 class LoadStreams:
     """The load streams of one server. admission: must not register the proxy: this is not its main stream."""
 
-    def __init__(self, admission: Admission, first_request_timeout: float, sink: LoadSink | None) -> None:
+    def __init__(
+        self,
+        admission: Admission,
+        first_request_timeout: float,
+        sink: LoadSink | None,
+        watch_token: WatchToken,
+    ) -> None:
         self._admission = admission
         self._timeout_s = first_request_timeout
         self._sink = sink
+        self._watch_token = watch_token
         self._quota = Quota()
         self._open: set[_Stream] = set()
 
@@ -113,9 +123,10 @@ class LoadStreams:
         self._quota.begin(stream, address)
         try:
             node = await self._start(stream, read, headers)
-            while await self._receive(stream, read, node, headers):
-                # A client that reports without a pause is slowed down, and gRPC's flow control with it.
-                await asyncio.sleep(LOAD_REPORT_PAUSE_S)
+            with self._watch_token(node, headers, stream.end):
+                while await self._receive(stream, read, node, headers):
+                    # A client that reports without a pause is slowed down, and gRPC's flow control with it.
+                    await asyncio.sleep(LOAD_REPORT_PAUSE_S)
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if stream.refusal is None or task is None or task.uncancel():
@@ -153,7 +164,8 @@ class LoadStreams:
         data = await read()
         if not isinstance(data, bytes):
             return False
-        await self._admission.admit(node, headers)
+        if stream.handle is not None and stream.handle.has_changed():
+            await self._admission.admit(node, headers)
         _deliver(stream, _decoded(without_node(data)))
         return True
 

@@ -1,4 +1,4 @@
-"""The paths of calls through derived configuration: listener -> clusters -> endpoints -> inbounds and their permissions.
+"""The paths of calls through derived configuration: listener -> clusters -> endpoints -> inbounds and permissions.
 
 They are read from the plans of proxies, so they follow the same rules as what Envoy is sent. MeshProxyPatch is not
 applied, and what other zones, zone proxies and gateways do with a call that they receive is unknown.
