@@ -53,6 +53,9 @@ async def test_fields_proxies_and_resources_and_nothing_is_written(api: Api) -> 
             }
         ],
         "proxiesTotal": 1,
+        "endedCalls": [],
+        "endedCallsTotal": 0,
+        "endedCallsReason": "no proxy has reported traffic in the last 7d",
     }
     kept = await api.get(T1)
     assert kept.headers["ETag"] == written.headers["ETag"]
