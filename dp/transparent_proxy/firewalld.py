@@ -1,15 +1,18 @@
-"""Rules for firewalld, which installs them after each of its reloads: /etc/firewalld/direct.xml."""
+"""Hosts with firewalld. Each of its reloads deletes all rules of iptables, and installs those of its file direct.xml.
+It leaves tables of nft alone that are not its own."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
 
 from dp.errors import BadInput
 from dp.transparent_proxy.iptables import COMMENT
 from dp.transparent_proxy.model import Family
+from dp.transparent_proxy.programs import CannotInstall, Filter, Iptables, call
 
 PATH = "/etc/firewalld/direct.xml"
 # Lower numbers come first. Rules that are inserted at the top get the first one.
@@ -25,6 +28,34 @@ class Entry(NamedTuple):
     tag: str
     attributes: tuple[tuple[str, str], ...]
     text: str = ""
+
+
+def active_rules(filters: Iterable[Filter]) -> str:
+    """The rules of a firewalld that runs, as iptables or nft print them; "" if there is none."""
+    for each in filters:
+        if isinstance(each, Iptables):
+            if ":INPUT_direct " in each.saved:
+                return each.saved
+        elif "table inet firewalld\n" in call([each.command, "list", "tables"]):
+            return call([each.command, "list", "table", "inet", "firewalld"])
+    return ""
+
+
+def check_ipv6(rules: str) -> None:
+    """Raises CannotInstall if these active rules reject what is redirected to ::1, as they do by default
+    (findings/firewalld-rejects-redirected-ipv6.sh)."""
+    if " ::/96" in rules:
+        raise CannotInstall(
+            "firewalld would reject all redirected IPv6 connections of this host; set RFC3964_IPv4=no in "
+            "/etc/firewalld/firewalld.conf, and run `firewall-cmd --reload`"
+        )
+
+
+def remove_stored() -> None:
+    """Remove our rules from the file, so that no reload brings them back. Raises BadInput."""
+    path = Path(PATH)
+    if path.exists() and "KUMA_MESH_" in (text := path.read_text()):
+        path.write_text(without_ours(text))
 
 
 def direct_xml(rules: dict[Family, str], existing: str = "") -> str:

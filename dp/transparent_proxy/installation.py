@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 
 from dp.errors import BadInput
-from dp.transparent_proxy import record
+from dp.transparent_proxy import firewalld, record
 from dp.transparent_proxy.checks import has_own_resolver
 from dp.transparent_proxy.iptables import restore_text
 from dp.transparent_proxy.model import Family, Table
@@ -114,6 +114,7 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
     """
     dns = settings.redirect.dns
     servers = name_servers(dns.resolv_config_path) if dns.enabled else []
+    _check_firewalld(settings)
     uninstall(settings)
     try:
         for family in FAMILIES[settings.ip_family_mode]:
@@ -131,8 +132,28 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
     record.write(settings, uid)
 
 
+def _check_firewalld(settings: Settings) -> None:
+    rules = firewalld.active_rules(filters(settings, "ipv6"))
+    has_global_address = any(line.split()[3] == "00" and not line.endswith(" lo") for line in _addresses_v6())
+    if has_global_address and "ipv6" in FAMILIES[settings.ip_family_mode]:
+        firewalld.check_ipv6(rules)
+    if rules and settings.redirect.inbound.enabled:
+        log.warning("firewalld leaves redirected ports to the proxy; exclude those that it must keep closed")
+
+
+def _packet_filter(settings: Settings, family: Family) -> Filter | None:
+    """Beside firewalld nft, whose rules stay during a reload, unless the settings ask for iptables."""
+    found = list(filters(settings, family))
+    if settings.store_firewalld or not firewalld.active_rules(found):
+        return chosen(found)
+    if isinstance(found[-1], Iptables) or settings.iptables_executables:
+        log.warning("a reload of firewalld deletes these rules; install nftables, or use --store-firewalld")
+        return chosen(found)
+    return found[-1]
+
+
 def _install(settings: Settings, uid: int, servers: Sequence[str], family: Family) -> None:
-    packet_filter = chosen(list(filters(settings, family)))
+    packet_filter = _packet_filter(settings, family)
     if packet_filter is None:
         raise CannotInstall("neither iptables nor nft works here; install the package iptables or nftables")
     if family == "ipv6":
@@ -205,4 +226,5 @@ def uninstall(settings: Settings) -> bool:
                 continue
             found = packet_filter.remove() or found
     record.remove()
+    firewalld.remove_stored()
     return found

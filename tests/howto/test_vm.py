@@ -120,6 +120,7 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         vm, web = booted(net, "vm", BASE), booted(net, "web", IMAGE)
         cp = control_plane(net)
         *prepare, install = [replaced(command, {"10.0.0.1": cp.address}) for command in on_vm]
+        vm.run("cp /wheels/raftmesh-*.whl .")
         for command in prepare:
             vm.run(command)
         serve(vm)

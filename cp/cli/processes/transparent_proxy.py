@@ -243,9 +243,6 @@ def _uninstall(args: argparse.Namespace) -> int:
             print("the proxy accepts connections, so the redirection stays")
             return
         found = uninstall(settings)
-        path = Path(firewalld.PATH)
-        if path.exists() and "KUMA_MESH_" in (text := path.read_text()):
-            path.write_text(firewalld.without_ours(text))
         print("the redirection was removed" if found else "there was no redirection")
 
     return _handled(remove)
