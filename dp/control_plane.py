@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.http.client import Address, Failed, requested
 from dp.options import Options
+from dp.otel import environment as otel
 from dp.ports import free_port, has_ipv6
 from dp.versions import installed
 from mesh.backoff import Backoff
@@ -95,6 +96,9 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["features"] = [*FEATURES, *REDIRECTION_FEATURES]
         request["dataplaneConfig"] = redirection_of(options)
         request["dnsPort"] = options.dns_port
+    if options.otel:
+        request["features"].append(otel.FEATURE)
+        request["otelEnv"] = otel.inventory(options.otel)
     if options.probe_port:
         request["appProbeProxyDisabled"] = (
             True  # the name lies: Kuma's runner sends it if the proxy is enabled

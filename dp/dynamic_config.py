@@ -2,6 +2,7 @@
 
     GET /dns         the names of the mesh
     GET /meshmetric  which metrics are published, of which applications
+    GET /otel        the collectors to which the runner passes telemetry on
 
 So it arrives on the same stream as all other configuration, and needs no connection of its own.
 """
@@ -19,6 +20,7 @@ log = logging.getLogger("raftmesh.dp")
 
 NAMES_PATH = "/dns"
 METRICS_PATH = "/meshmetric"
+OTEL_PATH = "/otel"
 SOCKET_STEM = "kuma-mesh-metric-config"
 REFRESH_S = 1.0
 TIMEOUT_S = 5.0
@@ -29,7 +31,8 @@ Receiver = Callable[[bytes], None]
 
 
 class DynamicConfig:
-    """Requests each document when it has changed. If there is none, or Envoy is away, the last one stays valid."""
+    """Requests each document when it has changed. If there is none, or Envoy is away, the last one stays valid;
+    but `/otel` becomes empty, so that no collector gets metrics after its policy was deleted."""
 
     def __init__(self, socket_path: str, receivers: Mapping[str, Receiver]) -> None:
         self._receivers = receivers
@@ -52,6 +55,7 @@ class DynamicConfig:
 
     def _changed(self) -> dict[str, bytes]:
         found = {}
+        is_otel_gone = False
         try:
             for path in self._receivers:
                 headers = {"If-None-Match": self._tags[path]} if path in self._tags else {}
@@ -61,6 +65,10 @@ class DynamicConfig:
                 if response.status == 200:
                     self._tags[path] = response.headers.get("ETag", "")
                     found[path] = body
-        except (OSError, HTTPException):
+                is_otel_gone |= (path, response.status) == (OTEL_PATH, 404)
+        except (OSError, HTTPException) as error:
+            is_otel_gone = isinstance(error, ConnectionRefusedError | FileNotFoundError)
             self._connection.close()  # Envoy starts, or has not got this listener yet
+        if is_otel_gone and self._tags.pop(OTEL_PATH, None) is not None:
+            found[OTEL_PATH] = b"{}"
         return found

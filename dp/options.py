@@ -18,6 +18,7 @@ from mesh.formats.yaml_loader import YamlError, load
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 
 if TYPE_CHECKING:
+    from dp.otel.environment import Variables
     from dp.transparent_proxy.settings import Settings
 
 DATAPLANE_FILE_BYTES_MAX = 1 << 20
@@ -69,6 +70,7 @@ class Options:
     probe_port: int = 0
     metrics_cert_path: str = ""
     metrics_key_path: str = ""
+    otel: Variables = field(default_factory=dict)
     dynamic_metadata: Mapping[str, str] = field(default_factory=dict)
 
 

@@ -3,6 +3,7 @@
     application --DNS------> DnsServer --other names--> the host's name servers
     Envoy -------pipe------> Collectors --> access logs over TCP
     Prometheus --Envoy-----> Endpoint --> Envoy, applications
+    Envoy -------OTLP------> Forwarder --> OpenTelemetry collectors, if the host has settings for them
     control plane --Envoy--> DynamicConfig --> the names of the mesh, and which metrics are published
 
 They exist before Envoy starts, and until it has exited. What only some proxies need is imported when they need it: so
@@ -20,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from dp.control_plane import Bootstrap
-from dp.dynamic_config import METRICS_PATH, NAMES_PATH, SOCKET_STEM, DynamicConfig, Receiver
+from dp.dynamic_config import METRICS_PATH, NAMES_PATH, OTEL_PATH, SOCKET_STEM, DynamicConfig, Receiver
 from dp.http.client import Address
 from dp.http.server import serving, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors
@@ -61,10 +62,16 @@ async def services(
             return Metrics(admin, bootstrap, dns, collectors, redirected=options.redirection is not None)
 
         metrics = _WhenNeeded(make)
-        stack.push_async_callback(metrics.close)
         listening = unix_socket(_socket(directory, f"kuma-mh-{stem}"))
         stack.enter_context(serving(listening, lambda asked: metrics.get().answer(asked)))
         receivers: dict[str, Receiver] = {METRICS_PATH: lambda body: metrics.get().publish(body)}
+        if options.otel:
+            from dp.otel.forwarder import Forwarder
+
+            forwarder = Forwarder(options.otel, lambda found: metrics.get().push_to(found))
+            stack.callback(forwarder.close)
+            receivers[OTEL_PATH] = forwarder.update
+        stack.push_async_callback(metrics.close)  # before the forwarder closes: there is a last push
         if dns is not None:
             from dp.dns.service import receiver
 

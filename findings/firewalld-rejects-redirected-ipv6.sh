@@ -13,15 +13,15 @@ set -euo pipefail
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 cd "$tmp"
-apt-get download -qq firewalld=1.3.3-1~deb12u1 python3-firewall=1.3.3-1~deb12u1 2>/dev/null
+apt-get download -qq firewalld=1.3.3-1~deb12u2 python3-firewall=1.3.3-1~deb12u2
 for package in *.deb; do dpkg -x "$package" root; done
 export PYTHONPATH=$tmp/root/usr/lib/python3/dist-packages
 
 cat >try.sh <<'TRY'
-ip link add a type veth peer name b
-for device in lo a b; do ip link set dev $device up; done
-ip address add 192.0.2.1/24 dev a
-ip address add 2001:db8::1/64 dev a nodad
+ip link add near type veth peer name far
+for device in lo near far; do ip link set dev $device up; done
+ip address add 192.0.2.1/24 dev near
+ip address add 2001:db8::1/64 dev near nodad
 echo "RFC3964_IPv4=$1" >root/etc/firewalld/firewalld.conf
 export DBUS_SYSTEM_BUS_ADDRESS=$DBUS_SESSION_BUS_ADDRESS
 root/usr/sbin/firewalld --nofork --nopid --log-target=console \

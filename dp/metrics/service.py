@@ -14,7 +14,7 @@ from dp.logs.collectors import Collectors
 from dp.metrics.endpoint import Application, Endpoint, published
 from dp.metrics.families import Family, Sample
 from dp.metrics.names import name_metrics
-from dp.metrics.push import Pushes
+from dp.metrics.push import Collector, Pushes, collectors_of
 from dp.versions import installed
 
 if TYPE_CHECKING:
@@ -42,7 +42,8 @@ class Metrics:
             aggregated=msgspec.convert(list(bootstrap.applications), list[Application]),
             own=lambda: _own_metrics(dns, collectors),
         )
-        self._pushes = Pushes(self._endpoint.collected, version)
+        self._pushes = Pushes(self._endpoint)
+        self._forwarded = Pushes(self._endpoint)
 
     def answer(self, asked: Request) -> Answer:
         """The metrics, for whoever scrapes them."""
@@ -51,10 +52,15 @@ class Metrics:
     def publish(self, body: bytes) -> None:
         """Take the control plane's document. Raises ValueError."""
         found = published(body)
-        self._pushes.update(found)
+        self._pushes.update(collectors_of(found))
         self._endpoint.published = found
 
+    def push_to(self, collectors: set[Collector]) -> None:
+        """Set the collectors that are reached through dp/otel/forwarder.py."""
+        self._forwarded.update(collectors)
+
     async def close(self) -> None:
+        await self._forwarded.close()
         await self._pushes.close()
 
 

@@ -6,6 +6,7 @@ import asyncio
 import os
 import signal
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -31,6 +32,11 @@ class Runner:
     address: str
     ready_port: int
     dns_port: int
+
+    def memory_mb(self) -> float:
+        """Resident, without Envoy."""
+        pages = int(Path(f"/proc/{self.process.pid}/statm").read_text().split()[1])
+        return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
 
     def end(self) -> None:
         os.kill(self.process.pid, signal.SIGTERM)
@@ -65,10 +71,10 @@ def dataplane(name: str, address: str, port: int, calls: str, *, is_3: bool) -> 
 
 async def runner(
     variable: str, name: str, number: int, plane: Plane, api: Api, directory: Path, port: int,
-    *, is_3: bool, calls: str = "", token_of: str = "",
+    *, is_3: bool, calls: str = "", token_of: str = "", environ: Sequence[str] = (), flags: Sequence[str] = (),
 ) -> Runner:  # fmt: skip
     """Start one. calls: the service that it calls; without one, its host redirects its traffic, so it answers DNS
-    queries, and its Dataplane exists already. token_of: for another proxy."""
+    queries, and its Dataplane exists already. token_of: for another proxy. environ: NAME=VALUE."""
     own = directory / name
     own.mkdir()
     address = f"127.0.7.{number}"
@@ -83,11 +89,11 @@ async def runner(
     }
     (own / "redirection.yaml").write_text(yaml.safe_dump(settings))
     command = [
-        "env", f"KUMA_READINESS_PORT={ready_port}", f"KUMA_DNS_PROXY_PORT={dns_port}",
+        "env", *environ, f"KUMA_READINESS_PORT={ready_port}", f"KUMA_DNS_PROXY_PORT={dns_port}",
         *program(variable), "run", "--cp-address", plane.url, "--ca-cert-file", str(plane.ca),
         "--dataplane-token-file", str(own / "token"),
         "--binary-path", str(get_envoy_path()), "--work-dir", str(own / "work"),
-        "--drain-time", f"{DRAIN_S}s", "--concurrency", "1",
+        "--drain-time", f"{DRAIN_S}s", "--concurrency", "1", *flags,
     ]  # fmt: skip
     if calls:
         command += ["--dns-enabled=false", "--dataplane-file", str(own / "dataplane.yaml")]

@@ -26,6 +26,7 @@ from dp.options import (
     parse_variables,
     read_limited,
 )
+from dp.otel.environment import Variables, variables_in
 from dp.runner import run
 from mesh.formats.durations import parse_s
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
@@ -70,6 +71,13 @@ def _redirection(args: argparse.Namespace) -> Settings | None:
         for path in paths
     ]
     return merged([*documents, from_environment(os.environ)])
+
+
+def _otel_variables() -> Variables:
+    variables, warnings = variables_in(os.environ)
+    for warning in warnings:
+        log.warning("%s", warning)
+    return variables
 
 
 def _seconds(text: str, option: str) -> float:
@@ -136,6 +144,7 @@ def options_from(args: argparse.Namespace) -> Options:
         drain_time_s=_seconds(args.drain_time or "30s", "--drain-time"),
         drain_time_set=bool(args.drain_time),
         bootstrap_timeout_s=_seconds(args.bootstrap_timeout, "--bootstrap-timeout"),
+        otel=_otel_variables(),
         keep_envoy=args.keep_envoy,
         redirection=_redirection(args),
         dns_port=0 if args.dns_enabled == "false" else args.dns_port,

@@ -189,7 +189,7 @@ def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
 
 
 @pytest.mark.skipif(not os.environ.get("KUMACTL"), reason="KUMACTL is not set")
-def test_kumactl_and_we_remove_each_others_rules(host: None) -> None:
+def test_kumactl_and_we_remove_each_others_rules(host: None, tmp_path: Path) -> None:
     kumactl, before = os.environ["KUMACTL"], rules()
     options = ["--kuma-dp-user", "nobody", "--redirect-all-dns-traffic", "--drop-invalid-packets"]
     run(kumactl, "install", "transparent-proxy", *options)
@@ -197,5 +197,8 @@ def test_kumactl_and_we_remove_each_others_rules(host: None) -> None:
     assert uninstall(EVERYTHING)
     assert rules() == before
     install(EVERYTHING, PROXY_UID, [])
-    run(kumactl, "uninstall", "transparent-proxy")
+    # It needs the default user for this, whom the machine may not have.
+    (tmp_path / "passwd").write_text(f"root:x:0:0::/root:\nkuma-dp:x:{PROXY_UID}:{PROXY_UID}::/:\n")
+    script = f"mount --bind {tmp_path}/passwd /etc/passwd; {kumactl} uninstall transparent-proxy"
+    run("unshare", "--mount", "sh", "-ec", script)
     assert rules() == before

@@ -1,0 +1,76 @@
+"""Sends requests of OTLP to one collector, over gRPC or HTTP. Without a queue or retries: Envoy counts what fails."""
+
+from __future__ import annotations
+
+import ssl
+import zlib
+from typing import Final
+
+from dp.http.client import Address, Failed, requested
+from dp.otel.targets import Target
+from dp.rpc.transport import UNAVAILABLE, Channel, RpcError
+
+METHODS: Final = {
+    "traces": "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
+    "logs": "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+    "metrics": "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
+}
+ANSWER_BYTES_MAX: Final = 64 << 10
+_GZIP: Final = 16 + zlib.MAX_WBITS
+
+
+class Exporter:
+    """The constructor raises ValueError if a certificate or key of the target cannot be read."""
+
+    def __init__(self, target: Target, signal: str) -> None:
+        self._target = target
+        self._method = METHODS[signal]
+        context = _tls_context(target) if target.has_tls else None
+        self._address = Address(host=target.host, port=target.port, context=context)
+        self._channel = None if target.path else Channel(self._address)
+
+    async def export(self, request: bytes) -> bytes:
+        """The collector's answer. Raises RpcError."""
+        target = self._target
+        try:
+            if self._channel is None:
+                return await self._post(request)
+            return await self._channel.call(self._method, request, target.headers, target.timeout_s)
+        except Failed as error:
+            raise RpcError(UNAVAILABLE, str(error)) from None
+        except (ValueError, TypeError):  # their messages quote the header
+            raise RpcError("INVALID_ARGUMENT", "OTEL_EXPORTER_OTLP_HEADERS: has an invalid header") from None
+
+    async def _post(self, request: bytes) -> bytes:
+        target = self._target
+        headers = target.headers | {"content-type": "application/x-protobuf"}
+        if target.gzip:
+            headers["content-encoding"], request = "gzip", zlib.compress(request, 1, _GZIP)
+        answer = await requested(
+            self._address,
+            "POST",
+            target.path,
+            headers=headers,
+            body=request,
+            timeout_s=target.timeout_s,
+            limit_bytes=ANSWER_BYTES_MAX,
+        )
+        if answer.status // 100 != 2:
+            raise Failed(f"status {answer.status}")
+        return answer.body if answer.headers.get_content_type() == headers["content-type"] else b""
+
+    def close(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+
+
+def _tls_context(target: Target) -> ssl.SSLContext:
+    try:
+        context = ssl.create_default_context(cafile=target.ca or None)
+        if target.certificate or target.key:
+            context.load_cert_chain(target.certificate, target.key or None, password="")
+    except OSError as error:
+        raise ValueError(
+            f"{error}; check OTEL_EXPORTER_OTLP_CERTIFICATE, _CLIENT_CERTIFICATE and _CLIENT_KEY"
+        ) from None
+    return context

@@ -1,0 +1,116 @@
+"""Passes telemetry on to the collectors of MeshOpenTelemetryBackends, with the settings of this host.
+
+Envoy: spans, access logs --+--> a socket for each backend --> Exporter --> collector
+the runner: metrics --------+
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from dp.metrics.push import INTERVAL_S, Collector
+from dp.otel.environment import Variables
+from dp.otel.exporter import METHODS, Exporter
+from dp.otel.targets import Backend, backends_in, target_of
+from dp.rpc.transport import RpcError, Stream, serving
+from mesh.formats.durations import parse_s
+
+log = logging.getLogger("raftmesh.dp")
+
+# Requests of one signal that wait for one collector; further ones fail at once.
+WAITING_MAX: Final = 16
+
+
+class _Route:
+    """One signal of one backend."""
+
+    def __init__(self, backend: Backend, signal: str, variables: Variables) -> None:
+        self._name = f"MeshOpenTelemetryBackend {backend.name}: {signal}"
+        self._free = asyncio.Semaphore(WAITING_MAX)
+        self._last_error = ""
+        self.backend = backend
+        self.exporter: Exporter | None = None
+        try:
+            target = target_of(backend, signal, variables, os.environ.get("HOST_IP") or "127.0.0.1")
+            self.exporter = Exporter(target, signal)
+        except ValueError as error:
+            log.error("%s are not sent: %s", self._name, error)
+            return
+        log.info("%s go to %s, port %d", self._name, target.host, target.port)
+        if target.gzip and not target.path:
+            log.warning(
+                "%s: OTEL_EXPORTER_OTLP_COMPRESSION only has an effect with http/protobuf", self._name
+            )
+
+    async def forward(self, stream: Stream) -> None:
+        if self.exporter is None:
+            raise RpcError("FAILED_PRECONDITION", f"{self._name} are not sent; see the log of the runner")
+        if self._free.locked():
+            raise RpcError("RESOURCE_EXHAUSTED", f"{self._name}: the collector is too slow")
+        try:
+            async with self._free:
+                answer = await self.exporter.export(await stream.recv_message() or b"")
+        except RpcError as error:
+            if self._last_error != str(error):
+                log.warning("%s: %s", self._name, error)
+            self._last_error = str(error)
+            raise
+        self._last_error = ""
+        await stream.send_message(answer)
+
+
+class Forwarder:
+    """push_to: is told the sockets to which the runner's metrics must go."""
+
+    def __init__(self, variables: Variables, push_to: Callable[[set[Collector]], None]) -> None:
+        self._variables = variables
+        self._push_to = push_to
+        self._routes: dict[tuple[str, str], _Route] = {}
+        self._servers: dict[str, asyncio.Task[None]] = {}
+
+    def update(self, body: bytes) -> None:
+        """Take the control plane's document. Raises ValueError."""
+        backends = backends_in(body)
+        pushed = {_collector(each) for each in backends if each.metrics.enabled}
+        self._reconcile(backends)
+        self._push_to(pushed)
+
+    def close(self) -> None:
+        self._reconcile([])
+
+    def _reconcile(self, backends: list[Backend]) -> None:
+        for key in [key for key, route in self._routes.items() if route.backend not in backends]:
+            if exporter := self._routes.pop(key).exporter:
+                exporter.close()
+        for path in self._servers.keys() - {each.socket_path for each in backends}:
+            self._servers.pop(path).cancel()
+        for backend in backends:
+            path = backend.socket_path
+            for signal in backend.plans:
+                if (path, signal) not in self._routes:
+                    self._routes[path, signal] = _Route(backend, signal, self._variables)
+            if path not in self._servers:
+                self._servers[path] = asyncio.create_task(self._serve(path))
+
+    async def _serve(self, path: str) -> None:
+        methods = {method: partial(self._forward, path, signal) for signal, method in METHODS.items()}
+        try:
+            async with serving(path, methods):
+                await asyncio.Event().wait()
+        except OSError as error:
+            log.error("%s: no telemetry is passed on: %s", path, error)
+
+    async def _forward(self, path: str, signal: str, stream: Stream) -> None:
+        if (path, signal) not in self._routes:
+            raise RpcError("FAILED_PRECONDITION", f"no policy sends {signal} to this backend")
+        await self._routes[path, signal].forward(stream)
+
+
+def _collector(backend: Backend) -> Collector:
+    interval = backend.metrics.refresh_interval
+    return Collector(backend.name, backend.socket_path, parse_s(interval) if interval else INTERVAL_S)

@@ -1,0 +1,1 @@
+"""gRPC and protobuf for the runner, in little memory: messages are bytes, of which it reads few fields."""
