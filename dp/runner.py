@@ -35,7 +35,6 @@ log = logging.getLogger("raftmesh.dp")
 
 READINESS_PORT: Final = 9902
 READY_POLL_S = 0.1
-SENT_S: Final = 0.001
 
 
 class Signals:
@@ -89,20 +88,18 @@ async def _serve(options: Options, signals: Signals) -> None:
         port = 0 if probed is None else probed.getsockname()[1]
         token_file = options.token_file or str(write_private(directory / TOKEN, options.token.encode()))
         options = replace(options, readiness_port=port, token_file=token_file)
+        log_path = directory / log_file.NAME
+        launcher = Launcher(options, directory, stack.enter_context(log_file.opened(log_path)))
+        await stack.enter_async_context(launcher)
         dns = None
         if options.redirection is not None:
             from dp.dns.service import answering  # which others need not load
 
             dns = await stack.enter_async_context(answering(options, directory, readiness))
-        log_path = directory / log_file.NAME
-        launcher = Launcher(options, directory, stack.enter_context(log_file.opened(log_path)))
-        fetching = asyncio.ensure_future(launcher.bootstrap())
-        await asyncio.wait(
-            {fetching}, timeout=SENT_S
-        )  # what follows imports modules, while the control plane answers
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
             stack.enter_context(serving(probed, readiness.answer))
+        fetching = asyncio.ensure_future(launcher.bootstrap())
         await _first_of(fetching, stopping)
         if not fetching.done():
             fetching.cancel()

@@ -100,7 +100,7 @@ class Parameters:
 
 def to_yaml(config: Mapping[str, Any]) -> str:
     """The bootstrap as YAML."""
-    return yaml.safe_dump(dict(config), sort_keys=True, allow_unicode=True, width=1 << 30)
+    return yaml.dump(dict(config), Dumper=yaml.CSafeDumper, sort_keys=True, allow_unicode=True, width=1 << 30)
 
 
 def build(p: Parameters) -> dict[str, Any]:

@@ -5,6 +5,8 @@ https://www.envoyproxy.io/docs/envoy/latest/operations/admin
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 from dp.errors import EnvoyFailed
@@ -14,13 +16,19 @@ from mesh.formats.yaml_loader import load
 REQUEST_TIMEOUT_S = 5.0
 
 
-def admin_address(bootstrap: bytes) -> Address:
-    """The admin address in a bootstrap, which the control plane chose. Raises EnvoyFailed."""
+@lru_cache(maxsize=1)
+def parsed(bootstrap: bytes) -> Mapping[str, Any]:
+    """A bootstrap as JSON values, which must not be changed. Raises EnvoyFailed."""
     try:
-        document: Any = load(bootstrap.decode())
+        document = load(bootstrap.decode())
     except ValueError as error:
         raise EnvoyFailed(f"bootstrap: the control plane sent invalid YAML: {error}") from None
-    address = ((document or {}).get("admin") or {}).get("address") or {}
+    return document if isinstance(document, dict) else {}
+
+
+def admin_address(bootstrap: bytes) -> Address:
+    """The admin address in a bootstrap, which the control plane chose. Raises EnvoyFailed."""
+    address = (parsed(bootstrap).get("admin") or {}).get("address") or {}
     if "pipe" in address:
         return Address(path=address["pipe"]["path"])
     socket = address.get("socketAddress")

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-import os
-import threading
 import time
 from pathlib import Path
 from typing import IO, Protocol
 
 from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap
+from dp.envoy.admin import parsed
 from dp.envoy.adoption import Adopted, left_running, record, request_id
-from dp.envoy.process import Envoy, command_line, dying_with_parent, envoy_version, find_envoy
+from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
 from dp.envoy.stats_tags import faster
 from dp.errors import BootstrapRefused
 from dp.options import Options, check_resource
@@ -49,10 +47,20 @@ class Launcher:
         self._request = ""
         self._adopted: Adopted | None = None
         self._bootstrap: Bootstrap | None = None
+        self._loaded: Envoy | None = None
+
+    async def __aenter__(self) -> Launcher:
+        """Let Envoy load, which is half of its start, while the control plane is asked. Raises EnvoyFailed."""
+        if left_running(self._directory) is None:
+            self._loaded = await self._load()
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        if self._loaded is not None:
+            await self._loaded.stop()
 
     async def bootstrap(self) -> Bootstrap:
         """The bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError."""
-        threading.Thread(target=prepare, args=[self._binary], daemon=True).start()
         self._version = envoy_version(self._binary)
         if self._options.keep_envoy:
             self._request = request_id(bootstrap_request(self._options, "", self._version))
@@ -87,17 +95,14 @@ class Launcher:
         if self._adopted is not None:
             envoy, self._adopted = self._adopted, None
             return envoy
-        config = write_bootstrap(self._directory, self._bootstrap.config)
-        command = command_line(self._binary, config, self._options)
-        keeps = self._options.keep_envoy
-        made = await Envoy.start(command, log=self._log_file, outlives_runner=keeps)
-        if keeps:
-            await asyncio.to_thread(record, self._directory, made.pid, self._request, self._bootstrap)
+        made, self._loaded = self._loaded or await self._load(), None
+        if self._options.keep_envoy:  # before it serves: without a bootstrap, it ends with this runner
+            record(self._directory, made.pid, self._request, self._bootstrap)
+        made.configure(parsed(self._bootstrap.config))
         return made
 
-
-def prepare(path: str) -> None:
-    """Do what the start of Envoy needs while the control plane is asked: the kernel reads 100 MB of program."""
-    dying_with_parent()
-    with contextlib.suppress(OSError), open(path, "rb") as file:
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_WILLNEED)
+    async def _load(self) -> Envoy:
+        command = command_line(self._binary, STANDARD_INPUT, self._options)
+        # This also shows in `ps` which proxy it is.
+        command += ["--admin-address-path", str(self._directory / "admin-address")]
+        return await Envoy.start(command, log=self._log_file, outlives_runner=self._options.keep_envoy)

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import re
 import signal
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cache
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 from dp.errors import BadInput, EnvoyFailed
 from dp.options import Options
 from dp.versions import installed
 
 STOP_GRACE_S = 1.5  # short, because Envoy has no state that could be lost
+# As the path of the bootstrap: Envoy loads, and then waits for `Envoy.configure`.
+STANDARD_INPUT = Path("/dev/fd/0")
 ENVOY_LOG_LEVELS = ("trace", "debug", "info", "warning", "warn", "error", "critical", "off")
 
 _VERSION = re.compile(r"version:\s+[0-9a-f]+/([0-9][^/]*)/")
@@ -97,7 +100,7 @@ class Envoy:
         try:
             process = await asyncio.create_subprocess_exec(
                 *command,
-                stdin=subprocess.DEVNULL,
+                stdin=subprocess.PIPE if str(STANDARD_INPUT) in command else subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 preexec_fn=None if outlives_runner else dying_with_parent(),
@@ -110,6 +113,12 @@ class Envoy:
     @property
     def pid(self) -> int:
         return self._process.pid
+
+    def configure(self, bootstrap: Mapping[str, Any]) -> None:
+        """Give an Envoy that reads STANDARD_INPUT its bootstrap."""
+        assert self._process.stdin is not None
+        self._process.stdin.write(json.dumps(bootstrap).encode())
+        self._process.stdin.close()
 
     async def wait(self) -> int:
         """Wait for the exit status; a negative one is the signal that ended the process."""

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import select
 import socket
+import threading
 from collections.abc import Iterator
 
 from dp.errors import Busy
@@ -14,10 +16,27 @@ from dp.http.messages import Handler
 @contextlib.contextmanager
 def serving(listening: socket.socket, handle: Handler) -> Iterator[None]:
     """Answer GET requests on a socket inside the block."""
-    from dp.http.threads import serve  # Python's server takes long to import; sockets must exist before that
 
-    with serve(listening, handle):
-        yield
+    def accept() -> None:
+        # Python's server takes long to import, and a megabyte: not before there is a client.
+        waiting = select.poll()
+        waiting.register(listening, select.POLLIN)
+        waiting.poll()
+        if not is_closing:
+            from dp.http.threads import serve
+
+            serve(listening, handle)
+
+    is_closing = False
+    thread = threading.Thread(target=accept, name="http", daemon=True)
+    thread.start()
+    with listening:
+        try:
+            yield
+        finally:
+            is_closing = True
+            listening.shutdown(socket.SHUT_RDWR)  # ends `accept`
+            thread.join()
 
 
 def tcp_socket(address: str, port: int, option: str) -> socket.socket:

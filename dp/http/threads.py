@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import logging
 import socket
 import threading
 import time
-from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from socketserver import ThreadingMixIn
 from typing import Any
@@ -65,9 +63,8 @@ class _Server(ThreadingMixIn, HTTPServer):
         log.debug("a client failed", exc_info=True)
 
 
-@contextlib.contextmanager
-def serve(listening: socket.socket, handle: Handler) -> Iterator[None]:
-    """Answer GET requests on a socket inside the block."""
+def serve(listening: socket.socket, handle: Handler) -> None:
+    """Answer GET requests on a socket until it is shut down."""
 
     class _Requests(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -97,12 +94,4 @@ def serve(listening: socket.socket, handle: Handler) -> Iterator[None]:
         def address_string(self) -> str:
             return ""
 
-    server = _Server(listening, _Requests)
-    thread = threading.Thread(target=server.accept, name="http", daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        listening.shutdown(socket.SHUT_RDWR)  # ends `accept`
-        thread.join()
-        server.server_close()
+    _Server(listening, _Requests).accept()

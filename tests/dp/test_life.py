@@ -95,7 +95,7 @@ class Proxy:
             with suppress(OSError):
                 if (
                     entry.name.isdecimal()
-                    and f"{self.directory}/bootstrap.yaml" in (entry / "cmdline").read_text()
+                    and f"{self.directory}/admin-address" in (entry / "cmdline").read_text()
                 ):
                     return int(entry.name)
         return 0
