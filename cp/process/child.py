@@ -70,7 +70,9 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
 
     configure_worker_gc(asyncio.get_running_loop())
     store = SocketStore(settings.store_socket)
-    worker = Worker(settings.config, store, number=number, shared_ports=settings.config.workers > 1)
+    worker = Worker(
+        settings.config, store, number=number, shared_ports=settings.config.workers > 1, saves_calls=True
+    )
     if number == 0:
         worker.metrics.registry.register(ProcessRestarts(settings.restarts))
     unix_sockets = [settings.worker_socket(n) for n in range(settings.config.workers)]

@@ -26,7 +26,7 @@ async def run_embedded(config: Config) -> None:
     with unusable_store():
         store = await EmbeddedStore.open(store_config(config))
     try:
-        await serve(stop, store, Worker(config, store))
+        await serve(stop, store, Worker(config, store, saves_calls=True))
     finally:
         await store.close()
 

@@ -70,10 +70,12 @@ class Worker:
         shared_ports: bool = False,
         identities: IdentityProvider | None = None,
         generate: bool = True,
+        saves_calls: bool = False,
     ) -> None:
+        """saves_calls: in `raft.dataDir`; only if that is the directory of this store."""
         self.config = config
         workers = store if isinstance(store, Workers) else None
-        self.traffic = Traffic(config, lambda: self.live.view, workers, number)
+        self.traffic = Traffic(config, lambda: self.live.view, workers, number, saves=saves_calls)
         self.store = store
         self.number = number
         self.metrics = Metrics()

@@ -37,7 +37,7 @@ _QUERIES_AT_ONCE = 4
 
 
 class Traffic:
-    """workers: None if this is the only one. unavailable: why no traffic is collected here, or ""."""
+    """workers: None if this is the only one. saves: to files. unavailable: why no traffic is collected, or ""."""
 
     def __init__(
         self,
@@ -46,6 +46,8 @@ class Traffic:
         workers: Workers | None = None,
         number: int = 0,
         clock: Callable[[], float] = time.time,
+        *,
+        saves: bool = True,
     ) -> None:
         self.collector = Collector(view, config.multizone.zone.name, config.traffic.report_interval, clock)
         self.unavailable = (
@@ -55,6 +57,7 @@ class Traffic:
         self._config = config
         self._workers = workers
         self._number = number
+        self._saves = saves
         self._file = Path(config.raft.data_dir) / "traffic" / f"worker-{number}.calls"
         self._writing = threading.Lock()
         self._asking = asyncio.Semaphore(_QUERIES_AT_ONCE)
@@ -62,7 +65,9 @@ class Traffic:
     def start(self, background: BackgroundTasks) -> None:
         """Read the saved calls, and begin to answer and to save."""
         for path in (
-            sorted(self._file.parent.glob("*.calls")) if os.access(self._file.parent, os.R_OK) else ()
+            sorted(self._file.parent.glob("*.calls"))
+            if self._saves and os.access(self._file.parent, os.R_OK)
+            else ()
         ):
             try:
                 self.collector.table.merge(decode_part(path.read_bytes()))
@@ -96,7 +101,7 @@ class Traffic:
     async def save(self) -> None:
         """Write the calls to this worker's file. A failure is logged, and the former file stays."""
         part = self.collector.answer(Query())
-        if part.observed:
+        if self._saves and part.observed:
             try:
                 await asyncio.to_thread(self._write, encode_part(part))
             except OSError as error:
