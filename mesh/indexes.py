@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
+from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource
 
 Parts = tuple[str, ...]
@@ -64,6 +65,40 @@ def _by_zone(resource: Resource) -> Iterable[Parts]:
         yield resource.kind, resource.zone
 
 
+ANY_PROXY = ("", "")
+"""The term of policies that have to be compared with each proxy."""
+
+
+def target_term(policy: Resource) -> tuple[str, str] | None:
+    """A label or tag that all proxies have which a policy selects, or else ANY_PROXY. None for a general policy: one
+    that selects proxies by their zone, namespace and type at most."""
+    ref = policy.spec.target_ref
+    if ref is None or ref.kind == "Mesh":
+        return None
+    wanted: Mapping[str, str] = {}
+    if ref.kind == "Dataplane":
+        wanted = {DISPLAY_NAME: ref.name} if ref.name else ref.labels or {}
+        if not wanted and not ref.section_name:
+            return None
+    elif ref.kind == "MeshSubset":
+        wanted = ref.tags or {}
+    elif ref.kind in ("MeshService", "MeshServiceSubset"):
+        wanted = {SERVICE_TAG: ref.name or "", **(ref.tags or {})}
+    exact = (pair for pair in wanted.items() if pair[1] != "*")
+    return min(exact, key=lambda pair: (pair[0] != SERVICE_TAG, pair), default=ANY_PROXY)
+
+
+def _by_target(policy: Resource) -> Iterable[Parts]:
+    if (term := target_term(policy)) is not None:
+        yield policy.mesh, *term
+
+
+def _general(policy: Resource) -> Iterable[Parts]:
+    if target_term(policy) is None:
+        yield (policy.mesh,)
+
+
+_POLICIES = frozenset(kind.name for kind in KINDS.values() if kind.order is not None)
 _LABELLED = frozenset(
     {"Dataplane", "MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"}
 )
@@ -79,6 +114,8 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("dataplane_by_service_shard", ("mesh", "shard"), _DATAPLANE, _by_service_shard),
             Index("by_label", ("kind", "mesh", "label", "value"), _LABELLED, _by_label),
             Index("by_display_name", ("kind", "mesh", "name"), _NAMED, _by_display_name),
+            Index("policy_by_target", ("mesh", "key", "value"), _POLICIES, _by_target),
+            Index("general_policy", ("mesh",), _POLICIES, _general),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )
     }

@@ -7,6 +7,7 @@ units, or "0". Its maximum is 64 bits of nanoseconds, about 292 years.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 DURATION_CHARS_MAX = 100  # Go formats durations with at most 25 characters
 _UNITS_NS = {
@@ -28,6 +29,7 @@ _LONG = re.compile("".join(f"(?:([0-9]+){unit})?" for unit in ("y", "w", "d", "h
 _LONG_UNITS_MS = (31_536_000_000, 604_800_000, 86_400_000, 3_600_000, 60_000, 1_000, 1)
 
 
+@lru_cache(maxsize=256)
 def parse_ns(text: str) -> int:
     """Parse a Go duration, possibly negative; returns nanoseconds. Raises ValueError with examples."""
     if len(text) > DURATION_CHARS_MAX or not _DURATION.fullmatch(text):

@@ -18,7 +18,9 @@ transformations whose fetches are their dependencies).
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
+
+import msgspec
 
 from mesh.reader import Reader
 
@@ -30,8 +32,8 @@ Key = tuple[str, str, str]
 IndexKey = tuple[Hashable, ...]
 
 
-class Query(NamedTuple):
-    """One derivation with its arguments: the identity of a memoised result."""
+class Query(msgspec.Struct, frozen=True, cache_hash=True):
+    """One derivation with its arguments: the identity of a memoised result. Its hash is computed once."""
 
     derivation: Derivation[Any, Any]
     args: tuple[Hashable, ...]

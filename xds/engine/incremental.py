@@ -33,7 +33,7 @@ from mesh.resource import Resource, ResourceKey
 from xds.engine import limits
 from xds.engine.derivation import Derivation, IndexKey, Key, Query
 from xds.engine.errors import Cycle, DerivationFailed, EngineBusy
-from xds.engine.node import Node, Reads, State
+from xds.engine.node import CLEAN, DIRTY, NEW, RUNNING, Node, Reads
 from xds.engine.pending_views import Changes
 from xds.engine.run_queue import RunQueue
 
@@ -78,12 +78,16 @@ class Engine:
 
     def get(self, derivation: Derivation[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
         """The result on the newest view, computed ahead of the queue. Raises DerivationFailed."""
-        node = self._node(derivation.query(*args, **kwargs))
+        result: R = self.result(derivation.query(*args, **kwargs))
+        return result
+
+    def result(self, query: Query) -> Any:
+        """As `get`, for a query."""
+        node = self._node(query)
         if not node.needed:
             self._orphans[node] = None
         self._settle(node)
-        result: R = _outcome(node)
-        return result
+        return _outcome(node)
 
     def watch(self, query: Query) -> None:
         """Keep a result up to date, and name it in `advance` and `step` when it changes.
@@ -93,7 +97,7 @@ class Engine:
         """
         node = self._node(query)
         node.watchers += 1
-        if node.state is State.NEW:
+        if node.state is NEW:
             self._queue.push(node)
 
     def unwatch(self, query: Query) -> None:
@@ -163,36 +167,35 @@ class Engine:
 
     def _invalidate(self, nodes: Iterable[Node] | None) -> None:
         for node in nodes or ():
-            if node.state is State.CLEAN:
-                node.state = State.DIRTY
+            if node.state is CLEAN:
+                node.state = DIRTY
                 self._queue.push(node)
 
     def _settle(self, node: Node) -> None:
         """Bring a node up to date with the newest view, ahead of the queue."""
-        if node.state is State.RUNNING:
+        if node.state is RUNNING:
             raise Cycle(f"{node.query} reads itself")
-        if node.state is State.CLEAN:
+        if node.state is CLEAN:
             floor = self._queue.floor()
             if floor is None or node.height <= floor or node in self._settled:
                 return
-            for used in list(node.uses):
+            for used in node.uses:
                 self._settle(used)
-        if node.state is not State.CLEAN:
+        if node.state is not CLEAN:
             self._run(node)
         self._settled.add(node)
 
     def _run(self, node: Node) -> None:
-        first = node.state is State.NEW
-        before = (node.keys, node.index_keys, node.uses)
-        node.keys, node.index_keys, node.uses = {}, {}, {}
-        node.state = State.RUNNING
+        first = node.state is NEW
+        recorder = _Recorder(self, node)
+        node.state = RUNNING
         self._running += 1
         self.ran += 1
         self.runs[node.query.derivation.name] += 1
-        value, failure = self._attempt(node)
+        value, failure = self._attempt(node, recorder)
         self._running -= 1
-        node.state = State.CLEAN
-        self._rewire(node, *before)
+        node.state = CLEAN
+        self._rewire(node, recorder)
         if not first and node.outcome_equals(value, failure):
             return
         node.value, node.failure = value, failure
@@ -200,26 +203,27 @@ class Engine:
             self._changed_watched[node.query] = None
         self._invalidate(node.dependents)
 
-    def _attempt(self, node: Node) -> tuple[Any, Exception | None]:
+    def _attempt(self, node: Node, recorder: _Recorder) -> tuple[Any, Exception | None]:
         try:
-            return node.query.derivation.fn(_Recorder(self, node), *node.query.args), None
+            return node.query.derivation.fn(recorder, *node.query.args), None
         except DerivationFailed as failed:
             return None, failed
         except Exception as error:  # noqa: BLE001 - any exception is the value of this node
             return None, DerivationFailed(node.query, error)
 
-    def _rewire(
-        self, node: Node, keys: dict[Key, None], index_keys: dict[IndexKey, None], uses: dict[Node, None]
-    ) -> None:
-        """Replace the edges of the previous run (the arguments) with those of this one."""
-        for key in keys.keys() - node.keys.keys():
-            _drop(self._by_key, key, node)
-        for index_key in index_keys.keys() - node.index_keys.keys():
-            _drop(self._by_index, index_key, node)
-        for used in uses:
-            if used not in node.uses:
+    def _rewire(self, node: Node, read: _Recorder) -> None:
+        """Replace the edges of the previous run with those of this one."""
+        if node.keys or read.keys:
+            node.keys = _relink(self._by_key, node, node.keys, read.keys)
+        if node.index_keys or read.index_keys:
+            node.index_keys = _relink(self._by_index, node, node.index_keys, read.index_keys)
+        for used in node.uses:
+            if used not in read.uses:
                 self._release(used, node)
-        self._lift(node, 1 + max((used.height for used in node.uses), default=-1))
+        node.uses = tuple(read.uses)
+        height = 1 + max([used.height for used in node.uses], default=-1)
+        if height != node.height:
+            self._lift(node, height)
 
     def _lift(self, node: Node, height: int) -> None:
         """Set a node's height, and raise the nodes that read it above it."""
@@ -253,55 +257,64 @@ class Engine:
 
     # -- called by the recorder ---------------------------------------------------------------
 
-    def record_key(self, node: Node, key: Key) -> None:
-        """`node` reads `key` of the view."""
-        node.keys[key] = None
-        self._by_key.setdefault(key, {})[node] = None
-
-    def record_index(self, node: Node, key: IndexKey) -> None:
-        """`node` reads `key` of an index."""
-        node.index_keys[key] = None
-        self._by_index.setdefault(key, {})[node] = None
-
-    def read(self, node: Node, query: Query) -> Any:
-        """`node` reads the result of `query`."""
+    def read(self, node: Node, query: Query) -> Node:
+        """The up-to-date node of `query`, which `node` reads."""
         used = self._node(query)
         self._settle(used)
-        node.uses[used] = None
         used.dependents[node] = None
-        return _outcome(used)
+        return used
 
 
 class _Recorder:
     """The context of one run: reads from the view, and records each read."""
 
-    __slots__ = ("_engine", "_node", "_view")
+    __slots__ = ("_engine", "_node", "_view", "index_keys", "keys", "uses")
 
     def __init__(self, engine: Engine, node: Node) -> None:
         self._engine = engine
         self._node = node
         self._view = engine.view
+        self.keys: dict[Key, None] = {}
+        self.index_keys: dict[IndexKey, None] = {}
+        self.uses: dict[Node, None] = {}
 
     def get(self, kind: str, mesh: str, name: str) -> Resource | None:
-        self._engine.record_key(self._node, (kind, mesh, name))
+        self.keys[kind, mesh, name] = None
         return self._view.get(kind, mesh, name)
 
     def list(self, kind: str, mesh: str | None = None) -> Sequence[Resource]:
-        self._engine.record_index(self._node, ("kind", kind, mesh))
+        self.index_keys["kind", kind, mesh] = None
         return self._view.list(kind, mesh)
 
     def lookup(self, index: str, *parts: str) -> tuple[ResourceKey, ...]:
-        self._engine.record_index(self._node, (index, *parts))
+        self.index_keys[index, *parts] = None
         return self._view.lookup(index, *parts)
 
     def derive(self, query: Query) -> Any:
-        return self._engine.read(self._node, query)
+        used = self._engine.read(self._node, query)
+        self.uses[used] = None
+        return _outcome(used)
 
 
 def _outcome(node: Node) -> Any:
     if node.failure is not None:
         raise node.failure.with_traceback(None)
     return node.value
+
+
+def _relink(
+    table: dict[Any, dict[Node, None]], node: Node, before: tuple[Any, ...], now: dict[Any, None]
+) -> tuple[Any, ...]:
+    """Move the reverse edges of a node from the keys that it read before to those that it reads now; returns these."""
+    keys = tuple(now)
+    if keys == before:
+        return before
+    for key in before:
+        if key not in now:
+            _drop(table, key, node)
+    for key in keys:
+        table.setdefault(key, {})[node] = None
+    return keys
 
 
 def _drop(table: dict[Any, dict[Node, None]], key: Any, node: Node) -> None:

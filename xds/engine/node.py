@@ -23,7 +23,9 @@ class State(enum.Enum):
     RUNNING = "running"
 
 
-STALE = (State.NEW, State.DIRTY)
+# Python 3.11 takes several times as long to find a member in its class.
+NEW, CLEAN, DIRTY, RUNNING = State.NEW, State.CLEAN, State.DIRTY, State.RUNNING
+STALE = (NEW, DIRTY)
 
 
 class Reads(NamedTuple):
@@ -60,11 +62,11 @@ class Node:
         self.id = number
         self.value: Any = None
         self.failure: Exception | None = None
-        self.state = State.NEW
+        self.state = NEW
         self.height = 0
-        self.keys: dict[Key, None] = {}
-        self.index_keys: dict[IndexKey, None] = {}
-        self.uses: dict[Node, None] = {}
+        self.keys: tuple[Key, ...] = ()
+        self.index_keys: tuple[IndexKey, ...] = ()
+        self.uses: tuple[Node, ...] = ()
         self.dependents: dict[Node, None] = {}
         self.watchers = 0
 
@@ -75,7 +77,7 @@ class Node:
 
     def reads(self) -> Reads:
         """The keys and results that its last run read."""
-        return Reads(tuple(self.keys), tuple(self.index_keys), tuple(node.query for node in self.uses))
+        return Reads(self.keys, self.index_keys, tuple(node.query for node in self.uses))
 
     def outcome_equals(self, value: Any, failure: Exception | None) -> bool:
         """Whether a run with this outcome leaves the nodes that read this one unchanged."""

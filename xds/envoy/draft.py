@@ -17,6 +17,7 @@ from mesh.formats.durations import parse_ns
 from xds.proto import msg, pack_any, serialize, struct
 
 Draft = dict[str, Any]
+_SCALARS = frozenset({str, int, bool})
 _NS = 1_000_000_000
 _ILLEGAL_IN_STATS = re.compile(r"[^a-zA-Z0-9_-]")
 
@@ -51,16 +52,16 @@ def serialized(name: str, draft: Mapping[str, Any]) -> bytes:
 
 
 def _members(draft: Mapping[str, Any]) -> dict[str, Any]:
-    return {key: _built(value) for key, value in draft.items()}
+    return {key: value if type(value) in _SCALARS else _built(value) for key, value in draft.items()}
 
 
 def _built(value: Any) -> Any:
+    if type(value) is dict:
+        return _members(value)
     if isinstance(value, Typed):
         return pack_any(message(value.name, value))
     if isinstance(value, Fields):
         return struct(value)
-    if isinstance(value, dict):
-        return _members(value)
     if isinstance(value, list | tuple):
         return [_built(item) for item in value]
     return value

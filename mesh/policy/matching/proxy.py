@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
+from msgspec.structs import replace
+
 from mesh.documents.plain_values import plain
 from mesh.policy.limits import ITEMS_KEPT
 from mesh.policy.metadata import Meta, Origin
@@ -75,6 +77,12 @@ def _converted(resource: Resource) -> Item:
 
 def _meta(resource: Resource) -> Meta:
     return Meta(resource.kind, resource.mesh, resource.name, resource.labels)
+
+
+def proxy_in(reader: Reader, dataplane: Resource) -> Proxy:
+    """As `proxy_of`, without converting the outbounds, and without keeping the conversion in the cache."""
+    networking = replace(dataplane.spec.networking, outbound=(), transparent_proxying=None)
+    return proxy_of(reader, Item(_meta(dataplane), {"networking": plain(networking)}))
 
 
 def proxy_of(reader: Reader, dataplane: Item) -> Proxy:

@@ -17,8 +17,8 @@ Json = dict[str, Any]
 SERVICES = 20
 PROXIES = 60
 REACHABLE = 5
-# A slice ends when so many derivations ran; the one that is running may need a few more beneath it.
-SLICE_RUNS_MAX = 4 * SLICE
+# A slice ends when so many derivations ran; the one that is running may need more: three for each destination.
+SLICE_RUNS_MAX = SLICE + 3 * SERVICES
 CHURNED = 10_000
 AT_ONCE = 250
 

@@ -22,7 +22,7 @@ from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.explain.causes import Part, Probe, ordered_parts, parts_of
 from xds.envoy.explain.dependencies import path_to, queries_below
-from xds.envoy.inputs import policy_config
+from xds.envoy.inputs import policy_sets
 from xds.envoy.limits import PASSED_OVER_MAX
 from xds.envoy.model.inbound import Inbound
 
@@ -69,12 +69,11 @@ def served_traffic(probe: Probe) -> ServedTraffic:
     destinations, services = set(), set()
     if path[-2] != probe.plan:
         for query in queries_below(probe.engine, path[-2:]):
-            if query.derivation is policy_config.to_config:
-                destinations.add((str(query.args[3]), str(query.args[4])))
-            elif query.derivation is policy_config.service_config:
-                services.add(str(query.args[3]))
-    whole_mesh = {found for found in destinations if found[0].startswith("kri_m_")}
-    return ServedTraffic(None, frozenset(destinations - whole_mesh), frozenset(services))
+            if query.derivation is policy_sets.destination_configs:
+                destinations.add((str(query.args[1]), str(query.args[2])))
+            elif query.derivation is policy_sets.service_configs:
+                services.add(str(query.args[1]))
+    return ServedTraffic(None, frozenset(destinations), frozenset(services))
 
 
 class Verdicts(NamedTuple):

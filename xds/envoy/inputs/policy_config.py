@@ -1,7 +1,7 @@
 """Policy configs: the merged settings of the policies of each kind for a destination or inbound, as hashable values.
 
 Selecting the policies of a proxy depends on the proxy; merging them only depends on the names of the selected
-policies. So the names are derived per proxy, and everything after is shared by all proxies with the same names. A
+policies. So everything here is shared by all proxies with the same names, which policy_sets.py finds. A
 merged config is passed as canonical JSON: equal text ends the propagation of a change, and identifies the clusters
 and listeners that it configures.
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -78,8 +79,13 @@ def config_of(kind: str, configs: KindConfigs) -> Any:
     """The typed config of a kind among `configs`, or None."""
     for name, text in configs:
         if name == kind:
-            return msgspec.json.decode(text, type=CONFIG_TYPES[kind])
+            return _typed(kind, text)
     return None
+
+
+@lru_cache(maxsize=256)
+def _typed(kind: str, text: str) -> Any:
+    return msgspec.json.decode(text, type=CONFIG_TYPES[kind])
 
 
 def raw_config(kind: str, configs: KindConfigs) -> Any:
@@ -115,7 +121,8 @@ def selectors_of(ctx: Context, kind: str, mesh: str) -> tuple[Selector, ...]:
 
 @derivation
 def matched_policies(ctx: Context, mesh: str, name: str, shadow: bool) -> Matched | None:
-    """The policies that select a Dataplane and its inbounds."""
+    """The policies that select a Dataplane and each of its listeners, for gateways and zone proxies. It runs again
+    for each new policy of the mesh, which `policy_sets.proxy_sets` does not."""
     resource = ctx.get("Dataplane", mesh, name)
     if resource is None:
         return None
@@ -390,12 +397,6 @@ def fault_rules(ctx: Context, mesh: str, names: Names) -> str:
     found = _ordered(from_rules(ctx, "MeshFaultInjection", mesh, names))
     by_tags = by_precedence(from_subset_rules("MeshFaultInjection", list(from_entries(items))))
     return text_of({"rules": found, "from": [_subset(rule) for rule in by_tags]})
-
-
-@derivation
-def faults_exist(ctx: Context, mesh: str) -> bool:
-    """Whether any policy of a mesh (including shadow policies) injects faults: then clients send their tags."""
-    return bool(policies_of(ctx, "MeshFaultInjection", mesh))
 
 
 def _subset(rule: SubsetRule) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import msgspec
 
 from mesh import naming
 from xds.envoy.identity.tls import Security
@@ -13,8 +13,7 @@ from xds.envoy.model.telemetry import TelemetrySource
 LOOPBACK = "127.0.0.1"
 
 
-@dataclass(frozen=True, slots=True)
-class Inbound:
+class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     """What the listener and the cluster of an inbound depend on.
 
     configs: for all incoming traffic. rules: kind -> JSON of rules that depend on the client. proxy: configs for the

@@ -6,7 +6,7 @@ which are encoded once.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import msgspec
 
 from xds.envoy.identity.tls import UpstreamTls
 from xds.envoy.inputs.facts import Pairs, is_http
@@ -15,8 +15,7 @@ from xds.envoy.messages.routes import Route, Split
 from xds.envoy.model.telemetry import TelemetrySource
 
 
-@dataclass(frozen=True, slots=True)
-class Backend:
+class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     """What the cluster of a destination depends on.
 
     http2: None if it does not carry requests. configs: of the kinds that configure clusters. tls_config: MeshTLS of
@@ -36,8 +35,7 @@ class Backend:
     latency: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Outbound:
+class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     """What the listener of a destination depends on.
 
     service: name of the destination in statistics; display_service: in logs. tags: metadata. client_tags: tags of the

@@ -47,6 +47,9 @@ BACKEND_KINDS = frozenset(
 )
 """Kinds whose `to` configures clusters."""
 
+INBOUND_CLUSTER_KINDS = frozenset({"MeshTimeout", "MeshCircuitBreaker"})
+"""Kinds that configure the cluster of the application."""
+
 LISTENER_KINDS = frozenset({"MeshLoadBalancingStrategy", "MeshAccessLog", "MeshTimeout", "MeshRetry"})
 """Kinds whose `to` configures listeners and their routes."""
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from xds.envoy.draft import Draft, Fields, named
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
+from xds.envoy.inputs.policy_config import KindConfigs, config_of, text_of
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import any_value, http_service, otel_collector
 from xds.envoy.messages.routes import Route
@@ -168,6 +168,16 @@ def _outbound_values(source: TelemetrySource, destination: str) -> Values:
         "%KUMA_ZONE%": source.zone,
         "%KUMA_TRAFFIC_DIRECTION%": "OUTBOUND",
     }
+
+
+def has_source_address(backend: Mapping[str, Any]) -> bool:
+    """Whether the records of a backend (as JSON values) contain the client's address, as the default formats do."""
+    if backend.get("type") == "OpenTelemetry":
+        is_default = (backend.get("openTelemetry") or {}).get("body") is None
+    else:
+        found = (backend.get(str(backend.get("type")).lower()) or {}).get("format") or {}
+        is_default = found.get("type") != "Json" and not found.get("plain")
+    return is_default or "%KUMA_SOURCE_ADDRESS" in text_of(backend)
 
 
 def route_filter(kri: str) -> Draft:

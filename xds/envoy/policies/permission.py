@@ -38,7 +38,7 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     fields = guard(dict(inbound.rules).get(KIND, ""), inbound.mesh, spiffe=inbound.security.spiffe)
     for chain in draft["filter_chains"]:
         if "transport_socket" in chain:
-            _guard_chain(chain, fields, draft["name"])
+            _guard_chain(chain, fields, inbound.listener_name)
 
 
 def _guard_chain(chain: Draft, fields: Draft, listener: str) -> None:

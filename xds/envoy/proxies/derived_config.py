@@ -107,6 +107,7 @@ class DerivedConfigSource:
         # whose own Dataplane changed, are applied first; they are numbered in the order of their arrival.
         self._priority: dict[Query, int] = {}
         self._queue: dict[Query, None] = {}
+        self._changed_groups: dict[Query, None] = {}
         self._priority_count = 0
         # Newer views, and the last number in `_priority` when the source moved to the current view.
         self._pending_views = PendingViews()
@@ -278,7 +279,7 @@ class DerivedConfigSource:
         """Whether all changes of the current view are applied, not counting proxies that connected since."""
         first = next(iter(self._priority.values()), None)
         of_view = first is not None and first <= self._priority_count_of_view
-        return not (of_view or self._queue or self.engine.pending)
+        return not (of_view or self._queue or self._changed_groups or self.engine.pending)
 
     def _schedule(self) -> None:
         if self._slice_scheduled or self.settled:
@@ -324,9 +325,15 @@ class DerivedConfigSource:
         self._run_callbacks()
 
     def _advance_rest(self, end: int) -> None:
-        """Spend half of the budget on applying queued changes, and half on the engine's update."""
+        """Spend the budget on the engine's update and on changed plans, and then on changed groups.
+
+        Groups are last because a change may move a proxy to another group. The group that it leaves has the new
+        policies with the old profile: a configuration that belongs to no view, and that the proxy must not get.
+        """
         self._apply_queued(self._queue, end - SLICE // 2)
         self._dispatch(self.engine.step(max(1, end - self.engine.ran)))
+        if not self._queue and not self.engine.pending:
+            self._apply_queued(self._changed_groups, end)
 
     def _apply_queued(self, queue: dict[Query, Any], end: int) -> bool:
         """Apply queued changes until the engine has run `end` derivations. Returns whether the queue is empty."""
@@ -338,18 +345,18 @@ class DerivedConfigSource:
 
     def _dispatch(self, changed: Iterable[Query]) -> None:
         """Update the layers that hold changed results; changed plans and groups are queued."""
-        plans: list[Query] = []
         for query in changed:
             if query in self._proxies:
-                if self._layers.value(query) is not self._proxies[query].plan:
-                    plans.append(query)
+                applied = self._proxies[query].plan
+                is_new = applied is None and query in self._priority
+                if not is_new and self._layers.value(query) is not applied:
+                    self._queue[query] = None
             elif query in self._layers.groups:
-                self._queue[query] = None
+                self._changed_groups[query] = None
             elif self._layers.holds(query) and self._layers.value(query) is None:
                 self._layers.deleted[query] = None
             else:
                 self._layers.refresh(query)
-        self._queue.update((query, None) for query in plans if query not in self._priority)
 
     def _apply(self, query: Query, until: int | None) -> bool:
         """Apply a changed plan or group, if its needs can be derived before the engine has run `until` derivations."""
@@ -377,6 +384,7 @@ class DerivedConfigSource:
     def _dequeue(self, query: Query) -> None:
         """Remove a plan or group from the queue."""
         self._queue.pop(query, None)
+        self._changed_groups.pop(query, None)
         self._precomputation.end(query)
 
     def _needs_of_plan(self, plan: ProxyPlan) -> Iterator[Query]:
@@ -386,7 +394,7 @@ class DerivedConfigSource:
             if group not in self._layers.groups:
                 yield group
                 with contextlib.suppress(DerivationFailed):
-                    yield from self._needs_of_items(self.engine.get(group.derivation, *group.args))
+                    yield from self._needs_of_items(self.engine.result(group))
 
     def _needs_of_items(self, items: Iterable[Any]) -> Iterator[Query]:
         return (item.query for item in items if not self._layers.holds(item.query))

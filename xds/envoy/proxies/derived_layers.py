@@ -52,7 +52,7 @@ class DerivedLayers:
     def value(self, query: Query) -> Any:
         """A result, or None if its derivation failed; `failures` then has the error."""
         try:
-            value = self._engine.get(query.derivation, *query.args)
+            value = self._engine.result(query)
         except DerivationFailed as failed:
             if query not in self.failures:
                 log.error(

@@ -46,7 +46,7 @@ class Precomputation:
             self._engine.watch(needed)
             progress.watched.append(needed)
             with contextlib.suppress(DerivationFailed):  # reported when the plan is applied
-                self._engine.get(needed.derivation, *needed.args)
+                self._engine.result(needed)
             if self._engine.ran >= until_ran:
                 return False
         return True

@@ -8,8 +8,10 @@ a listener also returns all clusters to which it refers (make before break needs
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, NamedTuple
+
+import msgspec
 
 from mesh import naming
 from mesh.policy.matching.destination import resolve
@@ -19,7 +21,7 @@ from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
 from xds.envoy.identity.server_identities import answering, service_certified
 from xds.envoy.identity.server_names import server_names
-from xds.envoy.inputs import policy_config
+from xds.envoy.inputs import policy_config, policy_sets
 from xds.envoy.inputs.facts import (
     Destination,
     DestinationPort,
@@ -32,7 +34,7 @@ from xds.envoy.inputs.facts import (
 )
 from xds.envoy.inputs.localities import ClientLocality
 from xds.envoy.inputs.other_zones import other_zones, remote_protocols, zone_egresses
-from xds.envoy.inputs.policy_config import KindConfigs, Names
+from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.model.external_service import External
 from xds.envoy.model.outbound import Backend
@@ -59,11 +61,10 @@ class Item(NamedTuple):
     origin: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Profile:
+class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     """What the outbounds of a client depend on.
 
-    matched: policies that select it. proxy: policy configs for the client as a whole that affect listeners. source:
+    policies: those that select it. proxy: policy configs for the client as a whole that affect listeners. source:
     the name of the client in logs, only set if a policy logs. tls_config: its MeshTLS. client_tags: tags that
     requests contain. tags: of the client, only set if a policy uses them for load balancing or health checks.
     gateway: for a builtin gateway, the tags of its listener, which has its own clusters. zone_first: prefer endpoints
@@ -73,7 +74,7 @@ class Profile:
 
     mesh: str
     zone: str
-    matched: tuple[tuple[str, Names], ...] = ()
+    policies: policy_sets.PolicySet
     security: tls.Security | None = None
     bind: bool = True
     unified: bool = False
@@ -111,7 +112,10 @@ class Backends:
 
     def __init__(self, ctx: Context, profile: Profile, *, legacy: bool) -> None:
         self._ctx = ctx
-        self._profile = profile
+        # Without what only listeners depend on, so that more clients share the clusters.
+        self._profile = msgspec.structs.replace(
+            profile, bind=True, dynamic_routes=False, proxy=(), source=None, client_tags=(), kafka=False
+        )
         self._legacy = legacy
         self._items: dict[str, tuple[Item, ...]] = {}
 
@@ -192,7 +196,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
         return ()
-    policies = policy_config.to_configs(ctx, profile.mesh, profile.matched, facts.kri, port.section)
+    policies = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
     external = kind == "MeshExternalService"
     ids = _egress_ids(ctx, profile, facts) if external else None
     if external and ids is None:
@@ -289,7 +293,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
     """The cluster and the assignment for inbounds with certain tags."""
     named = dict(tags)
     service = named.get(SERVICE_TAG, "")
-    policies = policy_config.service_configs(ctx, profile.mesh, profile.matched, service)
+    policies = policy_sets.service_configs(ctx, profile.policies, service)
     upstream = None
     security = profile.security
     if security is not None and (

@@ -9,7 +9,7 @@ from mesh import naming
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.identity.tls import Security, UpstreamTls
-from xds.envoy.inputs import policy_config
+from xds.envoy.inputs import policy_config, policy_sets
 from xds.envoy.inputs.cross_mesh_listeners import (
     ALL_MESHES,
     CrossMeshListener,
@@ -69,7 +69,7 @@ def _items(
         return
     name = cross_mesh_cluster_name(target)
     ca = naming.ca_secret_name(target.mesh, unified=profile.unified)
-    policies = policy_config.service_configs(ctx, profile.mesh, profile.matched, target.service)
+    policies = policy_sets.service_configs(ctx, profile.policies, target.service)
     backend = Backend(
         name=name,
         protocol="http",

@@ -14,13 +14,14 @@ from mesh.policy.merging.merge import hash_matches
 from mesh.policy.metadata import with_section
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
-from xds.envoy.inputs import policy_config, vips
+from xds.envoy.inputs import policy_config, policy_sets, vips
 from xds.envoy.inputs.facts import Pairs, destination, destinations, is_http
 from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages import routes
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.model.outbound import Outbound
-from xds.envoy.policies import LISTENER_KINDS, ROUTE_KINDS
+from xds.envoy.model.telemetry import TelemetrySource
+from xds.envoy.policies import LISTENER_KINDS, ROUTE_KINDS, accesslog
 from xds.envoy.resources.backends import Backends, Item, Profile, cluster_name, service_protocol
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.types import LISTENER, ROUTE
@@ -75,16 +76,10 @@ def outbound_items(
     port = facts.port(port_number) if facts is not None else None
     if facts is None or port is None:
         return ()
-    policies = policy_config.to_configs(ctx, profile.mesh, profile.matched, facts.kri, port.section)
+    policies = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
     backends = Backends(ctx, profile, legacy=False)
     own = routes.Split(cluster_name(facts, port, profile), external=kind == "MeshExternalService")
-
-    def configs_of_route(kind: str, names: policy_config.Names, kri: str) -> str:
-        return policy_config.config_of_route(
-            ctx, kind, profile.mesh, names, kri, dict(policies).get(kind, "")
-        )
-
-    found, splits = _routes(profile, policies, port.protocol, own, backends, configs_of_route)
+    found, splits = _routes(ctx, profile, policies, port.protocol, own, backends)
     if not found and splits is None:
         return ()
     if _uses(own, found, splits):
@@ -106,7 +101,7 @@ def outbound_items(
         splits=splits,
         configs=policy_config.only(policies, LISTENER_KINDS),
         proxy=profile.proxy,
-        source=profile.source,
+        source=_source(profile, policies, found),
         client_tags=profile.client_tags,
         kafka=profile.kafka and port.protocol == "kafka",
         latency=profile.latency,
@@ -120,17 +115,11 @@ def service_items(
 ) -> tuple[Item, ...]:
     """The listener of a declared outbound whose destination is given by tags."""
     service = dict(tags).get(SERVICE_TAG, "")
-    policies = policy_config.service_configs(ctx, profile.mesh, profile.matched, service)
+    policies = policy_sets.service_configs(ctx, profile.policies, service)
     protocol = service_protocol(ctx, profile.mesh, service)
     backends = Backends(ctx, profile, legacy=True)
     own = routes.Split(tagged_cluster_name(dict(tags)))
-
-    def configs_of_route(kind: str, names: policy_config.Names, kri: str) -> str:
-        return policy_config.config_of_route(
-            ctx, kind, profile.mesh, names, kri, dict(policies).get(kind, "")
-        )
-
-    found, splits = _routes(profile, policies, protocol, own, backends, configs_of_route)
+    found, splits = _routes(ctx, profile, policies, protocol, own, backends)
     if not found and splits is None:
         return ()
     if _uses(own, found, splits):
@@ -151,12 +140,20 @@ def service_items(
         splits=splits,
         configs=policy_config.only(policies, LISTENER_KINDS),
         proxy=profile.proxy,
-        source=profile.source,
+        source=_source(profile, policies, found),
         client_tags=profile.client_tags,
         kafka=profile.kafka and protocol == "kafka",
         latency=profile.latency,
     )
     return (*_listener_items(outbound), *backends.items())
+
+
+def _source(profile: Profile, policies: KindConfigs, found: Iterable[routes.Route]) -> TelemetrySource | None:
+    """The client's identity, if the listener of a destination with these configs and routes logs or traces."""
+    if profile.source is None or profile.proxy:
+        return profile.source
+    configs = (policies, *(route.configs for route in found))
+    return profile.source if any(accesslog.KIND in dict(each) for each in configs) else None
 
 
 def _listener_items(outbound: Outbound) -> Iterator[Item]:
@@ -175,18 +172,18 @@ def _uses(own: routes.Split, found: Iterable[routes.Route], splits: Iterable[rou
 
 
 def _routes(
+    ctx: Context,
     profile: Profile,
     policies: KindConfigs,
     protocol: str,
     own: routes.Split,
     backends: Backends,
-    configs_of_route: Any,
 ) -> tuple[tuple[routes.Route, ...], tuple[routes.Split, ...] | None]:
     """The HTTP routes, and the splits of a TCP route (None without one). backends: collects the destinations to which
     they refer."""
     http = policy_config.raw_config("MeshHTTPRoute", policies) if is_http(protocol) else None
     if http is not None:
-        rules = _rules(profile, http, own, backends, configs_of_route)
+        rules = _rules(ctx, profile, policies, http, own, backends)
         return routes.routes_of(rules, own, is_3_0=profile.is_3_0), None
     tcp = policy_config.raw_config("MeshTCPRoute", policies)
     refs = (tcp["conf"].get("default") or {}).get("backendRefs") if tcp is not None else None
@@ -195,7 +192,12 @@ def _routes(
 
 
 def _rules(
-    profile: Profile, found: Mapping[str, Any], own: routes.Split, backends: Backends, configs_of_route: Any
+    ctx: Context,
+    profile: Profile,
+    policies: KindConfigs,
+    found: Mapping[str, Any],
+    own: routes.Split,
+    backends: Backends,
 ) -> Iterator[routes.Rule]:
     for config in found["confs"]:
         for rule in config["rules"]:
@@ -208,16 +210,25 @@ def _rules(
                 splits = _splits(backends, kri, refs, http=True)
             else:
                 splits = (own,)
-            kinds = [(kind, names) for kind, names in profile.matched if kri and kind in ROUTE_KINDS]
-            texts = ((kind, configs_of_route(kind, names, kri)) for kind, names in kinds)
             yield routes.Rule(
                 matches,
                 filters,
                 splits,
                 tuple(mirrors_of(backends, kri, filters)),
                 kri,
-                tuple((kind, text) for kind, text in texts if text),
+                tuple(_route_configs(ctx, profile, policies, kri)) if kri else (),
             )
+
+
+def _route_configs(ctx: Context, profile: Profile, base: KindConfigs, kri: str) -> Iterator[tuple[str, str]]:
+    """The configs for one MeshHTTPRoute. base: those for its destination."""
+    for kind in policy_config.KINDS:
+        if kind in ROUTE_KINDS and (names := policy_sets.members_of_kind(ctx, profile.policies, kind)):
+            text = policy_config.config_of_route(
+                ctx, kind, profile.mesh, names, kri, dict(base).get(kind, "")
+            )
+            if text:
+                yield kind, text
 
 
 def _splits(

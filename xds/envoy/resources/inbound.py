@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from mesh.naming import contextual
+from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, copied, seconds, serialized, wrapped
 from xds.envoy.identity.tls import downstream_socket
-from xds.envoy.inputs.facts import is_http
+from xds.envoy.inputs.facts import InboundFacts, Pairs, is_http
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.model.inbound import Inbound
+from xds.proto import msg
 from xds.types import CLUSTER, LISTENER, Encoded
 
 # The defaults of an inbound without a MeshTimeout.
@@ -23,6 +27,20 @@ TCP_IDLE_S = 3600
 @derivation
 def inbound_cluster(ctx: Context, inbound: Inbound) -> Encoded:
     """The cluster of the application behind an inbound."""
+    return _cluster_body(ctx, _reduced(inbound, "", inbound.application_address, ()))
+
+
+def _reduced(inbound: Inbound, address: str, application: str, tags: Pairs) -> Inbound:
+    """An inbound with only these of its addresses and tags, so that more proxies share what is derived from it."""
+    own = inbound.facts
+    facts = InboundFacts(
+        address, own.port, application, own.service_port, own.protocol, own.section, own.named, tags, True
+    )
+    return replace(inbound, facts=facts)
+
+
+@derivation
+def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
     facts = inbound.facts
     draft = cluster.local(
         inbound.cluster_name,
@@ -37,11 +55,27 @@ def inbound_cluster(ctx: Context, inbound: Inbound) -> Encoded:
 
 @derivation
 def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
-    """The listener of an inbound."""
-    facts = inbound.facts
-    name = inbound.listener_name
+    """The listener of an inbound: its name, address and tags, and what all instances of its service share."""
+    facts, name = inbound.facts, inbound.listener_name
+    # Without HTTP, the statistics of permissions are named after the listener's address.
+    address = "" if is_http(facts.protocol) or inbound.security is None else facts.address
+    shared = _listener_body(ctx, _reduced(inbound, address, "", ((SERVICE_TAG, facts.service),)))
+    listener = msg(hcm.LISTENER).FromString(_listener_head(ctx, name, facts) + shared)
+    return encode(LISTENER, name, listener)
+
+
+@derivation
+def _listener_head(ctx: Context, name: str, facts: InboundFacts) -> bytes:
+    """The fields of a listener that depend on no policy."""
     draft = hcm.listener(name, facts.address, facts.port, "INBOUND")
     hcm.set_tags(draft, facts.tags)
+    return serialized(hcm.LISTENER, draft)
+
+
+@derivation
+def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
+    """The other fields."""
+    draft: Draft = {}
     draft["enable_reuse_port"] = wrapped(inbound.reuse_port)
     if inbound.transparent:
         draft["bind_to_port"] = wrapped(False)
@@ -52,7 +86,7 @@ def inbound_listener(ctx: Context, inbound: Inbound) -> Encoded:
     if inbound.asks_server_names:
         hcm.add_tls_inspector(draft)
     policies.edit_inbound_listener(draft, inbound)
-    return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
+    return serialized(hcm.LISTENER, draft)
 
 
 def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:

@@ -7,13 +7,15 @@ policies for that listener.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from typing import Any
+
+from msgspec.structs import replace
 
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.policy_config import KindConfigs, Names
+from xds.envoy.inputs.policy_sets import exactly
 from xds.envoy.messages.routes import Split
 from xds.envoy.resources.backends import Backends, Item, Profile, may_be_tag
 
@@ -38,7 +40,8 @@ class Destinations:
         """The destinations of listeners with the same tags and policies."""
         key = (names, tags, tls_config)
         if key not in self._backends:
-            profile = replace(self._profile, matched=names, gateway=tags, tls_config=tls_config)
+            policies = exactly(self._profile.mesh, names)
+            profile = replace(self._profile, policies=policies, gateway=tags, tls_config=tls_config)
             self._backends[key] = Backends(self._ctx, profile, legacy=False)
         return self._backends[key]
 

@@ -1,0 +1,172 @@
+"""Policy sets: the policies that select a proxy, described so that the description rarely changes (ADR 51).
+
+A *general* policy selects proxies by their zone, namespace and type at most; a *targeted* one by labels, tags or
+names. A set names only the targeted policies, and stands for all general ones of its scope. So a new general policy
+changes no proxy's sets, only what is derived from them, once for all proxies. A proxy finds targeted policies in an
+index under its own labels and tags, so a new one is compared only with the proxies that it may select.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from mesh.indexes import ANY_PROXY, target_term
+from mesh.policy.kinds import BY_NAME
+from mesh.policy.matching.proxy import Proxy, proxy_in
+from mesh.policy.matching.targetref import consider
+from mesh.policy.metadata import Meta
+from mesh.policy.precedence import sort_policies
+from mesh.policy.values import elements, target_of
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
+from xds.engine import Context, derivation
+from xds.envoy.inputs import policy_config
+from xds.envoy.inputs.other_zones import other_zones
+from xds.envoy.inputs.policy_config import KINDS, KindConfigs, Names, Selector
+
+Direction = Literal["outbound", "inbound", "proxy"]
+"""What a policy configures: with `to`, with `from` or `rules`, or with a single `default`."""
+
+ByKind = tuple[tuple[str, Names], ...]
+"""(kind, names of policies with the lowest priority first), in the order in which kinds are applied."""
+
+
+class Scope(NamedTuple):
+    """All that general policies can tell of a proxy. shadow: whether shadow policies apply."""
+
+    direction: Direction
+    zone: str
+    namespace: str
+    gateway: str
+    shadow: bool
+
+
+class PolicySet(msgspec.Struct, frozen=True, cache_hash=True):
+    """The general policies of a scope (None: none of them), and those in `named`, as (kind, name)."""
+
+    mesh: str
+    scope: Scope | None
+    named: tuple[tuple[str, str], ...] = ()
+
+
+class ProxySets(NamedTuple):
+    """The policies of a proxy. endpoints: for each inbound in the order of the Dataplane, then for each listener."""
+
+    outbound: PolicySet
+    proxy: PolicySet
+    endpoints: tuple[PolicySet, ...]
+
+
+def exactly(mesh: str, policies: ByKind) -> PolicySet:
+    """The set of these policies and no others."""
+    return PolicySet(mesh, None, tuple((kind, name) for kind, names in policies for name in names))
+
+
+@derivation
+def proxy_sets(ctx: Context, mesh: str, name: str, shadow: bool) -> ProxySets | None:
+    """The policies that select a Dataplane; None if it does not exist."""
+    resource = ctx.get("Dataplane", mesh, name)
+    if resource is None:
+        return None
+    proxy = proxy_in(ctx, resource)
+    keys = {key for term in _terms(proxy) for key in ctx.lookup("policy_by_target", mesh, *term)}
+    candidates = filter(None, (selector_of(ctx, *key) for key in sorted(keys)))
+    verdicts = [(policy, consider(ctx, policy, proxy, shadow=shadow)) for policy in candidates]
+
+    def set_of(direction: Direction, socket: tuple[str, int] | None = None) -> PolicySet:
+        named = tuple(
+            (policy.meta.kind, policy.meta.name)
+            for policy, verdict in verdicts
+            if verdict.selected and policy.spec[direction]
+            if socket is None or any(endpoint.socket == socket for endpoint in verdict.endpoints)
+        )
+        return PolicySet(
+            mesh, Scope(direction, proxy.meta.zone, proxy.meta.namespace, proxy.gateway, shadow), named
+        )
+
+    endpoints = tuple(set_of("inbound", endpoint.socket) for endpoint in proxy.endpoints)
+    return ProxySets(set_of("outbound"), set_of("proxy"), endpoints)
+
+
+def _terms(proxy: Proxy) -> Iterable[tuple[str, str]]:
+    """The terms under which the index lists the targeted policies that may select a proxy."""
+    yield ANY_PROXY
+    yield DISPLAY_NAME, proxy.meta.display_name
+    for tags in (proxy.meta.labels, proxy.gateway_tags, *(endpoint.tags for endpoint in proxy.endpoints)):
+        yield from tags.items()
+
+
+@derivation
+def selector_of(ctx: Context, kind: str, mesh: str, name: str) -> Selector | None:
+    """The targetRef of a policy, and for each Direction whether the policy is for it."""
+    policy = policy_config.policy_of(ctx, kind, mesh, name)
+    if policy is None:
+        return None
+    single, outbound = BY_NAME[kind].single, bool(elements(policy, "to"))
+    inbound = bool(elements(policy, "from") or elements(policy, "rules")) or not (single or outbound)
+    spec = {"targetRef": target_of(policy), "outbound": outbound, "inbound": inbound, "proxy": single}
+    return Selector(policy.meta, spec)
+
+
+@derivation
+def general_policies(ctx: Context, mesh: str, scope: Scope) -> tuple[Selector, ...]:
+    """The general policies that select the proxies of a scope."""
+    proxy = Proxy(
+        Meta("Dataplane", mesh, "", {ZONE: scope.zone, K8S_NAMESPACE: scope.namespace}), (), scope.gateway
+    )
+    found = filter(None, (selector_of(ctx, *key) for key in ctx.lookup("general_policy", mesh)))
+    return tuple(
+        policy
+        for policy in found
+        if policy.spec[scope.direction] and consider(ctx, policy, proxy, shadow=scope.shadow).selected
+    )
+
+
+@derivation
+def members(ctx: Context, policies: PolicySet) -> ByKind:
+    """The policies of a set."""
+    general = () if policies.scope is None else general_policies(ctx, policies.mesh, policies.scope)
+    named = filter(None, (selector_of(ctx, kind, policies.mesh, name) for kind, name in policies.named))
+    names: dict[str, list[str]] = {}
+    for policy in sort_policies(sorted((*general, *named), key=lambda each: each.meta.name)):
+        names.setdefault(policy.meta.kind, []).append(policy.meta.name)
+    return tuple((kind, tuple(names[kind])) for kind in KINDS if kind in names)
+
+
+@derivation
+def members_of_kind(ctx: Context, policies: PolicySet, kind: str) -> Names:
+    """The policies of one kind in a set. A derivation of its own, so that other kinds do not propagate."""
+    return dict(members(ctx, policies)).get(kind, ())
+
+
+@derivation
+def destination_configs(ctx: Context, policies: PolicySet, destination: str, section: str) -> KindConfigs:
+    """The configs of all kinds for one port of a destination (its KRI)."""
+    return policy_config.to_configs(ctx, policies.mesh, members(ctx, policies), destination, section)
+
+
+@derivation
+def service_configs(ctx: Context, policies: PolicySet, service: str) -> KindConfigs:
+    """The configs of all kinds for a service known by tags."""
+    return policy_config.service_configs(ctx, policies.mesh, members(ctx, policies), service)
+
+
+@derivation
+def faults_exist(ctx: Context, mesh: str, zone: str) -> bool:
+    """Whether a MeshFaultInjection (also a shadow policy) may select a server: then all clients send their tags."""
+    terms = [target_term(policy) for policy in ctx.list("MeshFaultInjection", mesh)]
+    if not terms:
+        return False
+    return any(term is None or _may_exist(ctx, mesh, *term) for term in terms) or bool(other_zones(ctx, zone))
+
+
+def _may_exist(ctx: Context, mesh: str, key: str, value: str) -> bool:
+    """Whether a proxy has a label or tag. A MeshService that is named like the value counts too: it outlasts the
+    restart of its only proxy, which would otherwise change all outbounds of the mesh twice."""
+    return (key, value) == ANY_PROXY or bool(
+        ctx.lookup("by_display_name", "MeshService", mesh, value)
+        or ctx.lookup("dataplane_by_tag", mesh, key, value)
+        or ctx.lookup("by_label", "Dataplane", mesh, key, value)
+    )

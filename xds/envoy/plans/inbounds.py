@@ -1,0 +1,53 @@
+"""The inbounds of a sidecar's plan."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from xds.engine import Context, derivation
+from xds.envoy.inputs import policy_config
+from xds.envoy.inputs.policy_config import KindConfigs
+from xds.envoy.inputs.policy_sets import PolicySet, members
+from xds.envoy.model.inbound import Inbound
+from xds.envoy.policies import INBOUND_CLUSTER_KINDS, accesslog
+from xds.envoy.resources.backends import Item
+from xds.envoy.resources.inbound import inbound_cluster, inbound_listener
+from xds.types import CLUSTER, LISTENER
+
+
+class _Configs(NamedTuple):
+    """configs, rules: as those of Inbound. log_socket: whether a log goes through the proxy's runner."""
+
+    configs: KindConfigs
+    rules: KindConfigs
+    of_cluster: KindConfigs
+    logs: bool
+    log_socket: bool
+
+
+@derivation
+def _configs(ctx: Context, policies: PolicySet) -> _Configs:
+    names = members(ctx, policies)
+    configs = policy_config.inbound_configs(ctx, policies.mesh, names)
+    rules = policy_config.inbound_rules_by_client(ctx, policies.mesh, names)
+    logs = [text for kind, text in (*configs, *rules) if kind == accesslog.KIND]
+    of_cluster = policy_config.only(configs, INBOUND_CLUSTER_KINDS)
+    return _Configs(configs, rules, of_cluster, bool(logs), any('"type":"Tcp"' in text for text in logs))
+
+
+def inbound_items(ctx: Context, plain: Inbound, policies: PolicySet) -> Iterator[Item]:
+    """The listener and the cluster of an inbound, each with only what it depends on. plain: without policy configs."""
+    found = _configs(ctx, policies)
+    source = plain.source if found.logs or plain.proxy else None
+    if source is not None:
+        source = dataclasses.replace(
+            source, address="", log_socket=source.log_socket if found.log_socket else ""
+        )
+    listener = replace(plain, configs=found.configs, rules=found.rules, source=source)
+    yield Item(LISTENER, plain.listener_name, inbound_listener.query(listener))
+    cluster = replace(plain, configs=found.of_cluster, security=None, proxy=(), source=None)
+    yield Item(CLUSTER, plain.cluster_name, inbound_cluster.query(cluster))

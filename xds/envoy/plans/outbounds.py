@@ -1,0 +1,199 @@
+"""The outbounds of a sidecar's plan: groups of resources, which proxies with equal profiles and destinations share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+
+from mesh.policy.matching.destination import resolve
+from mesh.policy.metadata import Meta
+from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
+from xds.engine import Context, Query, derivation
+from xds.envoy.identity import tls
+from xds.envoy.inputs.facts import (
+    Client,
+    DataplaneFacts,
+    MeshFacts,
+    OutboundFacts,
+    Pairs,
+    TransparentProxy,
+    destination,
+)
+from xds.envoy.inputs.names import NOTHING, Reach
+from xds.envoy.inputs.policy_config import KindConfigs
+from xds.envoy.inputs.policy_sets import PolicySet, faults_exist
+from xds.envoy.model.telemetry import TelemetrySource
+from xds.envoy.plans.proxy_policies import ProxyPolicies
+from xds.envoy.resources.backends import Item, Profile
+from xds.envoy.resources.cross_mesh import MESH_TAG, cross_mesh_destinations, cross_mesh_items
+from xds.envoy.resources.destinations import (
+    all_destinations,
+    outbound_items,
+    service_destinations,
+    service_items,
+    some_destinations,
+)
+from xds.envoy.resources.direct_access import direct_items
+
+
+def profile_of(
+    ctx: Context,
+    settings: MeshFacts,
+    facts: DataplaneFacts,
+    client: Client,
+    security: tls.Security | None,
+    selected: PolicySet,
+    policies: ProxyPolicies,
+    source: TelemetrySource,
+) -> Profile:
+    """What the outbounds of a proxy depend on, and nothing else. Its first inbound determines its MeshTLS."""
+    uses, zone = policies.outbounds, facts.zone or client.zone
+    logged = None
+    if uses.logs or policies.of_listeners:
+        logged = replace(
+            source,
+            address=source.address if uses.log_address else "",
+            log_socket=source.log_socket if uses.log_socket else "",
+        )
+    return Profile(
+        mesh=facts.mesh,
+        zone=zone,
+        policies=selected,
+        security=security,
+        bind=facts.transparent is None,
+        unified=client.unified,
+        dynamic_routes=client.dynamic_routes,
+        proxy=policies.of_listeners,
+        source=logged,
+        tags=facts.tags if uses.tags else (),
+        zone_first=settings.locality_aware,
+        is_3_0=settings.is_3_0,
+        ipv6=client.ipv6,
+        system_ca=client.system_ca_path,
+        kafka=client.kafka_filter,
+        latency=client.latency,
+        tls_config=policies.tls[0] if facts.inbounds else (),
+        client_tags=facts.tags if faults_exist(ctx, facts.mesh, zone) else (),
+    )
+
+
+def outbound_groups(
+    ctx: Context,
+    facts: DataplaneFacts,
+    settings: MeshFacts,
+    profile: Profile,
+    of_mesh: KindConfigs,
+    *,
+    restricted: bool,
+) -> Iterator[Query]:
+    """The derivations of a proxy's outbounds. of_mesh: the configs for direct access. restricted: a transparent proxy
+    only reaches the destinations that it declares."""
+    # Envoy refuses a second listener on an address: inbounds take precedence, then the first outbound.
+    taken = {(found.address, found.port) for found in facts.inbounds}
+    if declared := tuple(found for found in facts.outbounds if (found.address, found.port) not in taken):
+        yield declared_outbounds.query(profile, _origin(facts), declared)
+    proxying = facts.transparent
+    if proxying is None:
+        return
+    if proxying.direct_access:
+        source = profile.source if of_mesh else None
+        yield direct_items.query(
+            facts.mesh, facts.name, proxying.direct_access, profile.security, of_mesh, source
+        )
+    reach = reach_of(ctx, facts, settings, proxying, restricted=restricted)
+    if reach == NOTHING:
+        return
+    if not settings.exclusive:
+        yield service_destinations.query(profile, reach.services or ())
+    if profile.security is not None and not profile.security.spiffe:
+        yield cross_mesh_destinations.query(profile)
+    if reach.resources is None:
+        yield all_destinations.query(profile, proxying.ipv6)
+    elif reach.resources:
+        yield some_destinations.query(profile, reach.resources, proxying.ipv6)
+
+
+@derivation
+def declared_outbounds(
+    ctx: Context, profile: Profile, origin: Pairs, declared: tuple[OutboundFacts, ...]
+) -> tuple[Item, ...]:
+    """The resources of the outbounds that a Dataplane lists. origin: its labels on which references depend."""
+    taken: set[tuple[str, int]] = set()
+    named: set[tuple[Any, ...]] = set()
+    items: list[Item] = []
+    for found in declared:
+        if (found.address, found.port) in taken:
+            continue
+        query = _declared(ctx, profile, origin, found)
+        if query is not None and profile.unified and query.derivation is outbound_items:
+            # In the unified naming scheme, the name only depends on the destination, so there can only be one such
+            # listener.
+            place = query.args[1:4]
+            if place in named or not profile.bind:
+                query = _declared(ctx, msgspec.structs.replace(profile, unified=False), origin, found)
+            named.add(place)
+        if query is not None:
+            taken.add((found.address, found.port))
+            items += ctx.derive(query)
+    return tuple(items)
+
+
+def _origin(facts: DataplaneFacts) -> Pairs:
+    return tuple(pair for pair in facts.labels if pair[0] in (ORIGIN, ZONE, K8S_NAMESPACE))
+
+
+def reach_of(
+    ctx: Context, facts: DataplaneFacts, settings: MeshFacts, proxying: TransparentProxy, *, restricted: bool
+) -> Reach:
+    """The destinations of a transparent proxy. If it only declares services known by tags, it gets no others."""
+    declares = proxying.reachable is not None or bool(proxying.reachable_services)
+    if restricted and not declares:
+        return NOTHING
+    resources = None
+    if proxying.reachable is not None:
+        resources = tuple(_reachable(ctx, facts, proxying))
+    elif settings.on_request or proxying.reachable_services:
+        resources = ()
+    return Reach(proxying.reachable_services or None, resources)
+
+
+def _declared(ctx: Context, profile: Profile, origin: Pairs, found: OutboundFacts) -> Query | None:
+    """The derivation for a declared outbound; None if its destination does not exist."""
+    if not found.kind and dict(found.tags).get(MESH_TAG, profile.mesh) != profile.mesh:
+        return cross_mesh_items.query(profile, found.tags, found.address, found.port)
+    if not found.kind:
+        return service_items.query(profile, found.tags, found.address, found.port)
+    for kind, name in _targets(ctx, profile.mesh, origin, found.kind, found.name, found.labels):
+        target = destination(ctx, kind, profile.mesh, name)
+        port = target.port(found.ref_port) if target is not None else None
+        if port is not None:
+            return outbound_items.query(profile, kind, name, port.number, found.address, found.port)
+    return None
+
+
+def _targets(
+    ctx: Context, mesh: str, origin: Pairs, kind: str, name: str, labels: Pairs
+) -> list[tuple[str, str]]:
+    """(kind, stored name) of the resources to which a reference in a Dataplane refers. A name refers to the resource of
+    the own zone; if there is none, to the oldest one of Global and other zones."""
+    if name and ctx.get(kind, mesh, name) is not None:
+        return [(kind, name)]
+    ref = {"kind": kind, "name": name} | ({"labels": dict(labels)} if labels else {})
+    meta = Meta("Dataplane", mesh, "", dict(origin))
+    found = [(target.meta.kind, target.meta.name) for target in resolve(ctx, meta, ref)]
+    if found or labels:
+        return found
+    copies = (ctx.get(*key) for key in ctx.lookup("by_display_name", kind, mesh, name))
+    oldest = sorted((each.created_ms, each.name) for each in copies if each is not None)
+    return [(kind, stored) for _, stored in oldest[:1]]
+
+
+def _reachable(
+    ctx: Context, facts: DataplaneFacts, proxying: TransparentProxy
+) -> Iterator[tuple[str, str, int]]:
+    for kind, name, labels, port in proxying.reachable or ():
+        for target_kind, target in _targets(ctx, facts.mesh, _origin(facts), kind, name, labels):
+            yield target_kind, target, port

@@ -1,0 +1,95 @@
+"""What the plan of a sidecar depends on of its policies, derived once for all proxies with equal policy sets.
+
+Most changes of policies leave it equal, and then no plan is made again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from mesh.policy.values import PolicyConfig, elements
+from xds.engine import Context, derivation
+from xds.envoy.inputs import policy_config
+from xds.envoy.inputs.facts import Pairs
+from xds.envoy.inputs.policy_config import KindConfigs, only
+from xds.envoy.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind
+from xds.envoy.observability import telemetry
+from xds.envoy.policies import PASSTHROUGH_KINDS, accesslog, healthcheck, loadbalancing, meshtls
+
+
+class OfOutbounds(NamedTuple):
+    """What outbounds contain of their client. The less it is, the more clients share them.
+
+    tags: for load balancing or health checks. logs: its service. log_address, log_socket: values of a single proxy.
+    """
+
+    tags: bool
+    logs: bool
+    log_address: bool
+    log_socket: bool
+
+
+class ProxyPolicies(NamedTuple):
+    """proxy: configs for the proxy as a whole. passthrough: for traffic that leaves the mesh. tls: MeshTLS of each
+    endpoint. log_clusters: (endpoint of a collector of log records, name of its cluster)."""
+
+    proxy: KindConfigs
+    passthrough: KindConfigs
+    tls: tuple[KindConfigs, ...]
+    log_clusters: Pairs
+    outbounds: OfOutbounds
+
+    @property
+    def of_listeners(self) -> KindConfigs:
+        """The configs for the proxy as a whole that affect its listeners."""
+        return only(self.proxy, ("MeshTrace",))
+
+
+@derivation
+def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicies:
+    """unified: whether the proxy uses the unified naming scheme."""
+    mesh = sets.proxy.mesh
+    return ProxyPolicies(
+        proxy=policy_config.single_configs(ctx, mesh, members(ctx, sets.proxy)),
+        passthrough=policy_config.mesh_configs(ctx, mesh, _of(ctx, sets.outbound, *PASSTHROUGH_KINDS)),
+        tls=tuple(
+            policy_config.inbound_configs(ctx, mesh, _of(ctx, each, meshtls.KIND)) for each in sets.endpoints
+        ),
+        log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
+        outbounds=_of_outbounds(ctx, sets.outbound),
+    )
+
+
+def _of(ctx: Context, policies: PolicySet, *kinds: str) -> list[tuple[str, policy_config.Names]]:
+    return [(kind, names) for kind in sorted(kinds) if (names := members_of_kind(ctx, policies, kind))]
+
+
+def _logging(ctx: Context, sets: ProxySets) -> Iterator[KindConfigs]:
+    """All configs that can contain collectors of log records."""
+    mesh = sets.proxy.mesh
+    for policies in sets.endpoints:
+        for kind, names in _of(ctx, policies, accesslog.KIND):
+            yield policy_config.inbound_configs(ctx, mesh, [(kind, names)])
+            yield policy_config.configs_by_caller(ctx, kind, mesh, names)
+    yield policy_config.all_to_configs(ctx, mesh, _of(ctx, sets.outbound, accesslog.KIND), accesslog.KIND)
+
+
+@derivation
+def _of_outbounds(ctx: Context, policies: PolicySet) -> OfOutbounds:
+    """Decided before merging, and for all destinations at once: merging adds nothing that no policy has."""
+
+    def configs(kind: str) -> Iterator[PolicyConfig]:
+        for name in members_of_kind(ctx, policies, kind):
+            policy = policy_config.policy_of(ctx, kind, policies.mesh, name)
+            for element in elements(policy, "to") if policy is not None else ():
+                yield element.get("default") or {}
+
+    backends = [each for config in configs(accesslog.KIND) for each in config.get("backends") or ()]
+    return OfOutbounds(
+        tags=any("http" in config for config in configs(healthcheck.KIND))
+        or any("localityAwareness" in config for config in configs(loadbalancing.KIND)),
+        logs=bool(backends),
+        log_address=any(map(accesslog.has_source_address, backends)),
+        log_socket=any(backend.get("type") == "Tcp" for backend in backends),
+    )
