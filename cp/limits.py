@@ -74,6 +74,15 @@ WATCH_BOOKMARK_S = 10.0
 # Per worker. One client can use half of them (cp/api/requests/quota.py).
 WATCHES_MAX = 2_000
 
+# --- summaries ----------------------------------------------------------------------------
+# What a response lists, because people read it; totals include all.
+TROUBLES_MAX = 1_000
+COMMIT_EVENTS_MAX = 10
+DIFF_RESOURCES_MAX = 200
+INVENTORY_MAX = 10_000
+# Bars in the chart of the history.
+HISTORY_BUCKETS = 120
+
 # --- dry runs -----------------------------------------------------------------------------
 # Proxies whose configuration a dry run derives: the first dry run of a worker takes some 5 ms for each, the next
 # ones only derive changes.

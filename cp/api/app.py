@@ -33,7 +33,8 @@ from cp.api.requests.auth import Gate
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
-from cp.api.resources import crud, history, lists, overviews, transactions
+from cp.api.resources import crud, history, lists, overviews, rollback, transactions
+from cp.api.summaries import catalogue, timeline, topology, values
 from cp.auth.rights import GUI, RIGHTS, Right, pattern_free
 from cp.http.headers import INDEX_HEADER, REQUEST_ID_HEADER
 from cp.http.request_body import BODY_TIMEOUT
@@ -55,6 +56,11 @@ ROUTES = (
     streams.routes,
     traffic.routes,
     history.routes,
+    timeline.routes,
+    rollback.routes,
+    topology.routes,
+    catalogue.routes,
+    values.routes,
     transactions.routes,
     tokens.routes,
     login.routes,

@@ -31,6 +31,7 @@ from cp.api.schemas import (
     query,
     ref,
 )
+from cp.api.summaries.descriptions import SUMMARIES
 from mesh.proxies.types import KIND_OF_TYPE, ZONE_PROXY_TYPES
 
 DATAPLANE = "/meshes/{mesh}/dataplanes/{name}"
@@ -249,6 +250,7 @@ OPERATIONS: dict[str, Spec] = {
     "POST /logout": _op(
         "tokens", "Revoke this request's token of a login", json(obj({"warnings": array(TEXT)}))
     ),
+    **SUMMARIES,
     # --- history and transactions -----------------------------------------------------
     "GET /history": _op(
         "history",
@@ -285,6 +287,7 @@ OPERATIONS: dict[str, Spec] = {
         json(obj({"index": NUMBER, "results": array(_RESULT)})),
         parameters=(
             query("dryRun", FLAG, "return what would change, without writing"),
+            query("ifUnchangedSince", MOMENT, "fail with 412 if one of the resources has changed since"),
             query("proxies", FLAG, "with dryRun: include the proxies whose configuration would change"),
             *WRITE[2:],
         ),

@@ -71,6 +71,7 @@ _TABLE = {
     """,
     Right.METADATA: """
         GET /config
+        GET /config/defaults
         GET /cluster/checks
     """,
     Right.GENERATE_DATAPLANE_TOKEN: "POST /tokens/dataplane",
@@ -108,6 +109,10 @@ _TABLE = {
         GET /meshes/{mesh}/{plural}/{name}
         GET /_kri/{kri}
         GET /history
+        GET /history/commits
+        GET /history/diff
+        GET /history/rollback
+        GET /_inventory
     """,
     Right.READ: f"""
         GET /metrics
@@ -128,6 +133,11 @@ _TABLE = {
         GET /traffic/suggestions
         GET /global-insight
         GET /global-insights
+        GET /topology
+        GET /troubles
+        GET /history/summary
+        GET /_rights
+        GET /_schemas/{{kind}}
         GET /service-insights
         GET /{{plural}}+insights
         GET /{{plural}}+insights/{{name}}
@@ -146,6 +156,7 @@ _TABLE = {
         GET /meshes/{{mesh}}/meshgateways/{{name}}/_rules
         GET /meshes/{{mesh}}/meshgateways/{{name}}/dataplanes
         GET {_DATAPLANE}/_rules
+        GET {_DATAPLANE}/_values
         GET {_DATAPLANE}/_layout
         GET {_DATAPLANE}/_policies
         GET {_DATAPLANE}/policies

@@ -98,6 +98,15 @@ class History:
             return None
         return self.base_index
 
+    def time_ms_at(self, index: int) -> int | None:
+        """When the view at `index` began, in Unix milliseconds; None if that is unknown."""
+        position = self._after(index)
+        return self._entries[position - 1].time_ms if position > self._start else self._base_time_ms or None
+
+    def between(self, after: int, until: int) -> list[Entry]:
+        """The retained entries later than `after` and not later than `until`, oldest first."""
+        return self._entries[self._after(after) : self._after(until)]
+
     @property
     def oldest_time_ms(self) -> int | None:
         """The earliest time for which `index_at` has an answer; None when nothing is kept."""

@@ -4,12 +4,25 @@ from __future__ import annotations
 
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 
 
 def dataplanes_of(reader: Reader, service: Resource) -> list[Resource]:
     """The Dataplanes that a MeshService selects, sorted by name, whether or not their inbounds are ready."""
-    return [each for each in reader.list("Dataplane", service.mesh) if is_selected(service, each)]
+    candidates = (reader.get(*key) for key in _candidates(reader, service))
+    return [each for each in candidates if each is not None and is_selected(service, each)]
+
+
+def _candidates(reader: Reader, service: Resource) -> tuple[ResourceKey, ...]:
+    """The Dataplanes with the rarest tag or label of a MeshService's selector."""
+    selector, mesh = service.spec.selector, service.mesh
+    if selector.dataplane_ref is not None and selector.dataplane_ref.name:
+        return (ResourceKey("Dataplane", mesh, selector.dataplane_ref.name),)
+    if selector.dataplane_labels is not None:
+        index, pairs = ["by_label", "Dataplane", mesh], selector.dataplane_labels.match_labels
+    else:
+        index, pairs = ["dataplane_by_tag", mesh], selector.dataplane_tags
+    return min((reader.lookup(*index, *pair) for pair in (pairs or {}).items()), key=len, default=())
 
 
 def is_selected(service: Resource, dataplane: Resource) -> bool:

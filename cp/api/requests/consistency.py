@@ -45,6 +45,22 @@ async def view_for(request: web.Request, context: Context) -> View:
     at = moment(request.query["at"], live) if "at" in request.query else None
     if at is not None:
         wanted = max(wanted, at)  # a replica that is behind must wait, or it would return another state
+    if live.index < wanted:
+        await _reach(live, wanted)
+    if at is not None:
+        request[INDEX], view = live.at(at)
+        return view
+    request[INDEX] = live.index
+    return live.view
+
+
+async def view_at(context: Context, index: int) -> View:
+    """The view at an index, for which a replica that is behind waits. Raises Problem or Compacted."""
+    await _reach(informed(context), index)
+    return context.live.history.at(index)
+
+
+async def _reach(live: LiveView, wanted: int) -> None:
     if live.index < wanted and not await live.wait_for(wanted, INDEX_WAIT_S):
         raise Problem(
             503,
@@ -52,11 +68,6 @@ async def view_for(request: web.Request, context: Context) -> View:
             f"this replica is at index {live.index} and did not reach {wanted} within {INDEX_WAIT_S:g} s",
             headers={"Retry-After": "1", INDEX_HEADER: str(live.index)},
         )
-    if at is not None:
-        request[INDEX], view = live.at(at)
-        return view
-    request[INDEX] = live.index
-    return live.view
 
 
 def moment(text: str, live: LiveView, name: str = "at") -> int:

@@ -6,16 +6,19 @@ only for a resource that occurs twice: a mesh and its resources may come in any 
 `operation` that caused it. An operation may have `"ifVersion": N` (0: must not exist). With
 `"initialPolicies": false`, a new Mesh gets no default policies: a rollback restores those that it had. With
 `"addLabels": false`, a resource gets only the labels in its document, and its origin.
-`?dryRun=true` returns what would change, without writing.
+`?dryRun=true` returns what would change, without writing. With `?ifUnchangedSince=INDEX`, each resource must still
+have the version that it had at that index: the condition for clients that send YAML as a user wrote it.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.requests.consistency import moment, view_at
 from cp.api.requests.kinds import allowed_for
 from cp.api.requests.parameters import flag
 from cp.api.resources.crud import origin_of
@@ -27,9 +30,11 @@ from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.problems import Problem, not_valid
 from cp.write.denied_traffic import with_warnings
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
-from mesh.errors import FieldError
+from mesh.documents.codec import decode
+from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
+from mesh.view import View
 
 TITLE = "Could not process a transaction"
 
@@ -41,6 +46,9 @@ def routes(context: Context) -> list[web.RouteDef]:
         dry = flag(request, "dryRun", otherwise=False)
         documents = await read_documents(request, TRANSACTION_BYTES_MAX)
         operations = operations_of(documents)
+        if since := request.query.get("ifUnchangedSince"):
+            then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
+            operations = [_if_unchanged(operation, then) for operation in operations]
         if dry:
             return await dry_runs.answer(request, operations)
         written = await context.resources.write(
@@ -123,6 +131,21 @@ def _expect(version: Any, path: str, faults: list[FieldError]) -> Expect:
         )
         return Expect()
     return Expect(version=version) if version else Expect(absent=True)
+
+
+def _if_unchanged(operation: Operation, then: View) -> Operation:
+    """The operation on the condition that its resource is as in `then`, unless it has a condition of its own."""
+    if operation.expect:
+        return operation
+    if isinstance(operation, DeleteOp):
+        key = operation.key
+    else:
+        try:
+            key = decode(operation.document).key
+        except (BadRequest, Invalid):
+            return operation  # the planner reports its faults
+    found = then.get(*key)
+    return replace(operation, expect=Expect(version=found.version) if found else Expect(absent=True))
 
 
 def _result(result: Result) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """`raftmesh rollback`: restore resources to their state at a log index or time.
 
 A rollback keeps the history: it writes new events, in one transaction, each on the condition that the
-resource has not changed since the plan. What is written is decided in restoration.py.
+resource has not changed since the plan. The control plane decides what is written
+(cp/api/resources/restoration.py).
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ from cp.cli.errors import CommandError
 from cp.cli.resources.apply import add_reason_flag, transact
 from cp.cli.resources.plan import dry_run, show
 from cp.cli.resources.prune import add_selector_flag, labels_of
-from cp.cli.resources.restoration import Selection, restoring
 
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -45,13 +45,20 @@ def confirmed(args: argparse.Namespace) -> bool:
     return False
 
 
+def _query(args: argparse.Namespace) -> dict[str, str]:
+    labels = ",".join(f"{name}={value}" for name, value in labels_of(args.selector).items())
+    query = {"to": args.to, "name": args.name, "mesh": args.mesh, "labels": labels}
+    if args.type:
+        kind = kind_of(args.type)
+        query |= {"type": kind.name, "mesh": (args.mesh or "default") if kind.scope == "mesh" else ""}
+    return {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
+
+
 def handle(args: argparse.Namespace) -> int:
     if not (args.type or args.mesh or args.selector or args.all):
         raise CommandError("KIND: required, or --mesh, -l label=value or --all")
     client = client_of(args)
-    kind = kind_of(args.type) if args.type else None
-    selection = Selection(kind, args.name, args.mesh, labels_of(args.selector))
-    operations = restoring(client, args.to, selection)
+    operations = client.call("GET", "/history/rollback", params=_query(args)).body["operations"]
     if not operations:
         print(f"nothing to do: nothing differs from {args.to}")
         return 0

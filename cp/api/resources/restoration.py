@@ -1,0 +1,93 @@
+"""The writes that restore resources to their state at a log index, for `raftmesh rollback` and the web page.
+
+The history lists what changed since, so the cost is proportional to that. A wide selection (a mesh, labels, or
+everything) excludes
+
+- proxies and secrets, which must not be rolled back by accident: select those by their kind;
+- what the control plane created by itself, such as the default mesh: it would create it again.
+
+A Mesh that was deleted since is different. Everything in it was deleted with it, so everything comes back: its
+secrets, too, without which its proxies' tokens and certificates would be invalid. Dataplanes that their proxies
+registered are left to these proxies, which register them again: nobody would remove those of proxies that have gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from cp.proxy_lifecycle.presence import registered_version
+from cp.reconciliation.provisioning import ACTOR
+from mesh.overview import insight_of
+from mesh.proxies.types import TYPE_OF_KIND
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from raftstore.types import Commit, Op
+
+_ONLY_BY_KIND = (*TYPE_OF_KIND, "Secret", "GlobalSecret")
+
+
+class Selection(NamedTuple):
+    """The resources to restore; an empty field selects all. mesh: includes the Mesh itself."""
+
+    kind: str = ""
+    name: str = ""
+    mesh: str = ""
+    labels: Mapping[str, str] = {}
+
+    def has_key(self, key: ResourceKey) -> bool:
+        of_kind = key.kind == self.kind if self.kind else key.kind not in _ONLY_BY_KIND
+        mesh = key.name if key.kind == "Mesh" else key.mesh
+        return of_kind and self.name in ("", key.name) and self.mesh in ("", mesh)
+
+    def has_labels(self, resource: Resource | None) -> bool:
+        return resource is not None and self.labels.items() <= resource.labels.items()
+
+
+def to_restore(then: View, now: View, commits: Sequence[Commit], selection: Selection) -> list[ResourceKey]:
+    """The selected resources that differ, in the order in which to write them. commits: those between the views."""
+    events = [event for commit in reversed(commits) for event in reversed(commit.events)]
+    changed = [ResourceKey(*key) for key in dict.fromkeys(event.key for event in events)]
+    created = (each for each in events if each.op is Op.PUT and not each.previous_version)
+    own = {ResourceKey(*each.key) for each in created if each.actor == ACTOR and not then.get(*each.key)}
+    keys = [
+        key
+        for key in changed
+        if selection.has_key(key)
+        and (selection.has_labels(then.get(*key)) or selection.has_labels(now.get(*key)))
+        and (selection.kind or key not in own)
+    ]
+    deleted = {each.key.name for each in events if each.op is Op.DELETE and each.key.kind == "Mesh"}
+    meshes = deleted & {key.name for key in keys if key.kind == "Mesh"}
+    keys += [key for key in changed if key.mesh in meshes and then.get(*key) and not _registered(then, key)]
+    return _writes(then, now, keys)
+
+
+def to_undo(then: View, now: View, commit: Commit) -> list[ResourceKey]:
+    """As `to_restore`, for the resources of one commit, of whatever kind. then: the view before it."""
+    keys = (ResourceKey(*event.key) for event in commit.events)
+    return _writes(then, now, [key for key in keys if now.get(*key) or not _registered(then, key)])
+
+
+def differs(one: Resource | None, other: Resource | None) -> bool:
+    """Whether two versions differ in what users write."""
+    return (one and (one.spec, one.labels)) != (other and (other.spec, other.labels))
+
+
+def _writes(then: View, now: View, keys: list[ResourceKey]) -> list[ResourceKey]:
+    """The keys that can and must be written: restored meshes first, deleted ones last."""
+
+    def rank(key: ResourceKey) -> int:
+        is_mesh = key.kind == "Mesh"
+        return (0 if is_mesh else 1) if then.get(*key) else (3 if is_mesh else 2)
+
+    kinds = {kind.name for kind in KINDS.values() if kind.path and not kind.read_only}
+    writable = (key for key in dict.fromkeys(keys) if key.kind in kinds)
+    return sorted((key for key in writable if differs(then.get(*key), now.get(*key))), key=rank)
+
+
+def _registered(view: View, key: ResourceKey) -> bool:
+    """Whether a resource is that of a proxy which registered it itself."""
+    proxy = view.get(*key) if key.kind in TYPE_OF_KIND else None
+    return proxy is not None and registered_version(insight_of(proxy, view)) == proxy.version

@@ -1,0 +1,111 @@
+"""`GET /history/rollback`: the transaction that would restore an earlier state. It writes nothing.
+
+    ?to=INDEX|TIME&type=&name=&mesh=&labels=a=1,b=2     the selected resources as they were then
+    ?undo=INDEX                                         the resources of one commit as they were before it
+
+The client plans and sends the operations with `POST /transactions`; each is conditional on the present version.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.consistency import moment, read_number, view_at, view_for
+from cp.api.requests.kinds import allowed_for, sees_keys
+from cp.api.resources.restoration import Selection, differs, to_restore, to_undo
+from cp.http.answers import json_answer
+from cp.limits import TRANSACTION_DOCUMENTS_MAX
+from cp.problems import Problem, bad_parameter
+from mesh.documents.codec import to_document
+from mesh.redaction import redacted
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+TITLE = "Could not roll back"
+_SELECTING = ("to", "type", "name", "mesh", "labels")
+
+
+def routes(context: Context) -> list[web.RouteDef]:
+    """The route of this module."""
+
+    async def rollback(request: web.Request) -> web.Response:
+        now = await view_for(request, context)
+        then, keys, warnings = await (_undo if "undo" in request.query else _restore)(request, context, now)
+        if len(keys) > TRANSACTION_DOCUMENTS_MAX:
+            reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
+            raise Problem(400, TITLE, f"{reason}; select fewer")
+        allowed, with_keys = allowed_for(request, context), sees_keys(request, context)
+        operations = []
+        for key in keys:
+            allowed(KINDS[key.kind], key)
+            old = then.get(*key)
+            shown = old if old is None or with_keys(old) else redacted(old)
+            operations.append(_operation(key, shown, now.get(*key)))
+        return json_answer({"operations": operations, "warnings": warnings}, with_keys=True)
+
+    return [web.get("/history/rollback", rollback)]
+
+
+Found = tuple[View, list[ResourceKey], list[str]]
+"""The view to restore from, the keys to write, and warnings."""
+
+
+async def _undo(request: web.Request, context: Context, now: View) -> Found:
+    if any(name in request.query for name in _SELECTING):
+        raise bad_parameter("undo", f"cannot be combined with {', '.join(_SELECTING)}")
+    index, history = read_number("undo", request.query["undo"]), context.live.history
+    entries = history.between(index - 1, min(index, now.index))
+    if not entries:
+        raise Problem(404, TITLE, f"the history has no commit with index {index}")
+    then = history.at(index - 1)
+    keys = to_undo(then, now, entries[0].commit)
+    later = [key for key in keys if differs(entries[0].view.get(*key), now.get(*key))]
+    return (
+        then,
+        keys,
+        [f"{key.kind} {key.name} was changed again later; that is undone, too" for key in later],
+    )
+
+
+async def _restore(request: web.Request, context: Context, now: View) -> Found:
+    to, selection = request.query.get("to", ""), _selection(request)
+    index = moment(to, context.live, "to")
+    then = await view_at(context, index)
+    if not len(then) and not context.live.history.base_index and not context.live.history.between(0, index):
+        reason = "the cluster did not exist yet; its oldest changes: `raftmesh history`"
+        raise Problem(400, TITLE, f"to {to}: {reason}")  # a rollback would delete everything
+    commits = [entry.commit for entry in context.live.history.between(index, now.index)]
+    kind, name = selection.kind, selection.name
+    if kind and name:
+        allowed_for(request, context)(KINDS[kind], ResourceKey(kind, selection.mesh, name))
+        known = (each for view in (then, now) for each in view.list(kind))
+        if not any(selection.has_key(each.key) for each in known):
+            raise Problem(
+                404, TITLE, f'there was no {kind} with name "{name}" at {to}, and there is none now'
+            )
+    return then, await asyncio.to_thread(to_restore, then, now, commits, selection), []
+
+
+def _selection(request: web.Request) -> Selection:
+    query = request.query
+    if "type" in query and query["type"] not in KINDS:
+        raise bad_parameter("type", f"unknown kind {query['type'][:60]!r}")
+    pairs = [part.partition("=") for part in query.get("labels", "").split(",") if part]
+    if not all(name and value for name, _, value in pairs):
+        raise bad_parameter("labels", "must be label=value, several with commas")
+    labels = {name: value for name, _, value in pairs}
+    return Selection(query.get("type", ""), query.get("name", ""), query.get("mesh", ""), labels)
+
+
+def _operation(key: ResourceKey, old: Resource | None, present: Resource | None) -> dict[str, Any]:
+    condition = {"ifVersion": present.version if present else 0}
+    if old is None:
+        return {"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name, **condition}
+    # The policies that a new mesh gets by default may have been changed or deleted before.
+    no_defaults = {"initialPolicies": False} if key.kind == "Mesh" else {}
+    return {"op": "put", "resource": to_document(old), **condition, **no_defaults}

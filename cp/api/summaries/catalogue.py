@@ -1,0 +1,103 @@
+"""What a client can offer its user: the resources of all kinds, their schemas, default settings, the user's rights."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Any
+
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.auth import user_of
+from cp.api.requests.consistency import view_for
+from cp.api.requests.kinds import may_see
+from cp.auth.rights import Right
+from cp.http.answers import json_answer
+from cp.limits import INVENTORY_MAX
+from cp.problems import Problem
+from cp.settings.loader import redacted
+from cp.settings.schema import Config
+from mesh.documents.codec import rfc3339
+from mesh.documents.json_schema import document_schema
+from mesh.policy.matching.targetref import ordered_policies
+from mesh.policy.values import elements, target_of
+from mesh.proxies.types import TYPE_OF_KIND
+from mesh.registry import KINDS, Kind
+from mesh.resource import ResourceKey
+from mesh.view import View
+
+Json = dict[str, Any]
+
+
+def routes(context: Context) -> list[web.RouteDef]:
+    """The routes of this module."""
+
+    async def inventory(request: web.Request) -> web.Response:
+        view, mesh = await view_for(request, context), request.query.get("mesh", "default")
+        scopes = [(kind, mesh if kind.scope == "mesh" else "") for kind in KINDS.values() if _is_listed(kind)]
+        readable = [
+            (kind, scope)
+            for kind, scope in scopes
+            if may_see(request, context, kind, ResourceKey(kind.name, scope, ""))
+        ]
+        items = await asyncio.to_thread(lambda: [row for each in readable for row in _rows(view, *each)])
+        return json_answer({"total": len(items), "items": items[:INVENTORY_MAX]})
+
+    async def schema(request: web.Request) -> web.Response:
+        kind = KINDS.get(request.match_info["kind"])
+        if kind is None or not kind.path:
+            raise Problem(404, "Not Found", "unknown kind; /_resources lists the kinds")
+        return json_answer(document_schema(kind))
+
+    async def defaults(request: web.Request) -> web.Response:
+        return json_answer(redacted(Config()))
+
+    async def rights(request: web.Request) -> web.Response:
+        user, granted = user_of(request, context), []
+        for right in (each for each in Right if each is not Right.NOTHING and each is not Right.JOIN_TOKEN):
+            with contextlib.suppress(Problem):
+                context.access.authorize_path(user, right)
+                granted.append(right.name)
+        return json_answer({"user": user.name, "rights": granted})
+
+    return [
+        web.get("/_inventory", inventory),
+        web.get("/_schemas/{kind}", schema),
+        web.get("/config/defaults", defaults),
+        web.get("/_rights", rights),
+    ]
+
+
+def _is_listed(kind: Kind) -> bool:
+    """Proxies are many, and in `/topology`."""
+    return bool(kind.path) and not kind.name.endswith("Insight") and kind.name not in TYPE_OF_KIND
+
+
+def _rows(view: View, kind: Kind, mesh: str) -> list[Json]:
+    """The resources of a kind. A policy also has its targets, the names of all that it refers to, and its precedence
+    within the kind: 1 is the highest."""
+    rows: dict[str, Json] = {
+        each.name: {"type": kind.name, "mesh": mesh, "name": each.name, "zone": each.zone}
+        | {"modificationTime": rfc3339(each.modified_ms)}
+        for each in view.list(kind.name, mesh)
+    }
+    policies = ordered_policies(view, kind.name, mesh) if kind.is_policy else ()
+    for rank, policy in enumerate(reversed(policies), start=1):
+        rows[policy.meta.name] |= {
+            "precedence": rank,
+            "targetRef": target_of(policy),
+            "to": [each["targetRef"] for each in elements(policy, "to")],
+            "refersTo": sorted(_references(policy.spec)),
+        }
+    return list(rows.values())
+
+
+def _references(value: Any) -> set[str]:
+    """The names, and the values of tags and labels, in all targetRefs and backendRefs of a spec."""
+    if isinstance(value, dict) and isinstance(value.get("kind"), str):
+        selectors = (each for each in (value.get("tags"), value.get("labels")) if isinstance(each, dict))
+        names = [value.get("name"), *(name for each in selectors for name in each.values())]
+        return {name for name in names if isinstance(name, str)}
+    children = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple) else ()
+    return {name for child in children for name in _references(child)}

@@ -1,0 +1,130 @@
+"""`GET /troubles`: what is broken. `GET /topology`: the same, with all meshes, services and proxies.
+
+A client that has the topology of an earlier index sends it as `since`. Then `proxies` has only those that changed, and
+`removed` the keys of those that are gone; `since` in the response is null if it is complete all the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from aiohttp import web
+from msgspec import to_builtins
+
+from cp.api.administration.zone_links import known_links
+from cp.api.context import Context
+from cp.api.requests.consistency import read_number, view_for
+from cp.http.answers import json_answer
+from cp.limits import TROUBLES_MAX
+from cp.settings.schema import Config
+from cp.view.history import History
+from cp.write.denied_traffic import denies_everything
+from mesh.documents.codec import rfc3339
+from mesh.health.topology import Topology, topology_of
+from mesh.health.troubles import Trouble, by_urgency, trouble, troubles_of
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+Json = dict[str, Any]
+_PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each in (kind, insight)}
+
+
+def routes(context: Context) -> list[web.RouteDef]:
+    """The routes of this module."""
+    handlers = _Handlers(context)
+    return [web.get("/troubles", handlers.troubles), web.get("/topology", handlers.topology)]
+
+
+class _Handlers:
+    """Keeps the latest topology: all open pages ask for the same one, and the next reuses most of it."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._zone = "" if context.config.mode == "global" else context.config.multizone.zone.name
+        self._view: View | None = None
+        self._topology = Topology()
+        self._computing = asyncio.Lock()
+
+    async def troubles(self, request: web.Request) -> web.Response:
+        view = await view_for(request, self._context)
+        found = self._troubles(view, await self._topology_of(view), self._time_ms(request, view))
+        if mesh := request.query.get("mesh"):
+            found = [each for each in found if each.mesh in (mesh, "")]
+        return json_answer(_listed(found))
+
+    async def topology(self, request: web.Request) -> web.Response:
+        since = read_number("since", request.query["since"]) if "since" in request.query else None
+        view = await view_for(request, self._context)
+        topology, time_ms = await self._topology_of(view), self._time_ms(request, view)
+        history, proxies = self._context.live.history, topology.proxies
+        if since is None or not history.base_index <= since <= view.index:
+            since, keys = None, list(proxies)
+        else:
+            keys = _changed_proxies(history, since, view.index)
+        body = {
+            "index": view.index,
+            "time": rfc3339(time_ms),
+            "zone": self._zone,
+            "since": since,
+            "meshes": [_mesh(view, mesh) for mesh in view.list("Mesh")],
+            "links": list(known_links(self._context.config, view)),
+            "services": topology.services,
+            "proxies": [proxies[key] for key in keys if key in proxies],
+            "removed": [list(key) for key in keys if key not in proxies],
+        }
+        return json_answer(to_builtins(body) | {"troubles": _listed(self._troubles(view, topology, time_ms))})
+
+    async def _topology_of(self, view: View) -> Topology:
+        async with self._computing:
+            if view is not self._view:
+                self._topology = await asyncio.to_thread(topology_of, view, self._zone, self._topology)
+                self._view = view
+            return self._topology
+
+    def _time_ms(self, request: web.Request, view: View) -> int:
+        """The time by which certificates are judged: that of a past state, or now."""
+        history = self._context.live.history
+        past = (history.time_ms_at(view.index) or history.oldest_time_ms) if "at" in request.query else None
+        return past or time.time_ns() // 1_000_000
+
+    def _troubles(self, view: View, topology: Topology, time_ms: int) -> list[Trouble]:
+        return by_urgency([*troubles_of(topology, time_ms / 1000), *_of_cluster(self._context.config, view)])
+
+
+def _listed(troubles: list[Trouble]) -> Json:
+    return {"total": len(troubles), "items": to_builtins(troubles[:TROUBLES_MAX])}
+
+
+def _of_cluster(config: Config, view: View) -> Iterator[Trouble]:
+    """The troubles of whole meshes, and of the links to zones."""
+    for mesh in view.list("Mesh"):
+        if denies_everything(mesh.name, view):
+            message = "has mTLS and no MeshTrafficPermission: all requests are denied"
+            yield trouble("traffic-denied", ("Mesh", mesh.name, mesh.name, ""), message)
+    for link in known_links(config, view):
+        subject = "Zone", "", link.zone, link.zone
+        if not link.connected:
+            yield trouble("zone-disconnected", subject, "is not connected to Global", link.last_error)
+        elif count := link.withheld + link.refused + sum(each.deleted for each in link.held):
+            yield trouble("zone-not-synchronised", subject, f"differs from Global in {count} resources")
+
+
+def _changed_proxies(history: History, since: int, until: int) -> list[ResourceKey]:
+    keys = {event.key for entry in history.between(since, until) for event in entry.commit.events}
+    found = {ResourceKey(_PROXY_KINDS[kind], mesh, name) for kind, mesh, name in keys if kind in _PROXY_KINDS}
+    return sorted(found)
+
+
+def _mesh(view: View, mesh: Resource) -> Json:
+    counts = {kind.name: view.count(kind.name, mesh.name) for kind in KINDS.values() if kind.path}
+    return {
+        "name": mesh.name,
+        "mtls": mesh.spec.mtls.enabled_backend if mesh.spec.mtls else "",
+        "meshServices": mesh.spec.mesh_services_mode,
+        "resources": {kind: count for kind, count in counts.items() if count},
+    }

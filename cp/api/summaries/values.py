@@ -1,0 +1,46 @@
+"""`…/dataplanes/{dp}/_values`: each policy value in force, the rule that set it, and what it overrules.
+
+`?to=SERVICE` limits it to calls of a service by tag; `?to=NAME&toType=MeshService&port=80` to those of a resource.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from aiohttp import web
+
+from cp.api.context import Context
+from cp.api.requests.consistency import view_for
+from cp.http.answers import json_answer
+from cp.problems import bad_parameter, not_found
+from mesh.hostnames import SELECTORS
+from mesh.policy.inspection.provenance import Callee, sections_of
+from mesh.view import View
+
+
+def routes(context: Context) -> list[web.RouteDef]:
+    """The route of this module."""
+
+    async def values(request: web.Request) -> web.Response:
+        view = await view_for(request, context)
+        dataplane = view.get("Dataplane", request.match_info["mesh"], request.match_info["name"])
+        if dataplane is None:
+            raise not_found("Could not retrieve Dataplane")
+        callee = _callee(request, view)
+        return json_answer({"sections": await asyncio.to_thread(sections_of, view, dataplane, callee)})
+
+    return [web.get("/meshes/{mesh}/dataplanes/{name}/_values", values)]
+
+
+def _callee(request: web.Request, view: View) -> Callee | None:
+    name, kind, port = (request.query.get(each, "") for each in ("to", "toType", "port"))
+    if not kind and not port:
+        return Callee(name) if name else None
+    if kind not in SELECTORS:
+        raise bad_parameter("toType", f"{kind[:40]!r} is not allowed; allowed: {', '.join(SELECTORS)}")
+    if port and not (port.isascii() and port.isdecimal() and len(port) <= 5):
+        raise bad_parameter("port", f"{port[:40]!r} is not a port")
+    resource = view.get(kind, request.match_info["mesh"], name)
+    if resource is None:
+        raise not_found(f"Could not retrieve {kind}")
+    return Callee(resource.display_name, resource, int(port or 0))

@@ -1,0 +1,136 @@
+"""One proxy in one row: what its resource and its insight say together.
+
+Kuma's status (mesh/overview.py) calls a proxy online while it rejects its configuration. This one does not.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from msgspec import Struct
+
+from mesh.kinds.observability.insights import DiscoverySubscription, MtlsInsight, RejectedResource, Version
+from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
+
+ProxyStatus = Literal["online", "degraded", "unready", "rejecting", "offline"]
+
+
+class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
+    """A Dataplane, ZoneIngress or ZoneEgress. Times are RFC 3339; unknown texts are empty.
+
+    role: sidecar, gateway, ingress or egress.
+    status: `degraded` if some inbounds are not ready, `unready` if none is.
+    since: when it connected or, if it is offline, disconnected.
+    caller: its name as the source of traffic. calls: the destinations that its resource names.
+    services, unready_services: those in its tags, and those of them without a ready inbound.
+    tags: its labels and tags, each as `name=value`.
+    """
+
+    type: str
+    mesh: str
+    name: str
+    zone: str
+    role: str
+    address: str
+    status: ProxyStatus
+    since: str
+    version: str
+    envoy_version: str
+    certificate_issued: str
+    certificate_expires: str
+    rejections: tuple[RejectedResource, ...]
+    tags: tuple[str, ...]
+    caller: str = ""
+    calls: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    unready_services: tuple[str, ...] = ()
+    unready_ports: tuple[int, ...] = ()
+
+    def serves(self, service: str) -> bool:
+        """Whether it is connected, and ready for traffic to one of its services."""
+        return self.status not in ("offline", "unready") and service not in self.unready_services
+
+
+def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> ProxySummary:
+    """The row of a proxy. own_zone: for proxies that name no zone."""
+    stream = _current_stream(insight)
+    is_connected = bool(stream.connect_time and not stream.disconnect_time)
+    rejections = stream.status.rejections if stream.status and is_connected else ()
+    version = stream.version or Version()
+    certificate = getattr(insight and insight.spec, "mtls", None) or MtlsInsight()
+    of_kind = _of_dataplane(proxy) if proxy.kind == "Dataplane" else _of_zone_proxy(proxy)
+    if rejections or not is_connected:
+        of_kind["status"] = "rejecting" if rejections else "offline"
+    return ProxySummary(
+        type=proxy.kind,
+        mesh=proxy.mesh,
+        name=proxy.name,
+        zone=zone_of(proxy, own_zone),
+        address=proxy.spec.networking.address if proxy.spec.networking else "",
+        since=stream.disconnect_time or stream.connect_time or "",
+        version=version.kuma_dp.version if version.kuma_dp else "",
+        envoy_version=version.envoy.version if version.envoy else "",
+        certificate_issued=certificate.last_certificate_regeneration or "",
+        certificate_expires=certificate.certificate_expiration_time or "",
+        rejections=rejections,
+        **of_kind,
+    )
+
+
+def zone_of(resource: Resource, own_zone: str) -> str:
+    """The zone in which a proxy or service runs."""
+    return getattr(resource.spec, "zone", "") or resource.zone or own_zone
+
+
+def _current_stream(insight: Resource | None) -> DiscoverySubscription:
+    """The newest open stream, else the newest one, else an empty one."""
+    streams = insight.spec.subscriptions if insight is not None else ()
+    candidates = [each for each in streams if each.connect_time and not each.disconnect_time] or streams
+    return candidates[-1] if candidates else DiscoverySubscription()
+
+
+def _of_zone_proxy(proxy: Resource) -> dict[str, Any]:
+    return {"role": _zone_role(proxy.kind), "status": "online", "tags": _pairs(proxy.labels)}
+
+
+def _of_dataplane(proxy: Resource) -> dict[str, Any]:
+    networking, tag_sets, services = proxy.spec.networking, proxy.spec.tag_sets, proxy.spec.services
+    if networking is None:
+        return {"role": "sidecar", "status": "online", "tags": _pairs(proxy.labels), "caller": proxy.name}
+    inbounds = [each for each in networking.inbound if each.state != "Ignored"]
+    unready = [each for each in inbounds if not each.is_ready]
+    ready_services = {each.service for each in inbounds if each.is_ready}
+    first_service = tag_sets[0].get(SERVICE_TAG) if tag_sets else None
+    return {
+        "role": _role(networking),
+        "status": "online" if not unready else "degraded" if ready_services else "unready",
+        "tags": _pairs(proxy.labels, *tag_sets),
+        "caller": first_service or proxy.labels.get(WORKLOAD) or proxy.display_name,
+        "calls": _destinations(networking),
+        "services": services,
+        "unready_services": tuple(sorted({each.service for each in unready} - ready_services)),
+        "unready_ports": tuple(each.port for each in unready),
+    }
+
+
+def _role(networking: Any) -> str:
+    if networking.listeners and not networking.inbound:
+        return _zone_role(networking.listeners[0].type or "ZoneIngress")
+    return "sidecar" if networking.gateway is None else "gateway"
+
+
+def _zone_role(kind: str) -> str:
+    return kind.removeprefix("Zone").lower()
+
+
+def _destinations(networking: Any) -> tuple[str, ...]:
+    names = {each.backend_ref.name if each.backend_ref else each.service for each in networking.outbound}
+    if redirected := networking.transparent_proxying:
+        names.update(redirected.reachable_services)
+        if redirected.reachable_backends:
+            names.update(each.name for each in redirected.reachable_backends.refs)
+    return tuple(sorted(names - {""}))
+
+
+def _pairs(*mappings: Any) -> tuple[str, ...]:
+    return tuple(sorted({f"{name}={value}" for each in mappings for name, value in each.items()}))

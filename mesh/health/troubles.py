@@ -1,0 +1,106 @@
+"""What is broken among proxies and services, each with its remedy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from typing import Literal
+
+from msgspec import Struct
+
+from mesh.health.proxies import ProxySummary
+from mesh.health.services import ServiceSummary
+from mesh.health.topology import Topology
+
+Severity = Literal["error", "warning"]
+# A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
+# renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
+LIFETIME_LEFT_MIN = 0.15
+
+_RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
+CODES: dict[str, tuple[Severity, str]] = {
+    "no-healthy-endpoint": ("error", "start its proxies and applications, or delete their Dataplanes"),
+    "configuration-rejected": ("error", "correct or undo the change that caused it"),
+    "certificate-expired": ("error", _RENEW),
+    "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
+    "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
+    "certificate-expiring": ("warning", _RENEW),
+    "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
+    "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
+    "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
+    "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),
+}
+"""Severity and remedy of each code, the most urgent first."""
+
+
+class Trouble(Struct, frozen=True):
+    """One thing that is broken. type: a kind of resource, or "Service". message: a predicate of `name`.
+
+    detail: the words of Envoy or of a peer; may be empty.
+    """
+
+    severity: Severity
+    code: str
+    type: str
+    mesh: str
+    name: str
+    zone: str
+    message: str
+    detail: str
+    remedy: str
+
+
+def trouble(code: str, subject: tuple[str, str, str, str], message: str, detail: str = "") -> Trouble:
+    """A trouble with the severity and remedy of its code. subject: type, mesh, name and zone."""
+    severity, remedy = CODES[code]
+    return Trouble(severity, code, *subject, message, detail, remedy)
+
+
+def by_urgency(troubles: Iterable[Trouble]) -> list[Trouble]:
+    """The troubles in the order of CODES."""
+    ranks = {code: rank for rank, code in enumerate(CODES)}
+    return sorted(troubles, key=lambda each: ranks[each.code])
+
+
+def troubles_of(topology: Topology, now_s: float) -> Iterator[Trouble]:
+    """The troubles of all services and proxies. now_s: Unix seconds."""
+    for service in topology.services:
+        yield from _of_service(service)
+    for proxy in topology.proxies.values():
+        yield from _of_proxy(proxy, now_s)
+
+
+def _of_service(service: ServiceSummary) -> Iterator[Trouble]:
+    subject = "Service", service.mesh, service.name, service.zone
+    if service.status == "offline":
+        message = f"has no healthy endpoint: 0 of {len(service.proxies)} proxies are connected and ready"
+        yield trouble("no-healthy-endpoint", subject, message)
+    elif service.status == "empty":
+        yield trouble("no-proxies", subject, "has no available proxy")
+
+
+def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Trouble]:
+    subject = proxy.type, proxy.mesh, proxy.name, proxy.zone
+    if proxy.rejections:
+        first, others = proxy.rejections[0], len(proxy.rejections) - 1
+        what = f"{first.type.rpartition('.')[2]} {first.name}" + (f" and {others} more" if others else "")
+        yield trouble("configuration-rejected", subject, f"rejects its configuration: {what}", first.message)
+    if proxy.status == "offline":
+        yield trouble("proxy-offline", subject, "is disconnected" if proxy.since else "has never connected")
+    elif proxy.unready_ports:
+        ports = ", ".join(map(str, proxy.unready_ports))
+        yield trouble("inbound-not-ready", subject, f"is not ready on port {ports}")
+    if expires := proxy.certificate_expires:
+        try:
+            end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)
+        except ValueError:  # the insights of other zones are not validated
+            return
+        if end_s <= now_s:
+            yield trouble("certificate-expired", subject, f"has a certificate that expired at {expires}")
+        elif end_s - now_s < (end_s - start_s) * LIFETIME_LEFT_MIN:
+            message = f"has a certificate that expires at {expires} and was not renewed"
+            yield trouble("certificate-expiring", subject, message)
+
+
+def _seconds(time: str) -> float:
+    return datetime.fromisoformat(time).timestamp()

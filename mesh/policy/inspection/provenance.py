@@ -1,0 +1,158 @@
+"""Each policy value that is in force at a proxy, with the rule that set it and the rules that it overrules.
+
+A *section* is one merged rule: `{kind, direction, scope, values}`. direction: "inbound", "outbound" or "proxy";
+scope: the traffic that it applies to, in words. A value is `{path, value, from, overruled}`; the last two list
+`{policy, rule, value}`, the most important first. Lists are values as a whole, as in merging.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from mesh.policy.inspection.documents import meshservices_exclusive
+from mesh.policy.kinds import POLICY_KINDS
+from mesh.policy.matching.proxy import item_of, proxy_of
+from mesh.policy.matching.targetref import MatchedPolicies, match_proxy
+from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules
+from mesh.policy.merging.outbound import Rule, merge_entries, outbound_rules
+from mesh.policy.merging.single import single_rule
+from mesh.policy.merging.subset import (
+    Subset,
+    SubsetRule,
+    Tag,
+    by_precedence,
+    contains,
+    expand_routes,
+    from_subset_rules,
+    to_subset_rules,
+)
+from mesh.policy.values import Item
+from mesh.reader import Reader
+from mesh.resource import SERVICE_TAG, Resource
+
+Json = dict[str, Any]
+Path = tuple[str, ...]
+Scoped = Iterator[tuple[str, Rule]]
+PERMISSION = "MeshTrafficPermission"
+
+
+class Callee(NamedTuple):
+    """A destination: a service by its tag or, with `resource`, one port of that resource (0: any)."""
+
+    name: str
+    resource: Resource | None = None
+    port: int = 0
+
+
+def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = None) -> list[Json]:
+    """All sections of a Dataplane; with `callee`, only those that apply to its calls of this destination."""
+    proxy = proxy_of(reader, item_of(dataplane))
+    sections = []
+    for kind in POLICY_KINDS:
+        matched = match_proxy(reader, proxy, kind.name)
+        arguments = reader, kind.name, dataplane.mesh, matched.policies
+        if callee is not None:
+            directions = {"outbound": _to_callee(*arguments, callee)}
+        elif kind.single:
+            directions = {"proxy": _whole(kind.name, matched.policies)}
+        else:
+            directions = {"inbound": _inbound(kind.name, matched), "outbound": _outbound(*arguments)}
+        sections += [
+            {"kind": kind.name, "direction": direction, "scope": scope, "values": _values(kind.name, rule)}
+            for direction, rules in directions.items()
+            for scope, rule in rules
+        ]
+    return sections
+
+
+# --- which rules apply ----------------------------------------------------------------------
+
+
+def _whole(kind: str, policies: Sequence[Item]) -> Scoped:
+    if rule := single_rule(kind, policies):
+        yield "the whole proxy", rule
+
+
+def _inbound(kind: str, matched: MatchedPolicies) -> Scoped:
+    for (_, port), policies in matched.by_socket().items():
+        rules = inbound_rules(kind, policies)
+        if kind == PERMISSION and rules:  # these add up instead of being merged, and turn `from` off
+            yield from ((f"port {port}", merge_entries(kind, [each.entry])) for each in rules.rules)
+            continue
+        for match, rule in rules.matched():
+            clients = ", ".join(f"{name} {each.get('value')}" for name, each in match.items() if each)
+            yield f"port {port}, from {clients}", rule
+        if catch_all := rules.catch_all():
+            yield f"port {port}", catch_all
+        if kind not in FROM_AS_RULES:
+            for each in by_precedence(from_subset_rules(kind, list(from_entries(policies)))):
+                yield f"port {port}, from {_words(each.subset)}", each.rule
+
+
+def _outbound(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) -> Scoped:
+    by_tags = [] if meshservices_exclusive(reader, mesh) else _by_tags(reader, kind, policies)
+    yield from ((f"to {_words(each.subset)}", each.rule) for each in by_tags)
+    general = [each.rule.configs for each in by_tags if not each.subset]
+    for rule in outbound_rules(reader, kind, mesh, policies):
+        meta, section = rule.destination.meta, rule.destination.section
+        if meta.kind != "Mesh":
+            yield f"to {meta.kind} {meta.name}" + (f", port {section}" if section else ""), rule
+        elif rule.configs not in general:
+            yield "to any MeshService", rule
+
+
+def _to_callee(reader: Reader, kind: str, mesh: str, policies: Sequence[Item], callee: Callee) -> Scoped:
+    if callee.resource is None:
+        tags = (Tag(SERVICE_TAG, callee.name),)
+        matching = (each.rule for each in _by_tags(reader, kind, policies) if contains(each.subset, tags))
+        rule = next(matching, None)
+    else:
+        ports = getattr(callee.resource.spec, "ports", ())
+        section = next((each.section for each in ports if each.port == callee.port), str(callee.port or ""))
+        identifier = item_of(callee.resource).meta.kri
+        rule = outbound_rules(reader, kind, mesh, policies).config_for(identifier, section)
+    if rule is not None:
+        yield f"to {callee.name}", rule
+
+
+def _by_tags(reader: Reader, kind: str, policies: Sequence[Item]) -> list[SubsetRule]:
+    rules = by_precedence(to_subset_rules(kind, expand_routes(reader, policies)))
+    return [each for each in rules if each.config_index == 0]
+
+
+def _words(subset: Subset) -> str:
+    def word(tag: Tag) -> str:
+        text = tag.value if tag.key == SERVICE_TAG else f"{tag.key}={tag.value}"
+        return f"not {text}" if tag.negated else text
+
+    return ", ".join(map(word, subset)) or "any service"
+
+
+# --- which rule set a value -----------------------------------------------------------------
+
+
+def _values(kind: str, rule: Rule) -> list[Json]:
+    written = [(entry.source, dict(_leaves(entry.config))) for entry in reversed(rule.entries)]
+    values = []
+    for config in rule.configs:
+        for path, value in _leaves(config):
+            setters = [
+                {"policy": source.meta.name, "rule": source.rule_index, "value": leaves[path]}
+                for source, leaves in written
+                if path in leaves
+            ]
+            is_joined = kind == "MeshHTTPRoute" or path[-1].startswith("append")  # see merging/merge.py
+            cut = len(setters) if is_joined else 1
+            values.append(
+                {"path": ".".join(path), "value": value, "from": setters[:cut], "overruled": setters[cut:]}
+            )
+    return values
+
+
+def _leaves(config: Mapping[str, Any], path: Path = ()) -> Iterator[tuple[Path, Any]]:
+    for name, value in config.items():
+        if isinstance(value, Mapping) and value:
+            yield from _leaves(value, (*path, name))
+        else:
+            yield (*path, name), value
