@@ -1,7 +1,7 @@
 """Queries to all workers of all replicas, about state that is not in the log (ADR 47).
 
     worker -> its store -> ("query", number, bytes) -> each peer -> each of its workers
-           <-           <- ("answers", number, (bytes, ...)) <-
+           <-           <- ("query_answers", number, (bytes, ...)) <-
 
 Stores pass the bytes on without reading them. A query needs no leader and no quorum, and is never repeated: a replica
 or worker that does not answer in time is missing from the result.
@@ -51,9 +51,9 @@ class Queries:
                     task = asyncio.ensure_future(self._answer(peer, number, query))
                     self._answering.add(task)
                     task.add_done_callback(self._answering.discard)
-            case ("answers", int(number), tuple(answers)):
+            case ("query_answers", int(number), tuple(answers)):
                 self._settle(peer, number, tuple(each for each in answers if isinstance(each, bytes)))
-            case ("query" | "answers", *_):
+            case ("query" | "query_answers", *_):
                 raise FrameError("malformed frame of a query")
             case _:
                 return False
@@ -68,7 +68,7 @@ class Queries:
         answers = list(await self._ask_workers(query))
         while sum(map(len, answers)) > limits.QUERY_BYTES_MAX:
             answers.pop()
-        self._send(peer, ("answers", number, answers))
+        self._send(peer, ("query_answers", number, answers))
 
     async def _ask_workers(self, query: bytes) -> Answers:
         async def ask(worker: Worker) -> Answers:
