@@ -33,13 +33,14 @@ class ZoneThere(NamedTuple):
 @dataclass
 class GlobalInventory:
     """own: what is written on Global. copies: what each zone has sent. cluster_id: shared with the zones, "" if
-    unknown. requires_tokens: only zones with a token may connect. is_on_kubernetes: its API is read-only."""
+    unknown. requires_tokens: only zones with a token may connect. namespace: of the system on Kubernetes, where the
+    API is read-only; "" elsewhere."""
 
     own: Inventory
     cluster_id: str = ""
     copies: dict[str, list[Document]] = field(default_factory=dict)
     zones: dict[str, ZoneThere] = field(default_factory=dict)
-    is_on_kubernetes: bool = False
+    namespace: str = ""
 
     @property
     def requires_tokens(self) -> bool:
@@ -71,7 +72,7 @@ def read_global(
     namespace = _system_namespace(own)
     if namespace:
         own.documents = [_as_zones_know_it(document, namespace) for document in own.documents]
-    found = GlobalInventory(own, own.cluster_id, is_on_kubernetes=bool(namespace))
+    found = GlobalInventory(own, own.cluster_id, namespace=namespace)
     documents, own.documents = own.documents, []
     for document in documents:
         found.add(document)

@@ -58,6 +58,8 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
 def handle(args: argparse.Namespace) -> int:
     if set(map(address_of, args.address)) & set(client_of(args).addresses):
         raise CommandError("--address: the source is the target itself; expected the API of Kuma")
+    if args.output_dir and not args.back:
+        raise CommandError("--output-dir: requires --global --back")
     if args.take_over:
         return takeover.handle(args)
     if args.follow or args.back or args.manifests or args.translate:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
@@ -16,7 +17,10 @@ import msgspec
 from cp.cli.client import Client
 from cp.cli.common import all_items, path_of
 from cp.cli.errors import CommandError
+from cp.cli.migration import kubectl_files
 from cp.cli.migration.global_source import GlobalInventory, read_global
+from cp.cli.migration.manifests import add_manifests
+from cp.cli.migration.reports import INCOMPLETE
 from cp.cli.migration.selection import key_of
 from cp.cli.resources.export import in_order
 from cp.cli.resources.rollback import confirmed
@@ -24,9 +28,10 @@ from cp.cli.terminal import Progress, coloured
 from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, MESH, ORIGIN, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, MESH, ORIGIN, Resource, ResourceKey
 
 _COMPUTED = frozenset({ORIGIN, MESH, DISPLAY_NAME})
+_COMPUTED_ON_KUBERNETES = _COMPUTED | {ENV, K8S_NAMESPACE, "kuma.io/policy-role"}
 _SECRETS_OF_LINKS = "zone-link-"  # of the links of this control plane with its zones
 _COMPUTED_FIELDS = ("creationTime", "modificationTime", "kri", "snis", "status")
 
@@ -43,14 +48,18 @@ def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
     """Show what differs, and write what is confirmed to the source. Returns the exit status."""
     with Progress() as progress:
         found = read_global(source, progress.show)
+        if args.manifests:
+            add_manifests(found, args.manifests)
         changes = list(changes_of(found, _own(target, found, progress)))
+    if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
+        raise CommandError(
+            f"--token: the source denies access to {' and '.join(denied)}, so zones that return could lose keys and "
+            "CAs; use the token of an administrator, or --manifests"
+        )
     for change in changes:
         print(coloured(f"{change.action} {_name(change)} at the source"))
-    if found.is_on_kubernetes and changes:
-        raise CommandError(
-            "--back: the API of a Kuma on Kubernetes is read-only; apply these resources there with kubectl, see "
-            "`raftmesh export --format kubernetes`"
-        )
+    if found.namespace and changes:
+        return _for_kubectl(found, changes, args.output_dir)
     if changes and not confirmed(args):
         return 0
     failed = [problem for change in changes if (problem := _write(source, change))]
@@ -61,6 +70,34 @@ def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
         "\n".join(failed) or "every zone can return: give it the address of the source again, and restart it"
     )
     return 1 if failed else 0
+
+
+def _for_kubectl(found: GlobalInventory, changes: Sequence[Change], directory: Path | None) -> int:
+    """Write the changes as manifests, and print the commands that apply them. Returns the exit status."""
+    there = {key_of(document): document for document in found.own.documents}
+    kubectl_files.check_names(sorted({*there, *(change.key for change in changes)}))
+    if directory is None:
+        raise CommandError(
+            "--output-dir: required, because the API of a Kuma on Kubernetes is read-only; name a directory for the "
+            "manifests of these changes"
+        )
+
+    def stored(action: str) -> Iterator[kubectl_files.Manifest]:
+        for key in (change.key for change in changes if change.action == action):
+            document = _document(decode(there[key]), _COMPUTED_ON_KUBERNETES)
+            yield kubectl_files.manifest_of(document, found.namespace)
+
+    # Secrets come first: Kuma generates the CA and the keys of a Mesh that has none.
+    new = sorted((each.new for each in changes if each.new), key=lambda each: each["type"] != "Secret")
+    files = {
+        kubectl_files.BEFORE: list(stored("update")),
+        kubectl_files.CHANGED: [kubectl_files.manifest_of(each, found.namespace) for each in new],
+        kubectl_files.DELETED: [kubectl_files.reference_to(each) for each in stored("delete")],
+    }
+    commands = kubectl_files.write_files(directory, files)
+    print("next: run these commands in the cluster of the source, then repeat this one until nothing differs")
+    print("\n".join(f"  {command}" for command in commands))
+    return INCOMPLETE
 
 
 def _differing(source: Client, target: Client, written: Sequence[Change]) -> list[str]:
@@ -107,12 +144,13 @@ def _own(target: Client, found: GlobalInventory, progress: Progress) -> list[Res
 def changes_of(found: GlobalInventory, here: Sequence[Resource]) -> Iterator[Change]:
     """The changes that make the source equal to this Global, in an order in which they can be written."""
     there = {key_of(document): _decoded(document) for document in found.own.documents}
-    documents = {resource.key: _document(resource) for resource in here}
+    computed = _COMPUTED_ON_KUBERNETES if found.namespace else _COMPUTED
+    documents = {resource.key: _document(resource, computed) for resource in here}
     for document in in_order(documents.values()):
         key = key_of(document)
         if key not in there:
             yield Change("create", key, document)
-        elif (old := there[key]) is not None and _document(old) != document:
+        elif (old := there[key]) is not None and _document(old, computed) != document:
             yield Change("update", key, _with_computed_labels(document, old))
     own = [
         document
@@ -132,12 +170,12 @@ def _decoded(document: Mapping[str, Any]) -> Resource | None:
         return None
 
 
-def _document(resource: Resource) -> dict[str, Any]:
-    """What Kuma stores, without what a control plane computes."""
+def _document(resource: Resource, computed: frozenset[str]) -> dict[str, Any]:
+    """What Kuma stores, without what a control plane computes. computed: such labels."""
     if resource.kind == "Mesh":
         spec = msgspec.structs.replace(resource.spec, compatibility=None)  # only raftmesh has this field
         resource = replace(resource, spec=spec)
-    labels = {name: value for name, value in resource.labels.items() if name not in _COMPUTED}
+    labels = {name: value for name, value in resource.labels.items() if name not in computed}
     document = to_document(replace(resource, labels=labels))
     return {name: value for name, value in document.items() if name not in _COMPUTED_FIELDS}
 

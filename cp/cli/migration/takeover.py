@@ -14,6 +14,7 @@ import argparse
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from cp.cli.client import Client
@@ -73,6 +74,12 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         "--back",
         action="store_true",
         help="with --global: copy what was changed here since to the source, so that zones can return to it",
+    )
+    parser.add_argument(
+        "--output-dir",
+        type=Path,
+        metavar="DIR",
+        help="with --back to a Kuma on Kubernetes: a new directory for the changes, as manifests for kubectl",
     )
 
 
