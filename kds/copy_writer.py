@@ -46,10 +46,14 @@ class CopyWriter:
         self.held = {each.kind: each for each in held}
         self._copies = ReceivedCopies(rules, self.held)
 
-    async def write(self, message: Message) -> Judgement:
-        """Write what a message changes. Returns the last judgement. Raises CallRefused if a guard of the link fails."""
+    async def write(self, message: Message, undecodable: Iterable[Problem] = ()) -> Judgement:
+        """Write what a message changes. Returns the last judgement. Raises CallRefused if a guard of the link fails.
+
+        undecodable: why the copies of `message.unreadable` cannot be decoded.
+        """
         for key in (*(copy.key for copy in message.copies), *message.removed):
             self.refused.pop(key, None)
+        self._note(undecodable)
         parts = []
         if len(message.copies) > COPIES_PER_STEP:
             for start in range(0, len(message.copies), COPIES_PER_STEP):
@@ -74,7 +78,7 @@ class CopyWriter:
     async def retry(self) -> None:
         """Write what had to wait for its Mesh or for the operator, if it can be written now."""
         for kind in list(self._copies.waiting()):
-            for key in [key for key in self.refused if key.kind == kind]:
+            for key in [key for key in self.refused if key.kind == kind and self._copies.awaits_mesh(key)]:
                 del self.refused[key]
             await self._write(kind, partial(self._copies.retry, kind=kind))
 
@@ -84,13 +88,15 @@ class CopyWriter:
             judgement = judge(view, allowed=allowed_deletions(view, self._zone).get(kind, 0))
             if await self._apply(judgement):
                 break
-        problems = (*judgement.refused, *judgement.waiting)
-        self.refused |= {ResourceKey(each.kind, each.mesh, each.name): each for each in problems}
+        self._note((*judgement.refused, *judgement.waiting))
         if judgement.held is not None:
             self.held[kind] = judgement.held
         elif self._copies.is_decided(kind):
             self.held.pop(kind, None)
         return judgement
+
+    def _note(self, problems: Iterable[Problem]) -> None:
+        self.refused |= {ResourceKey(each.kind, each.mesh, each.name): each for each in problems}
 
     async def _apply(self, judgement: Judgement) -> bool:
         """Returns False if another writer has changed a resource, so that the message must be judged again."""

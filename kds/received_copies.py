@@ -155,6 +155,10 @@ class ReceivedCopies:
         """The kinds for which `retry` may have a result."""
         yield from sorted({key.kind for key in self._waiting} | self._complete.keys())
 
+    def awaits_mesh(self, key: ResourceKey) -> bool:
+        """Whether `retry` judges this copy again."""
+        return key in self._waiting
+
     def is_decided(self, kind: str) -> bool:
         """Whether no deletions of this kind wait for a list, for other lists or for the operator."""
         return kind not in self._held and kind not in self._complete

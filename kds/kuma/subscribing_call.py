@@ -48,7 +48,7 @@ async def subscribe(
             for effect in await in_slices(session.receive_in_steps(message)):
                 if isinstance(effect, Received):
                     async with writing:
-                        judgement = await copies.write(effect.message)
+                        judgement = await copies.write(effect.message, effect.refused)
                     for answer in session.stored(effect, judgement.refused, judgement.held):
                         await write(answer.data)
                     if effect.message.is_complete:

@@ -75,8 +75,10 @@ async def sides() -> AsyncIterator[tuple[Side, Side]]:
 
 
 @asynccontextmanager
-async def connected(zone: Side, central: Side) -> AsyncIterator[CopyWriter]:
-    """The call by which Global gets the resources of zone east."""
+async def connected(
+    zone: Side, central: Side, damage: Callable[[bytes], bytes] = bytes
+) -> AsyncIterator[CopyWriter]:
+    """The call by which Global gets the resources of zone east. damage: changes each response."""
     requests: asyncio.Queue[bytes] = asyncio.Queue()
     responses: asyncio.Queue[bytes] = asyncio.Queue()
     answering = AnsweringSession("east", FROM_ZONES, lambda receiver: ToGlobal("east"), Encoder())
@@ -86,7 +88,9 @@ async def connected(zone: Side, central: Side) -> AsyncIterator[CopyWriter]:
     )
     copies = CopyWriter("east", FromZone("east"), destination)
     calls = [
-        asyncio.ensure_future(answer(answering, zone.live, requests.get, responses.put)),
+        asyncio.ensure_future(
+            answer(answering, zone.live, requests.get, lambda data: responses.put(damage(data)))
+        ),
         asyncio.ensure_future(subscribe(subscribing, copies, central.live, responses.get, requests.put)),
     ]
     try:
@@ -140,6 +144,19 @@ async def test_a_copy_whose_mesh_comes_later_is_stored_then() -> None:
             await central.put({"type": "Mesh", "name": "late"})
             await central.names("a", "b")
             await until(lambda: not copies.refused)
+
+
+async def test_a_copy_that_cannot_be_decoded_is_reported_until_it_is_corrected() -> None:
+    async with sides() as (zone, central):
+        await zone.put({"type": "Mesh", "name": "late"}, timeout("a", 41), timeout("b") | {"mesh": "late"})
+        async with connected(zone, central, lambda data: data.replace(b'"41s"', b"[[[[[")) as copies:
+            await until(lambda: {key.mesh for key in copies.refused} == {"default", "late"})
+            await central.put({"type": "Mesh", "name": "late"})  # what waited of this kind is judged again
+            await central.names("b")
+            assert {key.mesh for key in copies.refused} == {"default"}
+            await zone.put(timeout("a"))
+            await central.names("a", "b")
+            assert not copies.refused
 
 
 async def test_a_resource_of_global_is_not_overwritten() -> None:
