@@ -140,16 +140,21 @@ def at(document: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
 
 
 def _served(client: Client) -> list[tuple[str, str, bool]]:
-    """(kind, path, read-only) of the kinds it serves; before Kuma 2.9, which does not list them, those we know."""
+    """(kind, path, computed) of the kinds it serves; before Kuma 2.9, which does not list them, those we know."""
     answer = client.call("GET", "/_resources", missing_ok=True)
     listed = served_kinds(answer.body)
     if answer.status == 404 or listed is None:
         return [(kind.name, kind.path, kind.read_only) for kind in KINDS.values() if kind.path]
-    return [
-        (str(each["name"]), str(each["path"]), bool(each.get("readOnly")))
-        for each in listed
-        if each.get("path")
-    ]
+    # On Kubernetes, and in a zone with a Global, Kuma calls every kind read-only, also those that users write.
+    is_flag_useful = not all(each.get("readOnly") for each in listed)
+
+    def is_computed(served: Mapping[str, Any]) -> bool:
+        name = str(served["name"])
+        if is_flag_useful:
+            return bool(served.get("readOnly"))
+        return KINDS[name].read_only if name in KINDS else name.endswith(("Insight", "Overview"))
+
+    return [(str(each["name"]), str(each["path"]), is_computed(each)) for each in listed if each.get("path")]
 
 
 def _count(client: Client, path: str) -> int:

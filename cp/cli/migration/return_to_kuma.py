@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -27,6 +28,7 @@ from cp.cli.resources.rollback import confirmed
 from cp.cli.terminal import Progress, coloured
 from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
+from mesh.formats.durations import canonical
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, MESH, ORIGIN, Resource, ResourceKey
 
@@ -150,7 +152,9 @@ def changes_of(found: GlobalInventory, here: Sequence[Resource]) -> Iterator[Cha
         key = key_of(document)
         if key not in there:
             yield Change("create", key, document)
-        elif (old := there[key]) is not None and _document(old, computed) != document:
+        elif (old := there[key]) is not None and _comparable(_document(old, computed)) != _comparable(
+            document
+        ):
             yield Change("update", key, _with_computed_labels(document, old))
     own = [
         document
@@ -160,6 +164,21 @@ def changes_of(found: GlobalInventory, here: Sequence[Resource]) -> Iterator[Cha
     for document in reversed(in_order(own)):
         if key_of(document) not in documents:
             yield Change("delete", key_of(document), None)
+
+
+def _comparable(value: Any) -> Any:
+    """A document with its durations as Kuma stores them: `1h` as `1h0m0s`. Labels and tags are kept."""
+    if isinstance(value, dict):
+        return {
+            key: each if key.lower().endswith(("labels", "tags")) else _comparable(each)
+            for key, each in value.items()
+        }
+    if isinstance(value, list | tuple):
+        return [_comparable(each) for each in value]
+    if isinstance(value, str):
+        with suppress(ValueError):
+            return canonical(value)
+    return value
 
 
 def _decoded(document: Mapping[str, Any]) -> Resource | None:

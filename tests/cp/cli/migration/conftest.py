@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from cp.cli.migration.kuma import at
 from tests.cp.cli.conftest import Host
 
 Serve = Callable[..., Awaitable[str]]
@@ -24,7 +25,8 @@ def serve(host: Host) -> Serve:
     async def start(
         index: Any = None, mode: str = "zone", more: dict[str, Any] | None = None, **lists: Any
     ) -> str:
-        served = [{"name": name, "path": _path(name), "readOnly": False} for name in lists]
+        on_kubernetes = at(more or {}, "/config", "store").get("type") == "kubernetes"
+        served = [{"name": name, "path": _path(name), "readOnly": on_kubernetes} for name in lists]
         answers = (
             {
                 "/": {"product": "Kuma", "version": "2.9.1"} if index is None else index,

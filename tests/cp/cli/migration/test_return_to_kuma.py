@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -87,7 +88,14 @@ async def test_a_source_on_kubernetes_gets_manifests(
     assert "is not empty" in (await cli(*command, "--back", "--output-dir", str(out), api=target)).err
 
     after = [_on_kubernetes("kept", 3), _on_kubernetes("changed", 8), _on_kubernetes("new", 9)]
-    ran = await cli(*command[:-1], await kuma(serve, "kubernetes", MeshTimeout=after), "--back", api=target)
+    respelled = json.dumps(after).replace('"9s"', '"0m9s"')
+    assert "0m9s" in respelled
+    ran = await cli(
+        *command[:-1],
+        await kuma(serve, "kubernetes", MeshTimeout=json.loads(respelled)),
+        "--back",
+        api=target,
+    )
     assert (ran.status, "every zone can return" in ran.out) == (0, True), ran.out
 
 
