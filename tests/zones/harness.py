@@ -86,14 +86,18 @@ class Zone(World):
             "RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS": global_address,
         }
 
-    async def start_in_mesh(self) -> None:
-        """Start the control plane, wait for the mesh, and start the proxies."""
+    async def connect(self) -> None:
+        """Start the control plane, and wait for the mesh."""
         await self.start_control_plane()
 
         async def has_mesh() -> bool:
             return self.worker.live.view.get("Mesh", "", MESH) is not None
 
         await until(f"zone {self.name} has the mesh", has_mesh, DEADLINE_S)
+
+    async def start_in_mesh(self) -> None:
+        """Connect, and start the proxies."""
+        await self.connect()
         await asyncio.gather(self._backend(), self._ingress(), self._egress())
 
     async def _backend(self) -> None:

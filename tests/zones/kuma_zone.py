@@ -1,4 +1,4 @@
-"""A zone of a real Kuma with real Envoys, started by kuma-dp.
+"""A zone of a real Kuma with real Envoys, started by kuma-dp, and a Global of a real Kuma.
 
 KUMA_CP, KUMA_DP: paths of both programs. KUMA_CP_3, KUMA_DP_3: those of Kuma 3.0, for tests with both lines.
 """
@@ -10,7 +10,7 @@ import contextlib
 import json
 import os
 import ssl
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +26,18 @@ from tests.policies.harness import DEADLINE_S, HOST, MESH, Proxy, running
 from tests.zones.record import Kuma
 
 
+@contextlib.asynccontextmanager
+async def kuma_global(
+    directory: Path, program: str, mesh: Mapping[str, Any]
+) -> AsyncIterator[tuple[Kuma, str]]:
+    """Global with one mesh of these settings, and its address for zones."""
+    async with aiohttp.ClientSession() as session:
+        top = Kuma(session, program)
+        async with top.running(directory, KUMA_MODE="global"):
+            await top.apply([{"type": "Mesh", "name": MESH, **mesh}])
+            yield top, f"grpc://{HOST}:{top.ports['MULTIZONE_GLOBAL_KDS_GRPC']}"
+
+
 class KumaZone:
     """The control plane of a zone, and its proxies; `close` ends everything. line: "_3" for the programs of 3.0."""
 
@@ -37,12 +49,12 @@ class KumaZone:
         self._stack = contextlib.AsyncExitStack()
         self.proxies: dict[str, Proxy] = {}
 
-    async def start(self) -> None:
-        """Start the control plane, and wait until it has the mesh."""
+    async def start(self, **settings: str) -> None:
+        """Start the control plane, and wait until it has the mesh. settings: further variables."""
         self.directory.mkdir()
         session = await self._stack.enter_async_context(aiohttp.ClientSession())
         self.cp = Kuma(session, os.environ[f"KUMA_CP{self.line}"])
-        settings = {
+        settings |= {
             "KUMA_MODE": "zone",
             "KUMA_MULTIZONE_ZONE_NAME": self.name,
             "KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS": self.global_address,

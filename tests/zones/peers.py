@@ -29,8 +29,11 @@ from cp.up.scenario import until
 from dp.ports import free_ports
 from mesh.registry import KINDS
 from tests.process.test_kuma_zones import kuma_process
+from tests.zones.relay import Relay
 
 RAFTMESH = "raftmesh"
+# Global and one zone.
+PAIRS = ((RAFTMESH, "2"), (RAFTMESH, "3"), ("2", RAFTMESH), ("3", RAFTMESH))
 STEP_S = 90.0
 _PAGE = 1_000
 
@@ -133,6 +136,21 @@ class Linked:
         accepted = {name: wire.accepted for name, wire in self.wires.items()}
         assert max(accepted.values()) <= 2, accepted
 
+    @contextlib.asynccontextmanager
+    async def cut_off(self, zone: str) -> AsyncIterator[None]:
+        """The zone has no connection during the block, and has tried in vain to get one."""
+        wire = self.wires[zone]
+        target, accepted = wire.target, wire.accepted
+        wire.redirect((HOST, 9))
+        wire.reset()
+
+        async def has_tried() -> bool:
+            return wire.accepted > accepted
+
+        await until(f"zone {zone} tries to connect again", has_tried, STEP_S)
+        yield
+        wire.redirect(target)
+
     async def let_in(self) -> None:
         """Zones of Kuma 2.14 cannot send a token."""
         if self.top.program == RAFTMESH:
@@ -168,14 +186,18 @@ def program(name: str) -> str:
 
 
 @contextlib.asynccontextmanager
-async def linked(directory: Path, top: str, **zones: str) -> AsyncIterator[Linked]:
-    """Global and its zones, by the programs that they run, once all have the mesh `default`."""
+async def linked(
+    directory: Path, top: str, relay: Relay | None = None, /, **zones: str
+) -> AsyncIterator[Linked]:
+    """Global and its zones, by the programs that they run, once all have the mesh `default`. relay: before Global."""
     async with contextlib.AsyncExitStack() as stack:
         client = await stack.enter_async_context(Api())
         global_, port, ca = _global(directory, top, client)
         stack.push_async_callback(global_.process.kill)
         await global_.process.start()
         await global_.until_has("Mesh", "default")
+        if relay is not None:
+            port, ca = await stack.enter_async_context(relay.serving(port, ca)), None
         wires, found = {}, {}
         for name, runs in zones.items():
             wires[name] = FaultProxy((HOST, port))

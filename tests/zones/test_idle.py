@@ -12,17 +12,16 @@ from pathlib import Path
 import pytest
 
 from tests.zones.changes import timeout
-from tests.zones.peers import RAFTMESH, linked
+from tests.zones.peers import PAIRS, linked
 from tests.zones.stores import until_equal
 
 pytestmark = [
     pytest.mark.process,
     pytest.mark.skipif("KUMA_IDLE_S" not in os.environ, reason="KUMA_IDLE_S, a duration, is not set"),
 ]
-LAYOUTS = ((RAFTMESH, "2"), (RAFTMESH, "3"), ("2", RAFTMESH), ("3", RAFTMESH))
 
 
-@pytest.mark.parametrize(("top", "zone"), LAYOUTS)
+@pytest.mark.parametrize(("top", "zone"), PAIRS)
 async def test_an_idle_connection_lives_on(tmp_path: Path, top: str, zone: str) -> None:
     async with linked(tmp_path, top, east=zone) as world:
         await until_equal(world)

@@ -1,4 +1,4 @@
-"""A zone of raftmesh and one of a real Kuma under a raftmesh Global: their services reach each other.
+"""A zone of raftmesh and one of a real Kuma under a Global of either: their services reach each other.
 
 Each zone has an ingress of its own kind, so server names, certificates and identities have to be understood by both.
 """
@@ -6,6 +6,7 @@ Each zone has an ingress of its own kind, so server names, certificates and iden
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import tempfile
 from collections.abc import AsyncIterator
@@ -17,9 +18,10 @@ import pytest_asyncio
 
 from dp.ports import free_ports
 from tests.policies.conftest import show_logs
-from tests.policies.harness import HOST, App, serving
+from tests.policies.harness import HOST, MESH, App, serving
+from tests.zones.documents import of
 from tests.zones.harness import BACKEND_SERVICE, OWN, GlobalControlPlane, Ports, Zone, outbounds
-from tests.zones.kuma_zone import KumaZone
+from tests.zones.kuma_zone import KumaZone, kuma_global
 from tests.zones.test_traffic import ALLOWED, BACKEND, PERMISSION, SETTINGS, answers
 
 pytestmark = [
@@ -37,27 +39,45 @@ pytestmark = [
 class Mixed:
     """ports: where clients of `web` in the zone of Kuma find `backend`."""
 
-    top: GlobalControlPlane
     west: Zone
     east: KumaZone
     ports: Ports
 
 
-@pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def mixed() -> AsyncIterator[Mixed]:
-    with tempfile.TemporaryDirectory(prefix="zones-") as name:
-        directory = Path(name)
-        top = GlobalControlPlane(directory / "global")
+@contextlib.asynccontextmanager
+async def global_of(program: str, directory: Path) -> AsyncIterator[str]:
+    """The address of a Global with the mesh, a permission, and the service of all zones."""
+    resources = (
+        (*PERMISSION, ALLOWED),
+        ("meshmultizoneservices", "MeshMultiZoneService", "backend", BACKEND),
+    )
+    if program == "kuma":
+        async with kuma_global(directory, os.environ["KUMA_CP"], SETTINGS) as (kuma, address):
+            await kuma.apply(of(MESH, kind, name, **spec) for _, kind, name, spec in resources)
+            yield address
+        return
+    top = GlobalControlPlane(directory)
+    try:
         await top.start(SETTINGS)
-        await top.put(*PERMISSION, spec=ALLOWED)
-        await top.put("meshmultizoneservices", "MeshMultiZoneService", "backend", spec=BACKEND)
-        west = Zone(directory / "west", "west", top.address)
-        east = KumaZone(directory / "east", "east", top.address)
+        for path, kind, name, spec in resources:
+            await top.put(path, kind, name, spec=spec)
+        yield top.address
+    finally:
+        await top.close()
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module", params=["raftmesh", "kuma"])
+async def mixed(request: pytest.FixtureRequest) -> AsyncIterator[Mixed]:
+    async with contextlib.AsyncExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="zones-")))
+        address = await stack.enter_async_context(global_of(request.param, directory / "global"))
+        west = Zone(directory / "west", "west", address)
+        east = KumaZone(directory / "east", "east", address)
         try:
             async with serving(App("east")) as app:
                 await asyncio.gather(west.start_in_mesh(), east.start())
                 await west.start_client("east")
-                yield Mixed(top, west, east, await start_services(east, app))
+                yield Mixed(west, east, await start_services(east, app))
         except BaseException:
             show_logs(west)
             show_logs(east)
@@ -65,7 +85,6 @@ async def mixed() -> AsyncIterator[Mixed]:
         finally:
             await east.close()
             await west.close()
-            await top.close()
 
 
 async def start_services(east: KumaZone, app: App) -> Ports:

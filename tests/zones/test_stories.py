@@ -12,13 +12,12 @@ raftmesh holds the deletions, and says so.
 | zone-disabled-and-enabled, zone-deleted | `a_zone_is_disabled`, `a_zone_is_deleted` |
 | zone-restarts-empty, global-restarts-empty | test_restarts.py |
 | zone-3.0-under-global-2.14, zone-2.14-under-global-3.0, zone-3.0-under-global-3.0 | the layouts of each test |
-| proxy-inspected | tests/process/test_kuma_zones.py: raftmesh as Global, no Envoy |
-| the other four | none: they show clients that behave as no Kuma does, see tests/kds/kuma/test_replay.py |
+| proxy-inspected | test_inspection.py |
+| invalid-policy-nack, first-answer-deletes, initial-versions, features-missing | test_unusual_messages.py |
 """
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -116,18 +115,14 @@ async def a_name_is_taken(world: Linked) -> None:
 
 async def a_connection_is_lost(world: Linked) -> None:
     """Both stores live on."""
-    east, wire = world.zones["east"], world.wires["east"]
+    east = world.zones["east"]
     await world.top.put(timeout("old"))
     await east.until_has("MeshTimeout", "old")
-    target = wire.target
-    wire.redirect(("127.0.0.1", 9))
-    wire.reset()
-    await world.top.delete("MeshTimeout", "old")
-    await world.top.put(timeout("new"))
-    await east.put(dataplane("dp-3"))
-    await east.delete("Dataplane", "dp-1")
-    await asyncio.sleep(1)
-    wire.redirect(target)
+    async with world.cut_off("east"):
+        await world.top.delete("MeshTimeout", "old")
+        await world.top.put(timeout("new"))
+        await east.put(dataplane("dp-3"))
+        await east.delete("Dataplane", "dp-1")
     await east.until_has("MeshTimeout", "new")
     await east.until_lacks("MeshTimeout", "old")
     await world.top.until_has("Dataplane", "dp-3")
