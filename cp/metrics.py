@@ -64,6 +64,14 @@ class Metrics:
         self.has_quorum = self._gauge("raft_has_quorum", "Whether this replica reaches a majority.")
         self.term = self._gauge("raft_term", "Current term of Raft.")
         self.applied_index = self._gauge("raft_applied_index", "Log index applied by this replica's store.")
+        self.read_only = self._gauge("raft_read_only", "Whether this replica cannot write to its disk.")
+        self.member_lag = Gauge(
+            "raft_member_lag_entries",
+            "Commits that a replica lacks; on the leader.",
+            ["member"],
+            registry=self.registry,
+        )
+        self.dataplanes = Gauge("mesh_dataplanes", "Dataplanes of a mesh.", ["mesh"], registry=self.registry)
         self.feed_reconnects = Counter(
             "feed_reconnects", "Reconnects of this worker to the feed of events.", registry=self.registry
         )
@@ -91,9 +99,14 @@ class Metrics:
         self.view_index.set(view_index)
         self.leader.set(status is not None and status.leader == status.id)
         self.has_quorum.set(status is not None and status.has_quorum)
+        self.member_lag.clear()
         if status is not None:
             self.term.set(status.term)
             self.applied_index.set(status.applied_index)
+            self.read_only.set(bool(status.read_only_reason))
+            for member in status.members:
+                if member.match_index is not None:
+                    self.member_lag.labels(member.id).set(max(status.commit_index - member.match_index, 0))
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:

@@ -97,6 +97,10 @@ class Issuer:
         """Meshes whose authority cannot issue, with the reason."""
         return self._problems
 
+    def entries(self) -> list[Entry]:
+        """The proxies that get certificates from this worker."""
+        return [entry for entry in self._handles if uris_of(entry.identity)]
+
     def issued(self, mesh: str, dataplane: str) -> Issued | None:
         """The last certificate issued to a proxy that is connected to this worker."""
         return self._issued.get((mesh, dataplane))

@@ -7,6 +7,7 @@ for it. Its version is a hash of its content: a client that moves to another rep
 from __future__ import annotations
 
 import hashlib
+import re
 from collections import Counter
 from typing import NamedTuple
 
@@ -25,10 +26,11 @@ Place = tuple[str, str]
 
 
 class Response(NamedTuple):
-    """A DiscoveryResponse in JSON, and its version."""
+    """A DiscoveryResponse in JSON, and its version. groups: the same targets in the JSON of `http_sd_configs`."""
 
     version: str
     body: bytes
+    groups: bytes
 
 
 class Discovery:
@@ -110,9 +112,23 @@ def _encoded(places: dict[Place, tuple[Target, ...]]) -> Response:
         for (mesh, name), targets in sorted(places.items())
     ]
     version = hashlib.blake2b(orjson.dumps(resources), digest_size=16).hexdigest()
-    return Response(
-        version, orjson.dumps({"version_info": version, "resources": resources, "type_url": TYPE_URL})
-    )
+    body = {"version_info": version, "resources": resources, "type_url": TYPE_URL}
+    groups = [_group(*place, each) for place, targets in sorted(places.items()) for each in targets]
+    return Response(version, orjson.dumps(body), orjson.dumps(groups))
+
+
+def _group(mesh: str, name: str, target: Target) -> dict[str, object]:
+    """A target with the labels that `kuma_sd_configs` gives it, so that the same relabelling works."""
+    labels = {
+        "instance": name,
+        "__scheme__": target.scheme,
+        "__metrics_path__": target.path or "/metrics",
+        "__meta_kuma_mesh": mesh,
+        "__meta_kuma_service": target.service,
+        "__meta_kuma_dataplane": name,
+        **{"__meta_kuma_label_" + re.sub("[^a-zA-Z0-9]", "_", tag): value for tag, value in target.labels},
+    }
+    return {"targets": [target.address], "labels": labels}
 
 
 def _target(name: str, target: Target) -> dict[str, object]:

@@ -1,5 +1,7 @@
 """Kuma's discovery for Prometheus on port 5676 (`kuma_sd_configs`): long polls for the targets of one Prometheus.
 
+`GET /targets?clientId=` has the same for `http_sd_configs`: Debian builds Prometheus without Kuma's discovery.
+
 As in Kuma, a client needs no token: it learns where metrics are, not the metrics. Nothing is derived until the first
 client asks.
 """
@@ -51,7 +53,7 @@ class MonitoringAssignments:
     def app(self) -> web.Application:
         """The application of the port."""
         app = web.Application(middlewares=[timed])
-        app.add_routes([web.post(PATH, self._discover)])
+        app.add_routes([web.post(PATH, self._discover), web.get("/targets", self._targets)])
         return app
 
     async def run(self) -> None:
@@ -75,6 +77,13 @@ class MonitoringAssignments:
                 await self._changed.wait()
         finally:
             unsubscribe()
+
+    async def _targets(self, request: web.Request) -> web.Response:
+        self._asked.set()
+        while self._discovery is None:
+            await self._moved.wait()
+        found = self._discovery.response(request.query.get("clientId", ""))
+        return web.Response(body=found.groups, content_type="application/json")
 
     async def _discover(self, request: web.Request) -> web.Response:
         try:

@@ -41,6 +41,8 @@ from cp.proxy_lifecycle.removal import remove_departed
 from cp.reconciliation.provisioning import Provisioner
 from cp.settings.ports import Unusable
 from cp.settings.schema import Config
+from cp.telemetry.collectors import ProxyCertificates, ReplicaFiles
+from cp.telemetry.export import Telemetry
 from cp.traffic.metrics import TrafficMetrics
 from cp.traffic.service import Traffic
 from cp.view.live import LiveView
@@ -95,6 +97,8 @@ class Worker:
             tokens=TokenWatch(self.live),
             connections=self.connections,
         )
+        self.metrics.registry.register(ReplicaFiles(config))
+        self._telemetry = Telemetry(self.context, number)
         self.ports: dict[str, int] = {}
         self._shared_ports = shared_ports
         self._identities = identities
@@ -116,6 +120,8 @@ class Worker:
         log.info("view: complete at index %d with %d resources", self.live.index, len(self.live.view))
         if not self.traffic.unavailable:
             self._collect_traffic()
+        self._stops.append(self._telemetry.stop)
+        self._telemetry.start(self.background, self._when_derived)
         await self._serve_api(unix_sockets[self.number] if unix_sockets else "")
         if self.number == 0:
             await self._serve_diagnostics(unix_sockets)
@@ -146,6 +152,12 @@ class Worker:
             except TimeoutError:
                 log.warning("worker: a service did not stop within %g s", STOP_TIMEOUT_S)
         await self.background.stop()
+
+    def _when_derived(self, call: Callable[[], object]) -> None:
+        if self._source is None:
+            call()
+        else:
+            self._source.when_derived(call)
 
     def _is_quiet(self) -> bool:
         """Whether the connected proxies have acknowledged the configuration of the newest view."""
@@ -180,7 +192,7 @@ class Worker:
     async def _serve_api(self, unix_socket: str) -> None:
         api = self.config.api_server
         runner = web.AppRunner(
-            create_app(self.context),
+            self._telemetry.traced(create_app(self.context)),
             access_log=None,
             keepalive_timeout=api.limits.idle_timeout,
             shutdown_timeout=2.0,
@@ -217,6 +229,7 @@ class Worker:
         )
         unsubscribe = self.live.subscribe(lambda view, changes, _: source.advance(view, changes))
         self._source = source
+        self.metrics.registry.register(ProxyCertificates(issuer))
         proxies = Proxies(
             self.config,
             self.store,

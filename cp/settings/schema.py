@@ -74,6 +74,44 @@ class Diagnostics(Section, frozen=True):
     limits: Limits = Limits()
 
 
+OtlpEndpoint = Annotated[
+    str,
+    Meta(
+        pattern=r"^(https?://[^\s@?]+|[^\s@/]+:[0-9]+|)$",
+        description="the URL of an OpenTelemetry collector, or HOST:PORT for one without TLS",
+    ),
+]
+
+
+class TraceExport(Section, frozen=True):
+    """Traces of the control plane over OTLP (docs/observability.md).
+
+    enabled: export also without `endpoint`, to OTEL_EXPORTER_OTLP_ENDPOINT or localhost.
+    """
+
+    enabled: bool = False
+    endpoint: OtlpEndpoint = ""
+
+
+class Tracing(Section, frozen=True):
+    open_telemetry: TraceExport = TraceExport()
+
+
+class MetricExport(Section, frozen=True):
+    """Metrics of the control plane over OTLP (docs/observability.md).
+
+    enabled: export if `endpoint` or OTEL_EXPORTER_OTLP_ENDPOINT is set. interval: between two exports.
+    """
+
+    enabled: bool = True
+    endpoint: OtlpEndpoint = ""
+    interval: Annotated[float, Meta(ge=1, extra={"duration": True})] = 30.0
+
+
+class MetricSettings(Section, frozen=True):
+    open_telemetry: MetricExport = MetricExport()
+
+
 class Defaults(Section, frozen=True):
     """`compatibility`: the line of Kuma of new meshes. `restrict_outbound`: whether a transparent proxy without
     `reachableBackends` reaches nothing; null: as in the line of its mesh (3.0: nothing, 2.14: everything)."""
@@ -490,6 +528,8 @@ class Config(Section, frozen=True):
     store: StoreSettings = StoreSettings()
     defaults: Defaults = Defaults()
     diagnostics: Diagnostics = Diagnostics()
+    tracing: Tracing = Tracing()
+    metrics: MetricSettings = MetricSettings()
     api_server: ApiServer = ApiServer()
     access: Access = Access()
     dp_server: DpServer = DpServer()

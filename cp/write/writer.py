@@ -18,7 +18,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TypeVar
@@ -81,6 +81,8 @@ class ResourceWriter:
         self._config = config
         self._metrics = metrics
         self._backpressure = Backpressure()
+        # Replaced if traces are exported.
+        self.around_commit: Callable[[Txn], AbstractContextManager[object]] = nullcontext
 
     async def write(
         self, operations: Sequence[Operation], origin: Origin, allowed: Allowed = allow_everything
@@ -179,11 +181,12 @@ class ResourceWriter:
             via=self._config.raft.node_id,
         )
         timeout_s = max(deadline - time.monotonic(), 0.0)
-        with self._metrics.store.labels("submit").time():
-            outcome = await self._store.submit(txn, timeout_s=timeout_s)
-        if outcome.applied:
-            # The write is in this worker's view before the client gets its answer.
-            await self._live.wait_for(outcome.index, INDEX_WAIT_S)
+        with self.around_commit(txn):
+            with self._metrics.store.labels("submit").time():
+                outcome = await self._store.submit(txn, timeout_s=timeout_s)
+            if outcome.applied:
+                # The write is in this worker's view before the client gets its answer.
+                await self._live.wait_for(outcome.index, INDEX_WAIT_S)
         return outcome
 
     def _results(self, made: Plan, outcome: Outcome) -> tuple[Result, ...]:

@@ -84,6 +84,12 @@ def checks_of_settings(config: Config, reader: Reader) -> Iterator[Check]:
 
 def _certificates(config: Config) -> Iterator[Check]:
     """The expiry of each certificate file, once."""
+    now = datetime.datetime.now(datetime.UTC)
+    yield from (certificate_check(path, setting, now) for path, setting in certificate_files(config).items())
+
+
+def certificate_files(config: Config) -> dict[Path, str]:
+    """The certificates of a replica, each with the setting that names it."""
     https, dp_server, raft = config.api_server.https, config.dp_server, config.raft
     files: dict[Path, str] = {}
     if raft.tls_dir:
@@ -92,11 +98,12 @@ def _certificates(config: Config) -> Iterator[Check]:
     servers = [("dpServer.tlsCertFile", dp_server.tls_cert_file, dp_server.tls_key_file)]
     if https.enabled:
         servers.append(("apiServer.https.tlsCertFile", https.tls_cert_file, https.tls_key_file))
+    if config.mode == "global" and (kds := config.multizone.global_.kds).tls_enabled:
+        servers.append(("multizone.global.kds.tlsCertFile", kds.tls_cert_file, kds.tls_key_file))
     for setting, cert, key in servers:
         if found := existing_files(config, cert, key):
             files.setdefault(found[0], setting)
-    now = datetime.datetime.now(datetime.UTC)
-    yield from (certificate_check(path, setting, now) for path, setting in files.items())
+    return files
 
 
 def certificate_check(path: Path, setting: str, now: datetime.datetime) -> Check:

@@ -47,6 +47,19 @@ def health_routes(context: Context) -> list[web.RouteDef]:
     ]
 
 
+async def current_metrics(context: Context) -> bytes:
+    """The metrics of one worker, in the text format of Prometheus."""
+    context.metrics.observe_replica(await _status(context), context.live.index)
+    view = context.live.view
+    context.metrics.observe_links(known_links(context.config, view))
+    for kind in KINDS.values():
+        context.metrics.resources_count.labels(kind.name).set(view.count(kind.name))
+    context.metrics.dataplanes.clear()
+    for mesh in view.list("Mesh"):
+        context.metrics.dataplanes.labels(mesh.name).set(view.count("Dataplane", mesh.name))
+    return context.metrics.expose()
+
+
 class _Meta:
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -54,7 +67,7 @@ class _Meta:
     async def index(self, request: web.Request) -> web.Response:
         context = self._context
         gui = context.config.api_server.gui
-        status = await self._status()
+        status = await _status(self._context)
         shared = context.live.view.get(
             "Config", "", CLUSTER_ID
         )  # with all zones; see GET /cluster for the replicas'
@@ -89,7 +102,7 @@ class _Meta:
         and one that has received nothing of the cluster's log yet.
         """
         live = self._context.live
-        status = await self._status()
+        status = await _status(self._context)
         removed = status is not None and any(member.role == "removed" for member in status.members)
         ready = live.ready and live.informed and not removed
         body = {
@@ -119,12 +132,7 @@ class _Meta:
         )
 
     async def metrics(self, request: web.Request) -> web.Response:
-        context = self._context
-        context.metrics.observe_replica(await self._status(), context.live.index)
-        context.metrics.observe_links(known_links(context.config, context.live.view))
-        for kind in KINDS.values():
-            context.metrics.resources_count.labels(kind.name).set(context.live.view.count(kind.name))
-        return web.Response(body=context.metrics.expose(), headers={"Content-Type": CONTENT_TYPE})
+        return web.Response(body=await current_metrics(self._context), headers={"Content-Type": CONTENT_TYPE})
 
     async def policies(self, request: web.Request) -> web.Response:
         return json_answer({"policies": [_policy(kind) for kind in KINDS.values() if kind.is_policy]})
@@ -153,11 +161,12 @@ class _Meta:
             }
         )
 
-    async def _status(self) -> Status | None:
-        try:
-            return await self._context.store.status()
-        except StoreError:  # the store process restarts: respond without its status
-            return None
+
+async def _status(context: Context) -> Status | None:
+    try:
+        return await context.store.status()
+    except StoreError:  # the store process restarts: respond without its status
+        return None
 
 
 def status_body(status: Status, stale_reason: str = "") -> dict[str, Any]:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from cp.cli.observability import install as observability
 from dp.errors import BadInput, RunnerError
 from dp.options import read_limited
 from dp.transparent_proxy import firewalld
@@ -130,7 +131,8 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         ("install", "redirect this host's traffic to its proxy", _install),
         ("uninstall", "stop redirecting it", _uninstall),
     ):
-        group = commands.add_parser(name, help=text)
+        more = "; write files for monitoring" if name == "install" else ""
+        group = commands.add_parser(name, help=text + more)
         actions = group.add_subparsers(dest="what", required=True, metavar="WHAT")
         parser = actions.add_parser("transparent-proxy", help=text)
         parser.set_defaults(handler=handler)
@@ -140,6 +142,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         for flag in FLAGS:
             _add(parser, flag)
         if name == "install":
+            observability.add_to(actions)
             parser.add_argument(
                 "--require-proxy",
                 action="store_true",

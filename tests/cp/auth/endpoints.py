@@ -20,7 +20,15 @@ from kds.kuma import messages
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.test_rights_of_streams import CLUSTERS, DATAPLANE
 from xds import proto
-from xds.server.ads_server import DELTA_METHOD, HEALTH_METHOD, HEALTH_SERVICE, SERVICE, SOTW_METHOD
+from xds.server.ads_server import (
+    DELTA_METHOD,
+    HEALTH_METHOD,
+    HEALTH_SERVICE,
+    LOAD_METHOD,
+    LOAD_SERVICE,
+    SERVICE,
+    SOTW_METHOD,
+)
 
 MESH, OTHER_MESH = tokens.of_dataplanes("default"), tokens.of_dataplanes("other")
 PEMS = {keys: tokens.new_key() for keys in (tokens.USER, tokens.ZONE, MESH, OTHER_MESH)}
@@ -44,10 +52,11 @@ DELTA, SOTW, HEALTH = (
     f"/{SERVICE}/{SOTW_METHOD}",
     f"/{HEALTH_SERVICE}/{HEALTH_METHOD}",
 )
+LOAD = f"/{LOAD_SERVICE}/{LOAD_METHOD}"
 WATCHES = ("/meshes?watch=true", "/history?watch=true")
 STREAMS = {
     "user": WATCHES,
-    "sidecar": (DELTA, SOTW, HEALTH),
+    "sidecar": (DELTA, SOTW, HEALTH, LOAD),
     "ingress": (DELTA, SOTW, HEALTH),
     "zone": (
         f"/{events.SERVICE}/{events.METHOD}",
@@ -124,6 +133,8 @@ async def grpc_call(port: int, certificate: Path, client: str, path: str, token:
 
 
 def _first_request(path: str, node: dict[str, Any]) -> Any:
+    if path == LOAD:
+        return proto.msg("envoy.service.load_stats.v3.LoadStatsRequest")(node=node)
     if path == HEALTH:
         message = proto.msg("envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse")
         return message(health_check_request={"node": node})

@@ -1,0 +1,1 @@
+"""`raftmesh install observability`: files for Prometheus, Grafana and the OpenTelemetry collector."""

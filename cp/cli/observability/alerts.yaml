@@ -1,0 +1,116 @@
+# Alerts for raftmesh. They need the jobs and the label control_plane of the prometheus.yaml beside this file.
+groups:
+- name: raftmesh-quorum
+  rules:
+  - alert: RaftmeshNoQuorum
+    # Also if no replica answers at all.
+    expr: |
+      max by (control_plane) (up{job="raftmesh"})
+      unless max by (control_plane) (raft_has_quorum{job="raftmesh"}) == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Control plane {{ $labels.control_plane }} has no quorum, or cannot be scraped
+      description: Nothing can be written; proxies keep their configuration. Start the missing replicas.
+  - alert: RaftmeshReplicaDown
+    expr: up{job="raftmesh"} == 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: Replica {{ $labels.instance }} does not answer
+      description: Check its process, and that diagnostics.interface lets Prometheus connect.
+  - alert: RaftmeshReplicaCutOff
+    expr: |
+      min by (control_plane, instance) (raft_has_quorum{job="raftmesh"}) == 0
+      and on (control_plane) raft_has_quorum{job="raftmesh"} == 1
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: Replica {{ $labels.instance }} does not reach the others
+      description: Check the network between the replicas; run `raftmesh doctor`.
+  - alert: RaftmeshFrequentElections
+    expr: max by (control_plane) (changes(raft_term{job="raftmesh"}[15m])) > 5
+    labels: {severity: warning}
+    annotations:
+      summary: Control plane {{ $labels.control_plane }} keeps electing leaders
+      description: Look for a slow disk, a busy machine or packet loss; consider a longer raft.electionTimeout.
+- name: raftmesh-lag
+  rules:
+  - alert: RaftmeshReplicaLagging
+    # By time, not by entries: one missing change matters in a quiet mesh, and hundreds are normal in a busy one.
+    expr: |
+      min by (control_plane, instance) (view_index{job="raftmesh"})
+      < on (control_plane) group_left () max by (control_plane) (raft_applied_index{job="raftmesh"} offset 1m)
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: Replica {{ $labels.instance }} is more than a minute behind
+      description: Its proxies miss changes. Check its disk, CPU and network; run `raftmesh doctor`.
+  - alert: RaftmeshZoneLagging
+    expr: max by (control_plane, zone) (zone_link_lag_seconds{job="raftmesh"}) > 60
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: The link of zone {{ $labels.zone }} is {{ $value | humanizeDuration }} behind
+      description: Run `raftmesh zone status {{ $labels.zone }}`.
+  - alert: RaftmeshZoneDisconnected
+    expr: max by (control_plane, zone) (zone_link_connected{job="raftmesh"}) == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Zone {{ $labels.zone }} is not connected to Global
+      description: Run `raftmesh zone status {{ $labels.zone }}` for the last error.
+- name: raftmesh-proxies
+  rules:
+  - alert: RaftmeshConfigurationRejected
+    expr: sum by (control_plane, mesh, dataplane) (xds_resources_rejected{job="raftmesh"}) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: Proxy {{ $labels.mesh }}/{{ $labels.dataplane }} rejects its configuration
+      description: Envoy's reason is in `raftmesh inspect dataplane {{ $labels.dataplane }} -m {{ $labels.mesh }} --type status`.
+- name: raftmesh-certificates
+  rules:
+  - alert: RaftmeshProxyCertificateNotRenewed
+    # Certificates are renewed at about half of their lifetime.
+    expr: min by (control_plane, mesh) (certificate_proxy_remaining_ratio{job="raftmesh"}) < 0.25
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: Proxies of mesh {{ $labels.mesh }} get no new certificates
+      description: Their connections fail when the old ones expire. The log of the control plane has the reason.
+  - alert: RaftmeshAuthorityExpiresSoon
+    expr: |
+      min by (control_plane, mesh, backend) (certificate_authority_expiration_timestamp_seconds{job="raftmesh"})
+      - time() < 30 * 86400
+    labels: {severity: warning}
+    annotations:
+      summary: Authority {{ $labels.backend }} of mesh {{ $labels.mesh }} expires in {{ $value | humanizeDuration }}
+      description: Rotate it; all mutual TLS of the mesh ends with it.
+  - alert: RaftmeshReplicaCertificateExpiresSoon
+    expr: |
+      min by (control_plane, instance, file) (certificate_file_expiration_timestamp_seconds{job="raftmesh"})
+      - time() < 30 * 86400
+    labels: {severity: warning}
+    annotations:
+      summary: Certificate {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+      description: Renew it, and restart the replica.
+- name: raftmesh-disk
+  rules:
+  - alert: RaftmeshDiskAlmostFull
+    expr: |
+      min by (control_plane, instance) (
+        raft_disk_free_bytes{job="raftmesh"} < 0.1 * raft_disk_size_bytes{job="raftmesh"} < 5 * 1024^3
+      )
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Replica {{ $labels.instance }} has {{ $value | humanize1024 }}B left for its log
+      description: Free space on the file system of raft.dataDir.
+  - alert: RaftmeshReplicaReadOnly
+    expr: max by (control_plane, instance) (raft_read_only{job="raftmesh"}) == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Replica {{ $labels.instance }} cannot write to its disk
+      description: Run `raftmesh doctor` for the reason. It resumes by itself when there is space again.

@@ -1,0 +1,181 @@
+# The dashboards, from which grafana.py makes Grafana's JSON. In queries, {NAME stands for {selectors[NAME].
+# Each dashboard opens with `problems`: numbers that are red unless they are 0.
+selectors:
+  CP: job="raftmesh", control_plane=~"$control_plane"
+  MESH: job="raftmesh", control_plane=~"$control_plane", mesh="$mesh"
+  SERVICE: job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh", service="$service"
+  PROXY: job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh", dataplane="$dataplane"
+dashboards:
+  mesh:
+    title: Mesh
+    description: From the load reports that the control plane collects; needs no MeshMetric.
+    variables:
+      mesh: mesh_dataplanes{CP}
+    problems:
+      Failed requests per second: sum(rate(mesh_traffic_errors_total{MESH}[$__rate_interval]))
+      Proxies that reject configuration: count(count by (control_plane, dataplane) (xds_resources_rejected{MESH})) or 0 * max(mesh_dataplanes{MESH})
+    graphs:
+    - title: Requests by destination
+      unit: reqps
+      queries:
+        "{{destination}}": topk(20, sum by (destination) (rate(mesh_traffic_requests_total{MESH}[$__rate_interval])))
+    - title: Failed part of the requests
+      unit: percentunit
+      queries:
+        "{{source}} → {{destination}}": >-
+          topk(20, sum by (source, destination) (rate(mesh_traffic_errors_total{MESH}[$__rate_interval]))
+          / (sum by (source, destination) (rate(mesh_traffic_requests_total{MESH}[$__rate_interval])) > 0))
+    - title: Requests by zone
+      unit: reqps
+      queries:
+        "{{source_zone}} → {{destination_zone}}": sum by (source_zone, destination_zone) (rate(mesh_traffic_requests_total{MESH}[$__rate_interval]))
+    - title: Open requests and TCP connections
+      queries:
+        "{{destination}} ({{protocol}})": topk(20, sum by (destination, protocol) (mesh_traffic_active{MESH}))
+    - title: Dataplanes
+      queries:
+        "{{control_plane}}": max by (control_plane) (mesh_dataplanes{MESH})
+    - title: Least remaining lifetime of a proxy's certificate
+      unit: percentunit
+      queries:
+        "{{control_plane}}": min by (control_plane) (certificate_proxy_remaining_ratio{MESH})
+  service:
+    title: Service
+    description: Needs a MeshMetric with a Prometheus backend.
+    variables:
+      mesh: mesh_dataplanes{CP}
+      service: up{job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh"}
+    problems:
+      Proxies that do not answer: sum(1 - up{SERVICE})
+      Failed requests per second, as callers see them: sum(rate(mesh_traffic_errors_total{MESH, destination="$service"}[$__rate_interval]))
+    graphs:
+    - title: Requests by caller
+      unit: reqps
+      queries:
+        "{{source}}": sum by (source) (rate(mesh_traffic_requests_total{MESH, destination="$service"}[$__rate_interval]))
+        "{{source}}, failed": sum by (source) (rate(mesh_traffic_errors_total{MESH, destination="$service"}[$__rate_interval]))
+    - title: Requests to other services
+      unit: reqps
+      queries:
+        "{{destination}}": sum by (destination) (rate(mesh_traffic_requests_total{MESH, source="$service"}[$__rate_interval]))
+        "{{destination}}, failed": sum by (destination) (rate(mesh_traffic_errors_total{MESH, source="$service"}[$__rate_interval]))
+    - title: Responses of the application
+      unit: reqps
+      queries:
+        "{{envoy_response_code}}": sum by (envoy_response_code) (rate(envoy_cluster_upstream_rq{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
+    - title: Latency of the application
+      unit: ms
+      queries:
+        p50: histogram_quantile(0.5, sum by (le) (rate(envoy_cluster_upstream_rq_time_bucket{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval])))
+        p99: histogram_quantile(0.99, sum by (le) (rate(envoy_cluster_upstream_rq_time_bucket{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval])))
+    - title: Requests by instance
+      unit: reqps
+      queries:
+        "{{dataplane}}": sum by (dataplane) (rate(envoy_cluster_upstream_rq_total{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
+    - title: Bytes of the application
+      unit: Bps
+      queries:
+        received: sum(rate(envoy_cluster_upstream_cx_tx_bytes_total{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
+        sent: sum(rate(envoy_cluster_upstream_cx_rx_bytes_total{SERVICE, envoy_cluster_name=~"(localhost|self_inbound)_.*"}[$__rate_interval]))
+  proxy:
+    title: Proxy
+    description: Needs a MeshMetric with a Prometheus backend.
+    variables:
+      mesh: mesh_dataplanes{CP}
+      dataplane: up{job="raftmesh-proxies", control_plane=~"$control_plane", mesh="$mesh"}
+    problems:
+      Does not answer: max(1 - up{PROXY})
+      Without control plane: max(1 - envoy_control_plane_connected_state{PROXY})
+      Rejected resources: sum(xds_resources_rejected{MESH, dataplane="$dataplane"}) or 0 * max(mesh_dataplanes{MESH})
+      Clusters without healthy endpoint: sum(envoy_cluster_membership_healthy{PROXY, envoy_cluster_name!~".*passthrough.*|.*direct_access.*"} == bool 0)
+    graphs:
+    - title: Responses by cluster
+      unit: reqps
+      queries:
+        "{{envoy_cluster_name}} {{envoy_response_code}}": sum by (envoy_cluster_name, envoy_response_code) (rate(envoy_cluster_upstream_rq{PROXY}[$__rate_interval]))
+    - title: Latency by cluster, p99
+      unit: ms
+      queries:
+        "{{envoy_cluster_name}}": histogram_quantile(0.99, sum by (le, envoy_cluster_name) (rate(envoy_cluster_upstream_rq_time_bucket{PROXY}[$__rate_interval])))
+    - title: Retries and failures
+      unit: ops
+      queries:
+        retries: sum(rate(envoy_cluster_upstream_rq_retry{PROXY}[$__rate_interval]))
+        timeouts: sum(rate(envoy_cluster_upstream_rq_timeout{PROXY}[$__rate_interval]))
+        failed connections: sum(rate(envoy_cluster_upstream_cx_connect_fail{PROXY}[$__rate_interval]))
+        refused by circuit breakers: sum(rate(envoy_cluster_upstream_rq_pending_overflow{PROXY}[$__rate_interval]))
+    - title: Healthy endpoints
+      queries:
+        "{{envoy_cluster_name}}": sum by (envoy_cluster_name) (envoy_cluster_membership_healthy{PROXY})
+    - title: Open connections
+      queries:
+        "{{envoy_cluster_name}}": sum by (envoy_cluster_name) (envoy_cluster_upstream_cx_active{PROXY})
+    - title: Memory of Envoy
+      unit: bytes
+      queries:
+        allocated: sum(envoy_server_memory_allocated{PROXY})
+        heap: sum(envoy_server_memory_heap_size{PROXY})
+  control-plane:
+    title: Control plane
+    description: Replicas, their log, and the streams of proxies and zones.
+    problems:
+      Replicas that do not answer: sum(1 - up{CP})
+      Replicas without quorum: sum(1 - min by (instance) (raft_has_quorum{CP}))
+      Replicas that cannot write: sum(max by (instance) (raft_read_only{CP}))
+      Rejected resources: sum(xds_resources_rejected{CP}) or 0 * max(view_index{CP})
+    graphs:
+    - title: Leader
+      queries:
+        "{{instance}}": max by (instance) (leader{CP})
+    - title: Entries behind the leader
+      queries:
+        "{{control_plane}} {{member}}": max by (control_plane, member) (raft_member_lag_entries{CP})
+    - title: Commits
+      unit: ops
+      queries:
+        "{{control_plane}}": max by (control_plane) (rate(raft_applied_index{CP}[$__rate_interval]))
+    - title: Duration of writes
+      unit: s
+      queries:
+        p50: histogram_quantile(0.5, sum by (le) (rate(store_bucket{CP}[$__rate_interval])))
+        p99: histogram_quantile(0.99, sum by (le) (rate(store_bucket{CP}[$__rate_interval])))
+    - title: Connected proxies
+      queries:
+        "{{instance}}": sum by (instance) (xds_streams_active{CP})
+        waiting: sum(xds_streams_waiting{CP})
+    - title: Answers of proxies
+      unit: ops
+      queries:
+        "{{confirmation}}": sum by (confirmation) (rate(xds_requests_received{CP}[$__rate_interval]))
+    - title: Time until proxies acknowledge
+      unit: ms
+      queries:
+        p99: histogram_quantile(0.99, sum by (le) (rate(xds_delivery_bucket{CP}[$__rate_interval])))
+    - title: Requests to the API
+      unit: reqps
+      queries:
+        "{{code}}": sum by (code) (rate(api_server_http_request_duration_seconds_count{CP}[$__rate_interval]))
+    - title: Connected zones
+      queries:
+        "{{zone}}": max by (zone) (zone_link_connected{CP})
+    - title: Lag of zones
+      unit: s
+      queries:
+        "{{zone}}": max by (zone) (zone_link_lag_seconds{CP})
+    - title: Free disk
+      unit: bytes
+      queries:
+        "{{instance}}": min by (instance) (raft_disk_free_bytes{CP})
+    - title: Time until certificates expire
+      unit: s
+      queries:
+        "{{instance}}": min by (instance) (certificate_file_expiration_timestamp_seconds{CP}) - time()
+        "authority of {{mesh}}": min by (mesh) (certificate_authority_expiration_timestamp_seconds{CP}) - time()
+    - title: CPU of workers
+      unit: percentunit
+      queries:
+        "{{instance}}": sum by (instance) (rate(process_cpu_seconds_total{CP}[$__rate_interval]))
+    - title: Memory of workers
+      unit: bytes
+      queries:
+        "{{instance}}": sum by (instance) (process_resident_memory_bytes{CP})

@@ -1,0 +1,129 @@
+"""Grafana's JSON for the dashboards in dashboards.yaml."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from importlib.resources import files
+from typing import Any
+
+import msgspec
+
+from mesh.formats.yaml_loader import load
+
+Json = dict[str, Any]
+
+SCHEMA_VERSION = 39  # of Grafana 10.4; newer ones convert it
+DATASOURCE_UID = "raftmesh-prometheus"
+_DATASOURCE = {"type": "prometheus", "uid": "${datasource}"}
+_COLUMNS, _NUMBER_ROWS, _GRAPH_ROWS = 24, 4, 8
+# Without data, a number has the colour of the first step: that must not be green.
+_STEPS = [{"value": None, "color": "text"}, {"value": 0, "color": "green"}, {"value": 0.001, "color": "red"}]
+_LINKS = {
+    "type": "dashboards",
+    "title": "raftmesh",
+    "tags": ["raftmesh"],
+    "icon": "dashboard",
+    "tooltip": "",
+    "includeVars": True,
+    "keepTime": True,
+    "asDropdown": False,
+    "targetBlank": False,
+}
+
+
+class _Graph(msgspec.Struct, forbid_unknown_fields=True):
+    """queries: by their legend."""
+
+    title: str
+    queries: dict[str, str]
+    unit: str = "short"
+
+
+class _Dashboard(msgspec.Struct, forbid_unknown_fields=True):
+    """problems: queries by their title. variables: for each label, the series whose values can be chosen."""
+
+    title: str
+    description: str
+    problems: dict[str, str]
+    graphs: list[_Graph]
+    variables: dict[str, str] = {}
+
+
+def dashboards() -> dict[str, Json]:
+    """The dashboards by name."""
+    text = files(__package__).joinpath("dashboards.yaml").read_text("utf-8")
+    for name, selector in load(text)["selectors"].items():
+        text = text.replace("{" + name, "{" + selector)
+    declared = msgspec.convert(load(text)["dashboards"], dict[str, _Dashboard])
+    return {name: _dashboard(name, each) for name, each in declared.items()}
+
+
+def _dashboard(name: str, declared: _Dashboard) -> Json:
+    source = {"type": "datasource", "name": "datasource", "query": "prometheus"}
+    every = {"includeAll": True, "multi": True, "current": {"text": "All", "value": "$__all"}}
+    variables = [
+        source | {"current": {"text": "raftmesh", "value": DATASOURCE_UID}},
+        _variable("control_plane", 'up{job="raftmesh"}') | every,
+        *(_variable(label, series) for label, series in declared.variables.items()),
+    ]
+    panels = (*_numbers(declared.problems), *_graphs(declared.graphs))
+    return {
+        "uid": f"raftmesh-{name}",
+        "title": f"raftmesh: {declared.title}",
+        "description": declared.description,
+        "tags": ["raftmesh"],
+        "schemaVersion": SCHEMA_VERSION,
+        "time": {"from": "now-1h", "to": "now"},
+        "refresh": "30s",
+        "graphTooltip": 1,  # one crosshair for all graphs
+        "links": [_LINKS],
+        "annotations": {"list": []},
+        "templating": {"list": variables},
+        "panels": [{"id": n, "datasource": _DATASOURCE} | panel for n, panel in enumerate(panels, 1)],
+    }
+
+
+def _variable(label: str, series: str) -> Json:
+    """Sorted by name, and read again when the time range changes."""
+    query = f"label_values({series}, {label})"
+    return {
+        "type": "query",
+        "name": label,
+        "datasource": _DATASOURCE,
+        "query": query,
+        "refresh": 2,
+        "sort": 1,
+    }
+
+
+def _numbers(problems: Mapping[str, str]) -> Iterator[Json]:
+    width = _COLUMNS // len(problems)
+    defaults = {"color": {"mode": "thresholds"}, "thresholds": {"mode": "absolute", "steps": _STEPS}}
+    for n, (title, query) in enumerate(problems.items()):
+        yield {
+            "type": "stat",
+            "title": title,
+            "gridPos": {"x": n * width, "y": 0, "w": width, "h": _NUMBER_ROWS},
+            "fieldConfig": {"defaults": defaults, "overrides": []},
+            "targets": [{"refId": "A", "expr": query, "instant": True, "range": False}],
+        }
+
+
+def _graphs(graphs: list[_Graph]) -> Iterator[Json]:
+    width = _COLUMNS // 2
+    for n, graph in enumerate(graphs):
+        yield {
+            "type": "timeseries",
+            "title": graph.title,
+            "gridPos": {
+                "x": n % 2 * width,
+                "y": _NUMBER_ROWS + n // 2 * _GRAPH_ROWS,
+                "w": width,
+                "h": _GRAPH_ROWS,
+            },
+            "fieldConfig": {"defaults": {"unit": graph.unit, "min": 0}, "overrides": []},
+            "targets": [
+                {"refId": chr(ord("A") + position), "expr": query, "legendFormat": legend}
+                for position, (legend, query) in enumerate(graph.queries.items())
+            ],
+        }

@@ -1,0 +1,20 @@
+"""The metrics that need more than a conversion."""
+
+from __future__ import annotations
+
+from opentelemetry.sdk.resources import Resource
+
+from cp.telemetry.metric_push import metrics_data
+
+TEXT = """# TYPE xds_responses_sent untyped
+xds_responses_sent{type_url="a"} 3.0
+# TYPE store_created gauge
+store_created 1.7e9
+"""
+
+
+def test_kumas_counters_are_sums_and_times_of_creation_are_left_out() -> None:
+    (metric,) = metrics_data(TEXT, Resource({}), 1, 2).resource_metrics[0].scope_metrics[0].metrics
+    (point,) = metric.data.data_points
+    assert (metric.name, metric.data.is_monotonic) == ("xds_responses_sent", True)
+    assert (point.attributes, point.value, point.start_time_unix_nano) == ({"type_url": "a"}, 3, 1)
