@@ -97,7 +97,7 @@ class Wal:
         self._buffer_entries: list[tuple[int, int]] = []  # (offset in the buffer, index)
         self._unwritten: deque[Batch] = deque()
         self._io = threading.Lock()
-        self._dirty = False
+        self._dirty = self._is_segment_ended = False
         self._broken: StoreError | None = None
 
     @classmethod
@@ -278,7 +278,8 @@ class Wal:
             unwritten = tuple(self._unwritten)
             return unwritten[-1] if unwritten else None
         head, body, restated_bytes = b"", self._buffer, 0
-        if not self._segments or self._tail_bytes + self._buffer_bytes > self._segment_bytes:
+        is_full = self._tail_bytes + self._buffer_bytes > self._segment_bytes
+        if not self._segments or is_full or self._is_segment_ended:
             head, restated = self._next_segment()
             seeds = self._segments[-1].seeds
             restated_bytes = sum(map(len, restated))
@@ -335,6 +336,10 @@ class Wal:
             self._disk.close()
 
     # --- removing what a snapshot covers ------------------------------------------------
+
+    def end_segment(self) -> None:
+        """Start a new segment with the next batch, so that the present one can be removed."""
+        self._is_segment_ended = True
 
     def drop_to(self, index: int, *, collect: bool = True) -> None:
         """Remove the entries below `index`, except the last one, and the segments that contain only such entries.
@@ -434,7 +439,7 @@ class Wal:
         sequence = self._segments[-1].sequence + 1 if self._segments else 1
         header = Header(self._cluster_id, self._node_id, sequence, self.last_index + 1)
         self._segments.append(Segment(segment_name(sequence), sequence, self._lsn, header.seeds))
-        self._tail_bytes = 0
+        self._tail_bytes, self._is_segment_ended = 0, False
         restated = [
             encode_record(Type.HARD_STATE, (self._term, self._vote), header.seeds),
             encode_record(Type.COMMIT, (self._commit,), header.seeds),

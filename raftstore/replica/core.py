@@ -40,6 +40,7 @@ from raftstore.replica.administration import Admin
 from raftstore.replica.quorum_log import QuorumLog
 from raftstore.replica.send_queues import Outbound
 from raftstore.replica.snapshots.compaction import Compactor
+from raftstore.replica.snapshots.purging import Purging
 from raftstore.replica.snapshots.receiving import Receiver
 from raftstore.replica.snapshots.sending import Sender
 from raftstore.replica.snapshots.transfer import Transfers
@@ -143,6 +144,7 @@ class ReplicaCore:
         self.compactor = self.compactor_type(
             self.config, storage, node, driver, procedures, held=lambda: self.transfers.held()
         )
+        self.purging = Purging(self.id, storage, self.compactor, self.requests, procedures)
         joining = Joining(
             *(storage.cluster_id, node, self.machine, self.requests, addresses, self.membership),
             *(driver, procedures, self._signer(), self.config.shared_settings),
@@ -339,6 +341,7 @@ class ReplicaCore:
             self.feed.expire(int(now * 1000))
             for part in (self.compactor, self.transfers, self.rejoin, self.membership, self.quorum_log):
                 part.tick(now)
+            self.purging.tick(now)
 
     def _iterate(self) -> None:
         now = self._driver.clock()

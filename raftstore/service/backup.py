@@ -40,7 +40,7 @@ async def stream(replica: Replica) -> AsyncIterator[bytes]:
     The state is immutable, so later writes neither wait for the backup nor appear in it. Raises Unavailable.
     """
     await replica.read_index()
-    node, state = replica.core.node, replica.core.machine.state
+    node, state = replica.core.node, _without_members(replica.core.machine.state)
     index = node.applied_index
     term = node.term_at(index) or state.term
     voters = node.voters_at(index)
@@ -123,7 +123,8 @@ def restore(
 
 
 def _without_members(state: State) -> State:
-    """`state` without the replicas and join tokens of the old cluster, which are not valid in the new one."""
+    """`state` without the replicas and join tokens of the old cluster, which are not valid in the new one. With the
+    record of an unused token, the reader of a backup could join the old cluster."""
     records = state.records
     for record in list(state.scan(Scope(OWN_KIND))):
         records = records.delete(record.key)

@@ -99,6 +99,11 @@ class Compactor:
         self.index, self._bytes = index, 0
         await self._drop(index)
 
+    async def remove_before(self, index: int) -> None:
+        """Take a snapshot, and keep no entry below `index` that it covers, whoever needs it. Raises StoreError."""
+        await self.take()
+        await self._drop(self.index, min(index, self.index))
+
     # --- private --------------------------------------------------------------------------------
 
     def _made(self, making: Promise[int], result: int | StoreError) -> None:
@@ -138,7 +143,7 @@ class Compactor:
             if pause_s := pace.pause_s():
                 await self._procedures.sleep(pause_s)
 
-    async def _drop(self, index: int) -> None:
+    async def _drop(self, index: int, at_least: int = 0) -> None:
         """Delete log entries below `index`, except for the last ones and those that transfers need.
 
         Runs once at a time: a snapshot written here and one from the leader may be completed together, and two
@@ -148,17 +153,17 @@ class Compactor:
             await self._dropping
         done = self._dropping = Promise()
         try:
-            await self._drop_now(index)
+            await self._drop_now(index, at_least)
         finally:
             self._dropping = None
             done.settle(None)
 
-    async def _drop_now(self, index: int) -> None:
+    async def _drop_now(self, index: int, at_least: int) -> None:
         config, wal, blocking = self._config, self._wal, self._procedures.blocking
         held = self._held()
         furthest = index - max(self.keep_entries, limits.SNAPSHOTS_HELD * config.snapshot_entries)
         goal = min(index - self.keep_entries, max(furthest, min(held.values(), default=index)))
-        wal.drop_to(goal, collect=False)
+        wal.drop_to(max(goal, at_least), collect=False)
         await blocking(Lane.LOG, wal.collect_garbage)
         await blocking(Lane.COMPACTION, partial(self.prune, self._disk, spare={*held, *self._writing}))
         while await blocking(Lane.COMPACTION, wal.wipe):

@@ -1,0 +1,90 @@
+"""Removes the past from a replica's disk on request: values that were overwritten or deleted (docs/adr/0044).
+
+The request is a record, so a replica that was down finds it later. Each replica then
+
+1. ends its log segment, and writes an entry, which is therefore in a segment without older ones;
+2. takes a snapshot, and removes the segments before that entry, and older snapshots;
+3. checks that they are gone, and records that in the log.
+
+If it is interrupted, it starts again.
+"""
+
+from __future__ import annotations
+
+import logging
+
+from raftstore.driver.procedures import Procedures
+from raftstore.errors import StoreError, Unavailable
+from raftstore.replica.snapshots.compaction import Compactor
+from raftstore.requests.reads_and_writes import Requests
+from raftstore.state.snapshot import index_of, snapshot_names
+from raftstore.state.storage import Storage
+from raftstore.types import Key, Put, Txn
+
+log = logging.getLogger(__name__)
+
+KIND = "purge"
+REQUEST = Key(KIND, "", "request")
+"""Writing this record, with any value, asks all replicas to remove the log before it."""
+RETRY_S = 2.0
+# Followers get the last entries within this time; afterwards they would need a snapshot.
+REPLICATION_S = 0.5
+
+
+def receipt_key(node_id: str) -> Key:
+    """The record whose value is the version (decimal) of the last request that a replica has carried out."""
+    return Key(KIND, "", f"done-by-{node_id}")
+
+
+class Purging:
+    """Carries out requests on one replica."""
+
+    def __init__(
+        self, node_id: str, storage: Storage, compactor: Compactor, requests: Requests, procedures: Procedures
+    ) -> None:
+        self._receipt = receipt_key(node_id)
+        self._storage = storage
+        self._compactor = compactor
+        self._requests = requests
+        self._procedures = procedures
+        self._is_running = False
+        self._retry_at = 0.0
+        self._reported = ""
+
+    def tick(self, now: float) -> None:
+        """Start if a request is open."""
+        if not self._is_running and now >= self._retry_at and self._open_request():
+            self._is_running, self._retry_at = True, now + RETRY_S
+            self._procedures.start(self._purge(), self._ended)
+
+    def _open_request(self) -> int:
+        """The index of the request; 0 if there is none, or it is done."""
+        state = self._storage.machine.state
+        request = state.get(REQUEST)
+        if request is None:
+            return 0
+        receipt = state.get(self._receipt)
+        return 0 if receipt is not None and receipt.value == b"%d" % request.version else request.version
+
+    async def _purge(self) -> None:
+        await self._requests.up_to_date()  # after a restart, the receipt may not be applied yet
+        wal, request = self._storage.wal, self._open_request()
+        if not request or wal.durable_index < request:  # else older entries would be in the next segment
+            return
+        old = set(wal.segments)
+        wal.end_segment()
+        first = (await self._requests.submitted(Txn((Put(self._receipt, b""),), cause="purge"))).index
+        await self._procedures.sleep(REPLICATION_S)
+        await self._compactor.remove_before(first)
+        if old & set(wal.segments) or any(
+            index_of(each) < request for each in snapshot_names(self._storage.snapshots)
+        ):
+            raise Unavailable("older files are still in use")
+        await self._requests.submitted(Txn((Put(self._receipt, b"%d" % request),), cause="purge"))
+        log.info("removed the log and the snapshots before index %d from the disk", request)
+
+    def _ended(self, result: StoreError | None) -> None:
+        self._is_running, reason = False, str(result or "")
+        if reason and reason != self._reported:
+            log.warning("the old log is not removed yet: %s; retrying", reason)
+        self._reported = reason
