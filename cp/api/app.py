@@ -17,6 +17,7 @@ from cp.api import openapi
 from cp.api.administration import (
     checks,
     cluster,
+    encryption,
     global_link,
     gui,
     login,
@@ -50,6 +51,7 @@ ROUTES = (
     gui.routes,
     checks.routes,
     cluster.routes,
+    encryption.routes,
     zone_links.routes,
     global_link.routes,
     takeover.routes,
@@ -168,6 +170,7 @@ def _around(
             preflight = cors.preflight(request)
             if preflight is None:
                 gate.admit(request, _right(request, rights))
+                context.store.check_unlocked()  # while the worker stops
             response = preflight or await handler(request)
         except Exception as error:  # the catch-all: the client gets a response to every failure
             if request.writer.output_size:

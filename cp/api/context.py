@@ -14,6 +14,8 @@ from cp.api.requests.quota import Quota
 from cp.auth.access import Access
 from cp.auth.token_keys import Verifier
 from cp.auth.token_watch import TokenWatch
+from cp.encryption.store import EncryptedStore
+from cp.external.authorities import ExternalAuthorities
 from cp.limits import WATCHES_MAX
 from cp.metrics import Metrics
 from cp.proxy_lifecycle.connections import Connections
@@ -22,7 +24,6 @@ from cp.traffic.service import Traffic
 from cp.view.live import LiveView
 from cp.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
-from raftstore.port import Store
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +31,7 @@ class Context:
     """One worker: its settings, the store, the view derived from the log, and the writer."""
 
     config: Config
-    store: Store
+    store: EncryptedStore
     live: LiveView
     resources: ResourceWriter
     metrics: Metrics
@@ -38,6 +39,7 @@ class Context:
     access: Access
     view_check: ViewCheck
     traffic: Traffic
+    external: ExternalAuthorities
     tokens: TokenWatch
     documents: Documents = field(default_factory=Documents)
     messages: Messages = field(default_factory=Messages)

@@ -335,6 +335,8 @@ OPERATIONS: dict[str, Spec] = {
         "cluster", "Get the certificates of a new replica, with a join token", json(ANYTHING), body=ANYTHING
     ),
     "POST /cluster/snapshot": _op("cluster", "Take a snapshot of the log now", json(obj({"index": NUMBER}))),
+    "GET /cluster/encryption": _op("cluster", "Show the state of the encryption at rest", json(ANYTHING)),
+    "POST /cluster/encryption/rotate": _op("cluster", "Rotate its keys", json(ANYTHING), body=ANYTHING),
     "GET /cluster/backup": _op(
         "cluster",
         "Download a backup of the whole state, secrets included",

@@ -61,6 +61,8 @@ _TABLE = {
         POST /cluster/tokens
         POST /cluster/snapshot
         GET /cluster/backup
+        GET /cluster/encryption
+        POST /cluster/encryption/rotate
         PUT /zone-links/{zone}/allowed-deletions
         PUT /zone-links/{zone}/without-token
         POST /global-link/check

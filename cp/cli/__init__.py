@@ -30,6 +30,7 @@ COMMANDS: tuple[tuple[str, str], ...] = (
     ("log", "cp.cli.operations.log"),
     ("backup", "cp.cli.operations.backup"),
     ("restore", "cp.cli.operations.backup"),
+    ("encryption", "cp.cli.operations.encryption"),
     ("up", "cp.cli.processes.up"),
     ("apply", "cp.cli.resources.apply"),
     ("delete", "cp.cli.resources.apply"),

@@ -27,7 +27,7 @@ from mesh.resource import ORIGIN, ResourceKey
 ADMIN_TOKEN = "admin-user-token"
 
 
-def provided_by(config: Config) -> Absent:
+def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()) -> Absent:
     """The resources that a control plane with these settings provides."""
     initial = InitialResources(initial_documents(config))
 
@@ -41,6 +41,7 @@ def provided_by(config: Config) -> Absent:
             if signs_dataplane_tokens(config, reader):
                 yield from _signing_key(tokens.of_dataplanes(mesh), reader)
             yield from builtin_authority(reader, mesh)
+            yield from external_roots(reader, mesh)
 
     return absent
 

@@ -65,21 +65,26 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
     """Run one worker process until `stop`. Raises Unusable."""
     from cp.metrics import ProcessRestarts
     from cp.process.garbage_collection import configure_worker_gc
-    from cp.process.worker import Worker, run_until
+    from cp.process.locked import run_workers
+    from cp.process.worker import Worker
     from raftstore.service.client import SocketStore
 
     configure_worker_gc(asyncio.get_running_loop())
     store = SocketStore(settings.store_socket)
-    worker = Worker(
-        settings.config, store, number=number, shared_ports=settings.config.workers > 1, saves_calls=True
-    )
-    if number == 0:
-        worker.metrics.registry.register(ProcessRestarts(settings.restarts))
+
+    def new_worker() -> Worker:
+        worker = Worker(
+            settings.config, store, number=number, shared_ports=settings.config.workers > 1, saves_calls=True
+        )
+        if number == 0:
+            worker.metrics.registry.register(ProcessRestarts(settings.restarts))
+        return worker
+
     unix_sockets = [settings.worker_socket(n) for n in range(settings.config.workers)]
     with contextlib.suppress(FileNotFoundError):
         Path(unix_sockets[number]).unlink()
     try:
-        await run_until(stop, worker, unix_sockets)
+        await run_workers(stop, new_worker, unix_sockets)
     finally:
         await store.close()
 

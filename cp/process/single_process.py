@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import signal
 
+from cp.process.locked import run_workers
 from cp.process.store import store_config, unusable_store
-from cp.process.worker import Worker, run_until
+from cp.process.worker import Worker
 from cp.settings.schema import Config
 from raftstore.service.embedded import EmbeddedStore
 
@@ -26,14 +27,14 @@ async def run_embedded(config: Config) -> None:
     with unusable_store():
         store = await EmbeddedStore.open(store_config(config))
     try:
-        await serve(stop, store, Worker(config, store, saves_calls=True))
+        await serve(stop, store, config)
     finally:
         await store.close()
 
 
-async def serve(stop: asyncio.Event, store: EmbeddedStore, worker: Worker) -> None:
+async def serve(stop: asyncio.Event, store: EmbeddedStore, config: Config) -> None:
     """Run the worker until `stop`. Raises the error of the store if it fails."""
     store.failed.add_done_callback(lambda _: stop.set())
-    await run_until(stop, worker)
+    await run_workers(stop, lambda: Worker(config, store, saves_calls=True))
     if store.failed.done():
         await store.failed

@@ -30,6 +30,10 @@ from cp.controllers.host_addresses import look_up_hosts
 from cp.controllers.initial_resources import provided_by
 from cp.controllers.mtls_rollout import roll_out_mtls
 from cp.dp_server.server import Proxies
+from cp.encryption.rotation import Rotation
+from cp.encryption.status import observe
+from cp.encryption.store import EncryptedStore
+from cp.external.authorities import ExternalAuthorities
 from cp.http.slow_clients import Site, timed
 from cp.limits import STOP_TIMEOUT_S
 from cp.metrics import Metrics
@@ -78,9 +82,11 @@ class Worker:
         self.config = config
         workers = store if isinstance(store, Workers) else None
         self.traffic = Traffic(config, lambda: self.live.view, workers, number, saves=saves_calls)
-        self.store = store
+        self.store = store = EncryptedStore(store, config.encryption)
         self.number = number
         self.metrics = Metrics()
+        observe(store, self.metrics.registry)
+        self._external = ExternalAuthorities(config, self.metrics.registry)
         self.live = LiveView(store, self.metrics)
         self.resources = ResourceWriter(store, self.live, config, self.metrics)
         self.connections = Connections()
@@ -95,6 +101,7 @@ class Worker:
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
             self.traffic,
             tokens=TokenWatch(self.live),
+            external=self._external,
             connections=self.connections,
         )
         self.metrics.registry.register(ReplicaFiles(config))
@@ -104,7 +111,7 @@ class Worker:
         self._identities = identities
         self._source: DerivedConfigSource | None = None
         self._generate = generate
-        self._provided = provided_by(config)
+        self._provided = provided_by(config, self._external.absent_roots)
         self._stops: list[Callable[[], Awaitable[object]]] = []
         self.background = self.metrics.background_tasks()
 
@@ -152,6 +159,7 @@ class Worker:
             except TimeoutError:
                 log.warning("worker: a service did not stop within %g s", STOP_TIMEOUT_S)
         await self.background.stop()
+        await self._external.close()
 
     def _when_derived(self, call: Callable[[], object]) -> None:
         if self._source is None:
@@ -169,6 +177,7 @@ class Worker:
         config, store, resources, live = self.config, self.store, self.resources, self.live
         provisioner = Provisioner(self._provided, resources, live, self.background)
         self.background.keep("provisioning", provisioner.run)
+        self.background.keep("encryption", Rotation(store, config.raft).run)
         if self._generate and config.mode == "zone":
             self.background.keep("generators", partial(keep_generating, config, store, live))
         if config.mode == "zone":
@@ -212,13 +221,15 @@ class Worker:
         app = diagnostics_of_workers(siblings) if siblings else diagnostics_of(self.context)
         settings = self.config.diagnostics
         app.middlewares.append(timed)
-        opened = self._open(settings.interface, settings.server_port, "diagnostics.serverPort")
+        opened = self.open_port(settings.interface, settings.server_port, "diagnostics.serverPort")
         self._stops.append(await serve_port(app, opened, settings.limits, "diagnostics.limits"))
 
     async def _serve_proxies(self) -> None:
         """Derive the configuration of proxies from the view, and serve it on the port of the dp-server."""
         loop = asyncio.get_running_loop()
-        issuer = Issuer(self.live, source_dir=self.config.general.data_source_dir)
+        issuer = Issuer(
+            self.live, source_dir=self.config.general.data_source_dir, remotely=self._external.issue
+        )
         source = DerivedConfigSource(
             self.live.view,
             identities=self._identities or issuer,
@@ -243,7 +254,7 @@ class Worker:
             loads=None if self.traffic.unavailable else self.traffic.collector,
         )
         server = self.config.dp_server
-        opened = self._open(server.interface, server.port, "dpServer.port")
+        opened = self.open_port(server.interface, server.port, "dpServer.port")
         await proxies.start(opened)
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name
@@ -262,7 +273,7 @@ class Worker:
         settings = self.config.monitoring_assignment_server
         tls = server_context(self.config, settings) if settings.tls_enabled else None
         assignments = MonitoringAssignments(settings, self.live)
-        opened = self._open(settings.interface, settings.port, "monitoringAssignmentServer.port")
+        opened = self.open_port(settings.interface, settings.port, "monitoringAssignmentServer.port")
         limits = "monitoringAssignmentServer.limits"
         stop = await serve_port(assignments.app(), opened, settings.limits, limits, tls)
         self._stops.append(stop)
@@ -277,16 +288,16 @@ class Worker:
 
         server = ZoneServer(self.config, self.store, self.live, self.metrics, is_complete)
         self._stops.append(server.stop)
-        await server.start(self._open(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
+        await server.start(self.open_port(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
 
     async def _listen_api(
         self, runner: web.AppRunner, host: str, port: int, setting: str, tls: ssl.SSLContext | None = None
     ) -> None:
-        opened = self._open(host, port, setting)
+        opened = self.open_port(host, port, setting)
         timeouts = client_timeouts(self.config.api_server.limits, "apiServer.limits")
         await Site(runner, opened, ssl_context=tls, backlog=BACKLOG, timeouts=timeouts).start()
 
-    def _open(self, host: str, port: int, setting: str) -> socket.socket:
+    def open_port(self, host: str, port: int, setting: str) -> socket.socket:
         """A listening socket. Raises Unusable with the setting."""
         both = not host and socket.has_dualstack_ipv6()
         family = socket.AF_INET6 if both or ":" in host else socket.AF_INET
@@ -307,16 +318,16 @@ class Worker:
 
 
 async def run_until(stop: asyncio.Event, worker: Worker, unix_sockets: Sequence[str] = ()) -> None:
-    """Start the worker and serve until `stop`, which may be set during the start. Raises Unusable."""
+    """Start the worker and serve until `stop` or until its store locks, also during the start. Raises Unusable."""
     starting = asyncio.create_task(worker.start(unix_sockets))
-    stopping = asyncio.create_task(stop.wait())
+    ends = [asyncio.create_task(each.wait()) for each in (stop, worker.store.locked)]
     try:
-        await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({starting, *ends}, return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
-            await stopping
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        starting.cancel()
-        stopping.cancel()
-        await asyncio.gather(starting, stopping, return_exceptions=True)
+        for task in (starting, *ends):
+            task.cancel()
+        await asyncio.gather(starting, *ends, return_exceptions=True)
         await worker.stop()

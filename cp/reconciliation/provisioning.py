@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -44,17 +44,23 @@ _OVERTAKEN = frozenset({400, 404, 409, 412})
 Document = dict[str, Any]
 
 
+class NotYet(Exception):
+    """The documents of a need cannot be made now, because another service fails."""
+
+
 @dataclass(frozen=True, slots=True)
 class Need:
     """Resources that belong together and are absent.
 
     name: for the log; equal for equal needs. mesh: "" for resources of global scope. make(reader, now_s): returns their
-    documents; may take seconds, and is called in a thread. now_s: Unix seconds.
+    documents; may take seconds, and is called in a thread; a coroutine runs on the loop. now_s: Unix seconds.
     """
 
     name: str
     mesh: str
-    make: Callable[[Reader, float], Sequence[Document]] = field(compare=False, repr=False)
+    make: Callable[[Reader, float], Sequence[Document] | Awaitable[Sequence[Document]]] = field(
+        compare=False, repr=False
+    )
 
 
 Absent = Callable[[Reader, str], Iterable[Need]]
@@ -143,6 +149,8 @@ class Provisioner:
     async def _meet(self, need: Need) -> None:
         try:
             documents = await asyncio.to_thread(need.make, self._live.view, time.time())
+            if isinstance(documents, Awaitable):
+                documents = await documents
             operations = [PutOp(document, expect=Expect(absent=True)) for document in documents]
             await self._resources.write(operations, Origin(actor=ACTOR, cause=f"{need.name} was absent"))
         except Exception as error:
@@ -160,4 +168,6 @@ class Provisioner:
 
 def _is_expected(error: Exception) -> bool:
     """Whether the error passes by itself: no leader, or a conflict with another writer."""
-    return isinstance(error, StoreError) or (isinstance(error, Problem) and error.status in _OVERTAKEN)
+    return isinstance(error, StoreError | NotYet) or (
+        isinstance(error, Problem) and error.status in _OVERTAKEN
+    )

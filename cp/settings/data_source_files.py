@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 
 from mesh.errors import FieldError
+from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.resource import Resource
 
 SETTING = "general.dataSourceDir"
@@ -37,7 +38,7 @@ def file_faults(mesh: Resource, directory: str) -> Iterator[FieldError]:
     """
     mtls = mesh.spec.mtls
     for position, backend in enumerate(mtls.backends if mtls is not None else ()):
-        for field in ("cert", "key") if backend.type == PROVIDED else ():
+        for field in ("cert", "key") if backend.type in (PROVIDED, *EXTERNAL_TYPES) else ():
             source = (backend.conf or {}).get(field)
             name = source.get("file") if isinstance(source, Mapping) else None
             try:

@@ -23,6 +23,7 @@ from typing import Annotated, Any, Literal, cast, get_args, get_origin
 import msgspec
 
 from cp.settings import kuma_names
+from cp.settings.external_services import check_external_services, credential_files
 from cp.settings.federation import addresses_of
 from cp.settings.login import login_errors
 from cp.settings.schema import Config, Section
@@ -167,6 +168,7 @@ def check(config: Config) -> list[str]:
     problems += _check_source_dir(config)
     problems += _check_networks(config)
     problems += login_errors(config.api_server.authn)
+    problems += check_external_services(config)
     if not _ADDRESS.match(config.raft.listen):
         problems.append(f"raft.listen: {config.raft.listen!r} must be HOST:PORT, e.g. 0.0.0.0:5683")
     for peer in config.raft.peers:
@@ -242,6 +244,7 @@ def _check_source_dir(config: Config) -> list[str]:
         "apiServer.https.tlsKeyFile": config.api_server.https.tls_key_file,
         "dpServer.tlsKeyFile": config.dp_server.tls_key_file,
         "multizone.global.kds.tlsKeyFile": config.multizone.global_.kds.tls_key_file,
+        **credential_files(config),
     }
     return [
         f"{name}: must not contain {setting} ({path}), nor be inside it; use a directory with files for meshes only"
@@ -342,7 +345,11 @@ def convert_setting(leaf: Leaf, value: Any) -> Any:
             value = parse_s(value)
         if leaf.type == tuple[str, ...] and isinstance(value, str):
             value = [part.strip() for part in value.split(",") if part.strip()]
-        if isinstance(value, str) and get_origin(leaf.type) is tuple and leaf.type != tuple[str, ...]:
+        if (
+            isinstance(value, str)
+            and get_origin(_unwrap(leaf.type)[0]) is tuple
+            and leaf.type != tuple[str, ...]
+        ):
             value = yaml_loader.load(value)
         if isinstance(value, bool) and leaf.type is not bool:
             raise ValueError("must not be a boolean")

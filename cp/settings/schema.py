@@ -500,6 +500,57 @@ class Multizone(Section, frozen=True):
     global_: GlobalSettings = msgspec.field(default=GlobalSettings(), name="global")
 
 
+# --- external authorities and encryption at rest --------------------------------------------
+
+
+class VaultServer(Section, frozen=True):
+    """ca_file: "" for the system's authorities. Credentials: token_file, or role_id and secret_id_file (AppRole)."""
+
+    address: str = ""
+    ca_file: str = ""
+    namespace: str = ""
+    token_file: str = ""
+    role_id: Secret = ""
+    secret_id_file: str = ""
+    app_role_mount: str = "approle"
+
+
+class VaultPki(VaultServer, frozen=True):
+    mount: str = "pki"
+    role: str = ""
+
+
+class VaultTransit(VaultServer, frozen=True):
+    mount: str = "transit"
+    key_name: str = ""
+
+
+class AcmPca(Section, frozen=True):
+    """endpoint: "" for that of the ARN's region. profile: of ~/.aws/config."""
+
+    arn: str = ""
+    endpoint: str = ""
+    profile: str = ""
+
+
+class AuthoritySettings(Section, frozen=True):
+    """An authority that Meshes can name (docs/external-authorities.md). meshes: those that may, or "*"."""
+
+    name: str = ""
+    meshes: tuple[str, ...] = ()
+    vault: VaultPki | None = None
+    acmpca: AcmPca | None = None
+    command: tuple[str, ...] = ()
+
+
+class Encryption(Section, frozen=True):
+    """The master keys of encryption at rest (docs/encryption.md). key_file, key: one or more keys in base64."""
+
+    vault: VaultTransit = VaultTransit()
+    key_file: str = ""
+    key: Secret = ""
+
+
 # --- the replicated log -------------------------------------------------------------------
 
 
@@ -542,6 +593,9 @@ class Config(Section, frozen=True):
     mesh_service: MeshServiceSettings = MeshServiceSettings()
     ipam: Ipam = Ipam()
     multizone: Multizone = Multizone()
+    # Secret, since the arguments of a command may be.
+    external_authorities: Annotated[tuple[AuthoritySettings, ...], Meta(extra={"secret": True})] = ()
+    encryption: Encryption = Encryption()
 
     @property
     def embedded(self) -> bool:

@@ -12,7 +12,7 @@ from cp.settings.loader import LEAVES, redacted
 from cp.settings.schema import Config
 
 # Settings of the machine: addresses, ports, files, and what the replica itself needs.
-_OWN_SECTIONS = ("raft.", "general.", "log.", "diagnostics.", "workers")
+_OWN_SECTIONS = ("raft.", "general.", "log.", "diagnostics.", "encryption.", "workers")
 _OWN_ENDINGS = ("interface", "port", "Port", "File", "Dir")
 
 

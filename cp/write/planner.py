@@ -18,6 +18,7 @@ from cp.auth import tokens
 from cp.auth.roles import ROLE_KINDS, Edit
 from cp.problems import Problem, bad_request, not_found, not_valid
 from cp.settings.data_source_files import file_faults
+from cp.settings.external_services import unusable_authorities
 from cp.settings.schema import Config
 from cp.write.checks import (
     PROCESS,
@@ -220,6 +221,7 @@ class _Planner:
         faults = list(admitted.faults)
         if resource.kind == "Mesh" and admitted.step == "resource":
             faults += file_faults(resource, self._config.general.data_source_dir)
+            faults += unusable_authorities(resource, self._config)
         if resource.kind == "MeshProxyPatch":
             faults += proxypatch_values.faults(resource.spec, self._patches)
         if faults:

@@ -16,7 +16,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cp.auth.private_keys import load_private_key
 from mesh.errors import FieldError
 from mesh.kinds.common import DataSource
-from mesh.kinds.mesh import AuthorityConf
+from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf
 from mesh.kinds.mesh_backends import read_conf
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.reader import Reader
@@ -39,6 +39,8 @@ def authority_faults(mesh: Resource, reader: Reader) -> Iterator[FieldError]:
         return
     for position, backend in enumerate(mtls.backends):
         conf, _ = read_conf(AuthorityConf, backend.conf)
+        if backend.type in EXTERNAL_TYPES and conf.cert is not None:
+            yield from _roots_faults(f"mtls.backends[{position}].conf.cert", reader, mesh.name, conf.cert)
         if backend.type != PROVIDED or conf.cert is None or conf.key is None:
             continue
         path = f"mtls.backends[{position}].conf"
@@ -49,6 +51,18 @@ def authority_faults(mesh: Resource, reader: Reader) -> Iterator[FieldError]:
             continue
         if certificate is not None and key is not None:
             yield from _pair_faults(f"{path}.cert", certificate, key)
+
+
+def _roots_faults(path: str, reader: Reader, mesh: str, source: DataSource) -> Iterator[FieldError]:
+    """Faults of the certificates that a Mesh trusts for an external authority."""
+    try:
+        pem = _data(reader, mesh, source)
+        for position, each in enumerate(() if pem is None else x509.load_pem_x509_certificates(pem)):
+            yield from _signer_faults(f"{path}[{position}]", each)
+    except _Missing as missing:
+        yield FieldError(path, str(missing))
+    except ValueError:
+        yield FieldError(path, "has to be certificates in PEM")
 
 
 def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:

@@ -16,7 +16,7 @@ from mesh.documents.json_form import plain
 from mesh.formats import protobuf_json
 from mesh.kinds import mesh_backends
 from mesh.kinds.base import Model
-from mesh.kinds.mesh import AuthorityConf
+from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf
 from mesh.kinds.mesh_backends import Prometheus, PrometheusTls, read_conf
 from mesh.resource import SERVICE_TAG, Resource
 
@@ -25,7 +25,7 @@ PATH = "/metrics"
 TAGS = {SERVICE_TAG: "dataplane-metrics"}
 
 _SETTINGS: Mapping[str, Mapping[str, type[Model]]] = {
-    "mtls": {"builtin": AuthorityConf, "provided": AuthorityConf},
+    "mtls": dict.fromkeys(("builtin", "provided", *EXTERNAL_TYPES), AuthorityConf),
     "logging": {"tcp": mesh_backends.TcpLogging, "file": mesh_backends.FileLogging},
     "tracing": {"zipkin": mesh_backends.Zipkin, "datadog": mesh_backends.Datadog},
     "metrics": {"prometheus": Prometheus},

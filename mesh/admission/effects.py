@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.kinds.without_effect import FIELDS
+from mesh.kinds.without_effect import EXCEPTIONS, FIELDS
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, Resource
@@ -59,7 +59,8 @@ def _places(value: Any, steps: list[str], path: str) -> Iterator[str]:
         yield from _places(found, steps[1:], where)
         return
     for number, item in enumerate(found):
-        yield from _places(item, steps[1:], f"{where}[{number}]")
+        if (name, isinstance(item, Mapping) and item.get("type")) not in EXCEPTIONS:
+            yield from _places(item, steps[1:], f"{where}[{number}]")
 
 
 def selecting_by_tags(resource: Resource, reader: Reader) -> Iterator[str]:

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, field
 
 from mesh.errors import FieldError
-from mesh.formats.durations import parse_long_ms
+from mesh.formats.durations import parse_long_ms, parse_s
 from mesh.kinds import checks, mesh_backends
 from mesh.kinds.base import Duration, Kds, Kind, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
@@ -39,15 +39,17 @@ class CaCert(Model):
 
 
 class AuthorityConf(Model):
-    """The contents of an authority's `conf`: `caCert` for builtin, `cert` and `key` for provided."""
+    """The contents of an authority's `conf`: `caCert` for builtin, `cert` and `key` for provided, `authority`
+    and optionally `cert` for external ones."""
 
     ca_cert: CaCert | None = None
     cert: DataSource | None = None
     key: DataSource | None = None
+    authority: str = ""
 
 
 class CertificateAuthorityBackend(Model):
-    """One certificate authority. `conf` depends on `type`: builtin or provided."""
+    """One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca or command."""
 
     name: str = ""
     type: str = ""
@@ -161,7 +163,8 @@ class Mesh(Model):
         return self.routing is not None and self.routing.zone_egress
 
 
-_CA_TYPES = ("builtin", "provided")
+_TIMEOUT_S_MAX = 60  # a request to an external authority occupies one of few slots
+_CA_TYPES = ("builtin", "provided", *EXTERNAL_TYPES)
 _BACKENDS_MAX = 1
 
 
@@ -206,11 +209,41 @@ def _ca(path: str, backend: CertificateAuthorityBackend) -> Errors:
     conf, unreadable = mesh_backends.read_conf(AuthorityConf, backend.conf)
     if unreadable:
         yield FieldError(f"{path}.conf", unreadable)
+    elif backend.type in EXTERNAL_TYPES:
+        yield from _external(path, backend, conf)
+    elif conf.authority:
+        yield FieldError(
+            f"{path}.conf.authority", f"is only allowed with the types {', '.join(EXTERNAL_TYPES)}"
+        )
     elif backend.type == "provided":
         yield from _source(f"{path}.conf.cert", conf.cert, CERTIFICATES_BYTES_MAX)
         yield from _source(f"{path}.conf.key", conf.key, KEY_BYTES_MAX)
     elif conf.ca_cert is not None:
         yield from _builtin(f"{path}.conf.caCert", conf.ca_cert)
+
+
+def _external(path: str, backend: CertificateAuthorityBackend, conf: AuthorityConf) -> Errors:
+    setting = "the control plane's setting externalAuthorities"
+    for name in sorted((backend.conf or {}).keys() - {"authority", "cert"}):
+        yield FieldError(
+            f"{path}.conf.{name}", f"is not allowed; addresses, credentials and commands are in {setting}"
+        )
+    if not conf.authority:
+        yield FieldError(f"{path}.conf.authority", f"has to name an entry of {setting}")
+    if conf.cert is not None:
+        yield from _source(f"{path}.conf.cert", conf.cert, CERTIFICATES_BYTES_MAX)
+    for name, section in (("dpCert", backend.dp_cert), ("rootChain", backend.root_chain)):
+        if section is not None and section.request_timeout and not _is_timeout(section.request_timeout):
+            yield FieldError(
+                f"{path}.{name}.requestTimeout", f"has to be above 0s and at most {_TIMEOUT_S_MAX}s"
+            )
+
+
+def _is_timeout(text: str) -> bool:
+    try:
+        return 0 < parse_s(text) <= _TIMEOUT_S_MAX
+    except ValueError:
+        return False
 
 
 def _is_long_duration(text: str) -> bool:

@@ -12,6 +12,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from types import MappingProxyType
 
+from mesh.kinds.mesh import EXTERNAL_TYPES
+
+# (name of a list, `type` of an item) in which all fields have an effect.
+EXCEPTIONS = tuple(("backends", each) for each in EXTERNAL_TYPES)
+
 _LEGACY = "Kuma only uses it with {0}, which was removed; use {1}"
 _EXTENSION = "raftmesh has no extensions"
 _IDENTITIES = "certificates of a MeshIdentity are not issued yet; enable mTLS in the Mesh instead"

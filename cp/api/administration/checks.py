@@ -22,6 +22,8 @@ from cp.api.context import Context
 from cp.auth.open_access import grants, summary
 from cp.certificates.server_tls import existing_files
 from cp.certificates.x509 import host_names
+from cp.encryption.rotation import member_ids
+from cp.encryption.status import describe
 from cp.http.answers import json_answer
 from cp.settings.loader import check as check_settings
 from cp.settings.schema import Config
@@ -146,6 +148,8 @@ async def _checks_of_cluster(context: Context) -> list[Check]:
     return [
         *replica_checks(status, context.live.stale_reason),
         *_traffic(view),
+        *_authorities(context),
+        *_encryption(context, status),
         *link_checks(context.config, view),
     ]
 
@@ -165,6 +169,18 @@ def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
         yield Check("disk", "error", f"{status.id} rejects writes: {status.read_only_reason}")
     if stale_reason:
         yield Check("replicas", "warning", f"{status.id} serves no new proxies: {stale_reason}")
+
+
+def _authorities(context: Context) -> Iterator[Check]:
+    for name, problem in context.external.states(context.live.view):
+        yield Check("authorities", "error" if problem else "ok", f"{name}: {problem or 'no request fails'}")
+
+
+def _encryption(context: Context, status: Status) -> Iterator[Check]:
+    found = describe(context.store.inventory, member_ids(status))
+    yield from (Check("encryption", "warning", each) for each in found["warnings"])
+    if not found["warnings"] and found["state"] != "off":
+        yield Check("encryption", "ok", f"{found['state']}, with master key {found['masterKey']}")
 
 
 def _traffic(view: View) -> Iterable[Check]:

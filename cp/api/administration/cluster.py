@@ -139,7 +139,7 @@ class _Cluster:
     async def backup(self, request: web.Request) -> web.StreamResponse:
         """Stream the whole store, secrets included, as one file. Its checksums reveal a truncated download."""
         self._need_admin(request)
-        store = self._context.store
+        store = self._context.store.inner
         if not isinstance(store, BackedUp):
             raise Problem(
                 405,
@@ -184,7 +184,7 @@ class _Cluster:
         self._context.access.authorize_operation(user_of(request, self._context))
 
     def _store(self) -> Operable:
-        store = self._context.store
+        store = self._context.store.inner
         if not isinstance(store, Operable):
             raise Problem(
                 405,

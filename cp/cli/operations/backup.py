@@ -12,17 +12,24 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+import msgspec
+
 from cp.certificates.kept_certificate import restore_certificate
 from cp.cli.client import TRY_ANOTHER, tls_context
 from cp.cli.common import add_connection_flags, control_plane_of, guarded
 from cp.cli.contexts import ControlPlane
 from cp.cli.errors import CommandError, from_problem
+from cp.encryption.envelope import KeyProblem
+from cp.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.http.api_client import FAILURES, ApiClient, decoded, why
+from cp.settings.loader import ConfigError, load
 from raftstore.errors import Corrupt, StoreError
 from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
 from raftstore.service.backup import read_backup
 from raftstore.service.backup import restore as restore_store
+from raftstore.state.records import State
 from raftstore.state.snapshot import Header, SnapshotReader
+from raftstore.types import Record
 
 READ_BYTES = 1 << 18
 # The timeout between two reads of a backup; the whole may take as long as it needs.
@@ -50,6 +57,12 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         help="an initial voter of the new cluster; repeat for each (default: only this replica)",
     )
     parser.add_argument("--tls-dir", type=Path, help="the replica's raft.tlsDir, with a new CA")
+    parser.add_argument(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="the replica's settings, with the key of an encrypted backup",
+    )
     parser.set_defaults(handler=guarded(restore))
 
 
@@ -135,12 +148,13 @@ def restore(args: argparse.Namespace) -> int:
                 "--tls-dir: required with several voters, which use mutual TLS; create a new CA with `raftmesh cert ca`"
             )
         cluster = cluster_id(args.tls_dir / CA_CERT) if args.tls_dir else args.node_id
+        records = _decrypted(read_backup(args.file).state, args.config)
         header = restore_store(
             args.file, args.data_dir, cluster_id=cluster, node_id=args.node_id, voters=voters
         )
         kept = None
         if len(voters) == 1:
-            kept = restore_certificate(read_backup(args.file).state.scan(), args.data_dir)
+            kept = restore_certificate(records, args.data_dir)
     except (StoreError, OSError) as error:
         raise CommandError(str(error)) from error
     others = [voter for voter in sorted(voters) if voter != args.node_id]
@@ -156,3 +170,20 @@ def restore(args: argparse.Namespace) -> int:
             f"before you start it, restore the same file for {', '.join(others)} with the same --voter flags"
         )
     return 0
+
+
+def _decrypted(state: State, config: Path | None) -> list[Record]:
+    """The plain records of a backup; a missing key is thus noticed before anything is written. Raises CommandError."""
+    keyring = state.get(KEYRING)
+    if keyring is None:
+        return list(state.scan())
+    try:
+        keys = DataKeys(load(config, os.environ).config.encryption)
+        asyncio.run(keys.unlock(read_keyring(keyring.value)))
+        return [
+            msgspec.structs.replace(each, value=keys.plain(each.key, each.value)) for each in state.scan()
+        ]
+    except (ConfigError, KeyProblem) as error:
+        raise CommandError(
+            f"the backup is encrypted: {error} (in the file of --config, or the environment)"
+        ) from None

@@ -55,6 +55,8 @@ def _secrets_of(mesh: str, backend: object) -> set[str]:
     name, conf = getattr(backend, "name", ""), getattr(backend, "conf", None) or {}
     if getattr(backend, "type", "") == "builtin":
         return {f"{mesh}.ca-builtin-cert-{name}", f"{mesh}.ca-builtin-key-{name}"}
+    if conf.get("authority") and not conf.get("cert"):
+        return {f"{mesh}.ca-external-cert-{name}"}
     sources = (conf.get("cert"), conf.get("key"))
     return {str(source["secret"]) for source in sources if isinstance(source, dict) and source.get("secret")}
 

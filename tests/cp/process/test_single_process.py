@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from cp.process.single_process import serve
-from cp.process.worker import Worker
 from cp.settings.loader import load
 from dp.ports import free_ports
 from raftstore.errors import DiskFailed
@@ -31,7 +30,7 @@ async def test_a_store_that_fails_ends_the_replica_with_its_error(tmp_path: Path
     }
     config = load(None, environ).config
     store = await EmbeddedStore.open(StoreConfig("n1", str(tmp_path / "data")))
-    serving = asyncio.create_task(serve(asyncio.Event(), store, Worker(config, store)))
+    serving = asyncio.create_task(serve(asyncio.Event(), store, config))
     await asyncio.sleep(0)
     store.replica.fail(DiskFailed("writing log segment 1: Input/output error"))
     with pytest.raises(DiskFailed, match="Input/output error"):

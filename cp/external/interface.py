@@ -1,0 +1,31 @@
+"""The interface of external authorities. Time limits, throttling and verification are the caller's."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from mesh.redaction import without_keys
+
+# A chain has a few KiB.
+ANSWER_BYTES_MAX = 256 << 10
+MESSAGE_CHARS_MAX = 500
+
+
+class ExternalError(Exception):
+    """Another service did not do what was asked. The message may quote it: it is one short line, without keys."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(" ".join(without_keys(message).split())[:MESSAGE_CHARS_MAX])
+
+
+class ExternalAuthority(Protocol):
+    """All bytes are PEM. Calls may be cancelled, and raise ExternalError."""
+
+    async def chain(self, mesh: str) -> bytes:
+        """The certificate of the authority, then those above it."""
+
+    async def sign(self, mesh: str, request: bytes, lifetime_s: int) -> bytes:
+        """The certificate for a signing request (CSR), then those above it."""
+
+    async def close(self) -> None:
+        """Close connections."""

@@ -1,0 +1,124 @@
+"""A worker process that cannot decrypt the store: it says so, serves nothing else, and waits for the key.
+
+It has no view, so no controller, proxy or zone can act on one without secrets. The replica's store still votes and
+replicates. It hands over the leadership, since controllers and the link with Global run on the leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import random
+from collections.abc import Callable, Sequence
+
+import msgspec
+from aiohttp import web
+from prometheus_client import CollectorRegistry, generate_latest
+
+from cp.api.administration.cluster import Operable
+from cp.certificates.server_tls import api_context
+from cp.encryption.inventory import Report, report_key
+from cp.encryption.status import observe
+from cp.encryption.store import EncryptedStore
+from cp.http.answers import error_answer, json_answer
+from cp.http.slow_clients import timed
+from cp.metrics import CONTENT_TYPE
+from cp.problems import Problem
+from cp.process.client_ports import serve_port
+from cp.process.worker import Worker, run_until
+from mesh.backoff import Backoff
+from raftstore.errors import StoreError
+from raftstore.port import Store
+from raftstore.types import Put, SnapshotEnd, Txn
+
+log = logging.getLogger(__name__)
+
+RETRY_S_MIN, RETRY_S_MAX = 0.25, 5.0
+# Nobody can be authenticated, so the API does not tell which key is missing, nor where Vault is.
+DETAIL = "this replica is locked: it lacks the key that encrypts secrets; see its log, or use another replica"
+
+
+async def run_workers(
+    stop: asyncio.Event, make: Callable[[], Worker], unix_sockets: Sequence[str] = ()
+) -> None:
+    """Run a worker until `stop`; if it locks, wait for the key and run a new one. Raises Unusable."""
+    while not stop.is_set():
+        worker = make()
+        await run_until(stop, worker, unix_sockets)
+        if not stop.is_set():
+            async with contextlib.AsyncExitStack() as stack:
+                await _serve_locked(worker, stack)
+                await _wait_for_key(worker, stop)
+
+
+async def _serve_locked(worker: Worker, stack: contextlib.AsyncExitStack) -> None:
+    """Answer on the ports of the API and of diagnostics."""
+    config, api, diagnostics = worker.config, worker.config.api_server, worker.config.diagnostics
+    for name, server in (("http", api.http), ("https", api.https)):
+        if server.enabled:
+            tls = api_context(config) if server is api.https else None
+            opened = worker.open_port(server.interface, server.port, f"apiServer.{name}.port")
+            app = _locked_app(api.base_path.rstrip("/"))
+            stack.push_async_callback(await serve_port(app, opened, api.limits, "apiServer.limits", tls))
+    if worker.number == 0:
+        registry = CollectorRegistry()
+        observe(worker.store, registry)
+        opened = worker.open_port(diagnostics.interface, diagnostics.server_port, "diagnostics.serverPort")
+        app = _locked_app("", registry)
+        stack.push_async_callback(await serve_port(app, opened, diagnostics.limits, "diagnostics.limits"))
+
+
+def _locked_app(prefix: str, registry: CollectorRegistry | None = None) -> web.Application:
+    async def answer(request: web.Request) -> web.Response:
+        if request.path == f"{prefix}/healthy":  # a restart would not help, and would cost a vote
+            return json_answer({"status": "healthy"})
+        if request.path == "/metrics" and registry is not None:
+            return web.Response(body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE})
+        return error_answer(Problem(503, "Service Unavailable", DETAIL).body(), 503)
+
+    app = web.Application(middlewares=[timed])
+    app.router.add_route("*", "/{path:.*}", answer)
+    return app
+
+
+async def _wait_for_key(worker: Worker, stop: asyncio.Event) -> None:
+    store, backoff = worker.store.inner, Backoff(RETRY_S_MIN, RETRY_S_MAX)
+    reason, logged, reported = worker.store.locked_reason, "", ""
+    while True:
+        if reason != logged:
+            log.error("%s", logged := reason)
+        if worker.number == 0:
+            with contextlib.suppress(StoreError):
+                await _hand_over(store)
+                if reason != reported:
+                    report = Put(
+                        report_key(worker.config.raft.node_id), msgspec.json.encode(Report(problem=reason))
+                    )
+                    await store.submit(Txn((report,)))
+                    reported = reason
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(stop.wait(), backoff.failed())
+            return
+        attempt = EncryptedStore(store, worker.config.encryption)
+        if await _is_readable(attempt):
+            log.info("this replica can decrypt secrets now, and starts to serve")
+            return
+        reason = attempt.locked_reason or reason
+
+
+async def _is_readable(store: EncryptedStore) -> bool:
+    with contextlib.suppress(StoreError, OSError, EOFError):
+        async with contextlib.aclosing(store.feed()) as items:
+            async for item in items:
+                if isinstance(item, SnapshotEnd):
+                    return True
+    return False
+
+
+async def _hand_over(store: Store) -> None:
+    """Give the leadership to any other voter; one that is locked, too, passes it on."""
+    status = await store.status()
+    others = [each.id for each in status.members if each.role == "follower" and each.connected]
+    if status.role == "leader" and others and isinstance(store, Operable):
+        await store.transfer(random.choice(others))

@@ -1,0 +1,84 @@
+"""No certificate replaces a working one unless peers will accept it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from cp.external.chains import roots_of, verified
+from cp.external.interface import ExternalError
+from raftstore.net.certificate_parts import certificate_builder, common_name, key_usage, new_ec_key
+
+NOW = 1_800_000_000
+URI = "spiffe://default/web"
+KEYS = {name: new_ec_key() for name in ("root", "middle", "leaf", "other")}
+CA = x509.BasicConstraints(ca=True, path_length=None)
+
+
+def names(*uris: str) -> x509.SubjectAlternativeName:
+    return x509.SubjectAlternativeName(map(x509.UniformResourceIdentifier, uris))
+
+
+def made(name: str, issuer: str, *extensions: Any, begin: int = -10, end: int = 1000) -> bytes:
+    builder = certificate_builder(
+        common_name(name), common_name(issuer), KEYS[name].public_key(), NOW + begin, NOW + end
+    )
+    for each in extensions:
+        builder = builder.add_extension(each, critical=False)
+    return builder.sign(KEYS[issuer], hashes.SHA256()).public_bytes(Encoding.PEM)
+
+
+ROOT, MIDDLE, LEAF = (
+    made("root", "root", CA),
+    made("middle", "root", CA, end=500),
+    made("leaf", "middle", names(URI)),
+)
+ONLY_SERVERS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+WRONG = {
+    "text": (b"sorry", "no certificates"),
+    "key": (made("other", "root", names(URI)), "another key"),
+    "no names": (made("leaf", "root"), URI),
+    "more names": (made("leaf", "root", names(URI, "spiffe://default/db")), "default/db"),
+    "CA": (made("leaf", "root", names(URI), CA), "that of a CA"),
+    "server": (made("leaf", "root", names(URI), ONLY_SERVERS), "clientAuth"),
+    "usage": (made("leaf", "root", names(URI), key_usage("key_agreement")), "digitalSignature"),
+    "expired": (made("leaf", "root", names(URI), end=-1), "clocks"),
+    "future": (made("leaf", "root", names(URI), begin=60), "clocks"),
+    "gap": (LEAF, "does not lead"),
+    "other root": (made("leaf", "other", names(URI)) + made("other", "other", CA), "does not lead"),
+    "expired intermediate": (LEAF + made("middle", "root", CA, end=-1), "does not lead"),
+    "intermediate is a leaf": (LEAF + made("middle", "root"), "does not lead"),
+    "long": (LEAF + MIDDLE * 10, "more than 10"),
+}
+
+
+def test_a_chain_is_valid_while_all_its_certificates_are() -> None:
+    leaf = verified(LEAF + ROOT + MIDDLE, KEYS["leaf"], [URI], ROOT, NOW)
+    assert (leaf.pair.certificate, leaf.not_after_s) == (LEAF + MIDDLE, NOW + 500)
+    assert verified(LEAF + MIDDLE, KEYS["leaf"], [URI], MIDDLE, NOW).pair.certificate == LEAF
+
+
+@pytest.mark.parametrize("case", WRONG)
+def test_what_is_refused(case: str) -> None:
+    answer, message = WRONG[case]
+    with pytest.raises(ExternalError, match=message):
+        verified(answer, KEYS["leaf"], [URI], ROOT, NOW)
+
+
+def test_a_root_may_forbid_intermediates() -> None:
+    with pytest.raises(ExternalError, match="does not lead"):
+        verified(
+            LEAF + MIDDLE, KEYS["leaf"], [URI], made("root", "root", x509.BasicConstraints(True, 0)), NOW
+        )
+
+
+def test_the_top_of_a_chain_is_trusted() -> None:
+    assert roots_of(MIDDLE + ROOT, NOW) == roots_of(ROOT + MIDDLE, NOW) == ROOT
+    assert roots_of(MIDDLE, NOW) == MIDDLE
+    with pytest.raises(ExternalError, match="certificate of a CA"):
+        roots_of(LEAF, NOW)
