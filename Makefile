@@ -138,9 +138,19 @@ format: setup ## format the code, and fix lint errors where ruff can
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
+BENCH = $(if $(PROXIES),RAFTMESH_BENCH_PROXIES=$(PROXIES)) $(BIN)/python -m bench $(ARGS)
+
 .PHONY: bench
-bench: setup ## run benchmarks: [NAME=writes]; results are also saved in bench/results/
-	$(BIN)/python -m bench $(NAME)
+bench: setup ## run benchmarks: [NAME=peers] [PROXIES=300,1000]; results are also saved in bench/results/
+	$(BENCH) $(NAME)
+
+# The former build runs with the dependencies of this one.
+.PHONY: bench-compare
+bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|writes|failover|cluster] [PROXIES=300]
+	@git rev-parse --quiet --verify '$(BASE)^{commit}' >/dev/null || \
+	    { echo "BASE: '$(BASE)' is not a commit; use for example BASE=main"; exit 2; }
+	@base=$$(mktemp -d); trap 'rm -rf $$base' EXIT; git archive '$(BASE)' | tar -x -C $$base && \
+	ln -s $(abspath $(VENV)) $$base/.venv && $(BENCH) --against $$base $(or $(NAME),peers)
 
 .PHONY: clean
 clean: ## delete everything that make created

@@ -108,11 +108,9 @@ def digits(value: float) -> str:
 
 
 def cpu_s(pid: int) -> float:
-    """CPU time of all threads of a process in seconds, with a resolution of nanoseconds. (The ticks in
-    /proc/PID/stat do not count work that takes less than one tick.)
-    """
-    tasks = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(task.read_text().split()[0]) for task in tasks) / 1e9
+    """CPU time of all threads of a process, also of those that have ended, in seconds with a resolution of
+    nanoseconds. Raises OSError if there is no such process."""
+    return time.clock_gettime(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) returns on Linux
 
 
 def percentile(values: Sequence[float], share: float) -> float:

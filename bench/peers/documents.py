@@ -17,6 +17,7 @@ MESH = "bench"
 INSTANCES = 10
 UPSTREAMS = 10
 PORT = 8080
+NOBODY = {"kind": "Dataplane", "labels": {"app": "nobody"}}
 
 
 class Change(NamedTuple):
@@ -89,8 +90,14 @@ def timeout(turn: int, proxies: int) -> Change:
 def unused_fault(turn: int, proxies: int) -> Change:
     """A MeshFaultInjection that selects no proxy."""
     faults = {"http": [{"abort": {"httpStatus": 500, "percentage": 1 + turn}}]}
-    spec = {"targetRef": {"kind": "Dataplane", "labels": {"app": "nobody"}}, "rules": [{"default": faults}]}
+    spec = {"targetRef": NOBODY, "rules": [{"default": faults}]}
     return Change(_policy("MeshFaultInjection", spec), b"", 0)
+
+
+def spare(turn: int) -> Json:
+    """A policy that selects no proxy, for the time of a write."""
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"tcp": {"maxConnectAttempt": 1 + turn}}}]
+    return _policy("MeshRetry", {"targetRef": NOBODY, "to": to})
 
 
 def _policy(kind: str, spec: Json) -> Json:

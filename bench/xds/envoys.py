@@ -98,6 +98,10 @@ class Envoy:
                 rest += request(type_url, subscribe=sorted(names), versions=self._versions.get(type_url))
         return OPENING + first + rest
 
+    def count(self, type_url: str) -> int:
+        """The number of resources of a type that it has."""
+        return len(self._versions.get(type_url, ()))
+
     def receive(self, data: bytes) -> bytes:
         """The answers to what has arrived. Raises ConnectionError if the server ended the stream."""
         out = []

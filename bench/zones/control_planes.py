@@ -14,7 +14,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from bench.zones.postgres import Postgres, binary
 from dp.ports import free_ports
 
 START_S = 120.0  # twelve may start at once
+KUMA_REFRESH_S = 2.0  # its cache of the store, and its interval of reconciling each proxy
 HOST = "127.0.0.1"
 _PORTS = (
     "API_SERVER_HTTP",
@@ -52,21 +53,27 @@ def kuma() -> str:
 
 @dataclass
 class ControlPlane:
-    """A running control plane. pids: of its process and its children, and of its database."""
+    """A running control plane. pids: of its process and its children, and of its database. refresh_s: how
+    long it may take to notice a change."""
 
     api: str
     ports: Mapping[str, int]
     process: subprocess.Popen[bytes]
     database: int = 0
     log: Path = field(default_factory=Path)
+    refresh_s: float = 0.0
+    _cpu_s: dict[int, float] = field(default_factory=dict)
 
     def pids(self) -> Iterator[int]:
         for root in filter(None, (self.process.pid, self.database)):
             yield from _tree(root)
 
     def cpu_s(self) -> float:
-        """CPU time so far, in seconds."""
-        return sum(cpu_s(pid) for pid in self.pids())
+        """CPU time so far, in seconds; of processes that have ended, as of the last call."""
+        for pid in self.pids():
+            with suppress(OSError):  # it has just ended
+                self._cpu_s[pid] = cpu_s(pid)
+        return sum(self._cpu_s.values())
 
     def memory_mb(self) -> float:
         """Proportional set size: memory that processes share counts once."""
@@ -84,8 +91,9 @@ class ControlPlane:
 def _tree(pid: int) -> Iterator[int]:
     yield pid
     for task in Path(f"/proc/{pid}/task").glob("*/children"):
-        for child in task.read_text().split():
-            yield from _tree(int(child))
+        with suppress(OSError):  # the thread has just ended
+            for child in task.read_text().split():
+                yield from _tree(int(child))
 
 
 def _pss_kb(pid: int) -> int:
@@ -93,11 +101,24 @@ def _pss_kb(pid: int) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith("Pss:"))
 
 
-@contextmanager
-def a_global(home: Path, program: str = "") -> Iterator[ControlPlane]:
+def a_global(home: Path, program: str = "") -> AbstractContextManager[ControlPlane]:
     """A global control plane: of Kuma, with a PostgreSQL, if `program` is the path of a kuma-cp, else of raftmesh."""
+    return _durable(home, "global", program, None)
+
+
+def a_durable_zone(
+    home: Path, program: str = "", source: Path | None = None
+) -> AbstractContextManager[ControlPlane]:
+    """A zone on its own, stored like `a_global`. source: the checkout of raftmesh to run, if not this one."""
+    return _durable(home, "zone", program, source)
+
+
+@contextmanager
+def _durable(home: Path, mode: str, program: str, source: Path | None) -> Iterator[ControlPlane]:
     with ExitStack() as stack:
-        settings, database = {"KUMA_MODE": "global"}, 0
+        settings, database = {"KUMA_MODE": mode}, 0
+        if source is not None:
+            settings["PYTHONPATH"] = str(source)
         if program:
             postgres = stack.enter_context(Postgres())
             database = postgres.pid
@@ -110,7 +131,7 @@ def a_global(home: Path, program: str = "") -> Iterator[ControlPlane]:
             }
             environment = os.environ | settings
             subprocess.run([program, "migrate", "up"], env=environment, check=True, capture_output=True)
-        made = stack.enter_context(_running(home, "global", program, settings))
+        made = stack.enter_context(_running(home, mode, program, settings))
         made.database = database
         yield made
 
@@ -145,7 +166,13 @@ def _running(home: Path, name: str, program: str, settings: Mapping[str, str]) -
     log = home / "log"
     with open(log, "wb") as opened:
         process = subprocess.Popen(command, env=environment, stdout=opened, stderr=opened, cwd=home)
-    made = ControlPlane(f"http://{HOST}:{ports['API_SERVER_HTTP']}", ports, process, log=log)
+    made = ControlPlane(
+        f"http://{HOST}:{ports['API_SERVER_HTTP']}",
+        ports,
+        process,
+        log=log,
+        refresh_s=KUMA_REFRESH_S if program else 0.0,
+    )
     try:
         until(lambda: made.call("GET", "/meshes")["total"] > 0, f"{name} has a mesh ({log})", process)
         yield made

@@ -1,0 +1,78 @@
+"""Simulated Envoys on TLS connections, which note when a change has reached them."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from typing import cast
+
+from bench.peers.documents import MESH
+from bench.xds.envoys import Envoy
+from bench.zones.control_planes import HOST
+
+
+class Fleet:
+    """The proxies of one control plane. port: of its dp-server."""
+
+    def __init__(self, port: int) -> None:
+        self._port = port
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
+        self._tls.set_alpn_protocols(["h2"])
+        self._open: dict[int, tuple[asyncio.Transport, _Connection]] = {}
+        self.marker = b""
+        # When each proxy first received the marker (time.perf_counter), and all bytes that they received.
+        self.reached: dict[int, float] = {}
+        self.bytes = 0
+
+    async def connect(self, number: int) -> None:
+        """Open the stream of one proxy. Raises OSError."""
+        self._open[number] = await asyncio.get_running_loop().create_connection(
+            lambda: _Connection(self, number), HOST, self._port, ssl=self._tls
+        )
+
+    def disconnect(self, number: int) -> None:
+        """Close the connection of one proxy."""
+        self._open.pop(number)[0].abort()
+
+    def close(self) -> None:
+        """Close all connections."""
+        for number in list(self._open):
+            self.disconnect(number)
+
+    def expect(self, marker: bytes) -> None:
+        """Note in `reached` which proxies receive these bytes from now on."""
+        self.marker, self.reached = marker, {}
+
+    def have(self, type_url: str, count: int) -> bool:
+        """Whether each proxy has at least so many resources of a type."""
+        return all(connection.envoy.count(type_url) >= count for _, connection in self._open.values())
+
+    def check(self) -> None:
+        """Raise ConnectionError if the control plane has ended a stream."""
+        if lost := [number for number, (transport, _) in self._open.items() if transport.is_closing()]:
+            raise ConnectionError(
+                f"the control plane ended the streams of {len(lost)} proxies, e.g. dp-{lost[0]}"
+            )
+
+
+class _Connection(asyncio.Protocol):
+    def __init__(self, fleet: Fleet, number: int) -> None:
+        self.envoy = Envoy(f"{MESH}.dp-{number}", ack_only=False, secrets=set())
+        self._fleet, self._number = fleet, number
+        self._tail = b""  # a marker may be divided between two reads
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._transport.write(self.envoy.hello())
+
+    def data_received(self, data: bytes) -> None:
+        fleet = self._fleet
+        fleet.bytes += len(data)
+        if fleet.marker:
+            if fleet.marker in self._tail + data:
+                fleet.reached.setdefault(self._number, time.perf_counter())
+            self._tail = data[1 - len(fleet.marker) :]
+        if answers := self.envoy.receive(data):
+            self._transport.write(answers)

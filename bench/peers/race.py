@@ -1,0 +1,151 @@
+"""The measurements of one running control plane, of whichever make, through its API and its xDS port."""
+
+from __future__ import annotations
+
+import asyncio
+import statistics
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Any
+
+from bench.harness import timed
+from bench.peers import documents
+from bench.peers.documents import INSTANCES, MESH, UPSTREAMS, Change, Json
+from bench.peers.fleet import Fleet
+from bench.zones.control_planes import ControlPlane
+from mesh.registry import KINDS
+from xds.types import ENDPOINT, SECRET
+
+TIMEOUT_S = 600.0
+# Work has ended when no proxy has received anything for so long, and the control plane hardly computed.
+QUIET_S, QUIET_CPU_S = 0.3, 0.02
+# Both write the status of their proxies every ten seconds, at most 500 at a time.
+STATUS_S, STATUSES = 12.0, 500
+REQUESTS = 21
+
+# In this order; each stays in the mesh.
+POLICIES = {
+    "route": documents.route,
+    "MeshAccessLog for all inbounds": documents.access_log,
+    "MeshFaultInjection for nobody": documents.unused_fault,
+    "MeshTimeout for all outbounds": documents.timeout,
+}
+
+Samples = dict[tuple[str, str], list[float]]
+"""(name of a row, its unit) -> measured values."""
+
+
+class Race:
+    """One control plane with `proxies` proxies. turns: how often each change is made. quick: without the waits that
+    only make the results exact."""
+
+    def __init__(self, plane: ControlPlane, proxies: int, turns: int, *, quick: bool = False) -> None:
+        self.fleet = Fleet(plane.ports["DP_SERVER"])
+        self.samples: Samples = defaultdict(list)
+        self._plane = plane
+        self._proxies = proxies
+        self._turns = turns
+        self._status_s = QUIET_S if quick else STATUS_S
+        self._idle = 0.0
+
+    async def run(self) -> Samples:
+        """Measure everything. Raises TimeoutError if a change does not arrive, ConnectionError, OSError."""
+        try:
+            await self.connect()
+            await self._requests()
+            for turn in range(self._turns):
+                await self.measure("endpoint changed", documents.endpoint(turn, self._proxies))
+            for name, make in POLICIES.items():
+                await self._policy(name, make)
+        finally:
+            self.fleet.close()
+        return self.samples
+
+    async def connect(self) -> None:
+        """Write the mesh, connect its proxies, and measure them at rest."""
+        plane, services = self._plane, self._proxies // INSTANCES
+        self.samples["memory without proxies", "MB"].append(empty_mb := plane.memory_mb())
+        for document in documents.settings():
+            await self.write("PUT", document)
+        for number in range(self._proxies):
+            await self.write("PUT", documents.dataplane(number, self._proxies))
+        await self._until(
+            lambda: plane.call("GET", f"/meshes/{MESH}/meshservices?size=1")["total"] == services
+        )
+        registered_mb, before = plane.memory_mb(), plane.cpu_s()
+        for number in range(self._proxies):
+            await self.fleet.connect(number)
+        await self._until(
+            lambda: self.fleet.have(ENDPOINT, min(UPSTREAMS, services)) and self.fleet.have(SECRET, 2)
+        )
+        self.samples["all proxies connect, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
+        # Twice: the first status makes services ready for TLS, which changes their clients.
+        await asyncio.sleep(2 * self._status_s * -(-self._proxies // STATUSES))
+        start, before = time.perf_counter(), plane.cpu_s()
+        await asyncio.sleep(self._status_s)
+        self._idle = (plane.cpu_s() - before) / (time.perf_counter() - start)
+        self.samples["idle", "% of a core"].append(self._idle * 100)
+        for name, since_mb in (("", registered_mb), (", with its Dataplane", empty_mb)):
+            self.samples[f"memory per proxy{name}", "kB"].append(
+                (plane.memory_mb() - since_mb) * 1024 / self._proxies
+            )
+
+    async def write(self, method: str, document: Json) -> None:
+        """PUT or DELETE a resource."""
+        await asyncio.to_thread(
+            self._plane.call, method, _path(document), document if method == "PUT" else None
+        )
+
+    async def _requests(self) -> None:
+        call, spares = self._plane.call, map(documents.spare, range(REQUESTS))
+        requests: dict[str, Callable[[], Any]] = {
+            "PUT answered": lambda: call("PUT", _path(spare := next(spares)), spare),
+            "GET answered": lambda: call("GET", f"/meshes/{MESH}/dataplanes/dp-0"),
+            "list of 100 answered": lambda: call("GET", f"/meshes/{MESH}/dataplanes?size=100"),
+        }
+        for name, request in requests.items():
+            seconds = await asyncio.to_thread(timed, request, REQUESTS)
+            self.samples[name, "ms"].append(statistics.median(seconds) * 1e3)
+        await self._quiet()
+
+    async def _policy(self, name: str, make: Callable[[int, int], Change]) -> None:
+        for turn in range(self._turns):
+            first = make(2 * turn, self._proxies)
+            if turn:
+                await self.write("DELETE", first.document)
+                await self._quiet()
+            await self.measure(f"first {name}", first)
+            await self.measure(f"{name} changed", make(2 * turn + 1, self._proxies))
+
+    async def measure(self, name: str, change: Change) -> None:
+        """Make a change; note the time until the last proxy has it, and the CPU time until all is quiet."""
+        self.fleet.expect(change.marker)
+        start, before = time.perf_counter(), self._plane.cpu_s()
+        await self.write("PUT", change.document)
+        await self._until(lambda: len(self.fleet.reached) >= change.proxies)
+        await self._quiet()
+        if change.proxies:
+            self.samples[f"{name}, last proxy", "ms"].append((max(self.fleet.reached.values()) - start) * 1e3)
+        self.samples[f"{name}, CPU", "ms"].append((self._plane.cpu_s() - before) * 1e3)
+
+    async def _until(self, holds: Callable[[], bool]) -> None:
+        async with asyncio.timeout(TIMEOUT_S):
+            while not holds():
+                self.fleet.check()
+                await asyncio.sleep(0.05)
+
+    async def _quiet(self) -> None:
+        window_s = QUIET_S + self._plane.refresh_s
+        async with asyncio.timeout(TIMEOUT_S):
+            while True:
+                received, before = self.fleet.bytes, self._plane.cpu_s()
+                await asyncio.sleep(window_s)
+                busy_s = self._plane.cpu_s() - before - 1.5 * self._idle * window_s
+                if self.fleet.bytes == received and busy_s < QUIET_CPU_S:
+                    return
+
+
+def _path(document: Json) -> str:
+    within = f"/meshes/{document['mesh']}" if "mesh" in document else ""
+    return f"{within}/{KINDS[document['type']].path}/{document['name']}"
