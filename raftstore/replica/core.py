@@ -332,7 +332,13 @@ class ReplicaCore:
             self.fail(error)
             return
         self.wake()
-        self._driver.later(TIMER_S, self._on_timer)
+        # Without peers there are no heartbeats and elections, and waking up is most of what an idle replica costs.
+        is_alone = (
+            self.node.is_leader
+            and self.node.voters == (self.id,)
+            and self.addresses.known.keys() <= {self.id}
+        )
+        self._driver.later(UPKEEP_S if is_alone else TIMER_S, self._on_timer)
 
     def _tick(self, now: float) -> None:
         self.requests.tick(now)
