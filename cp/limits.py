@@ -59,7 +59,7 @@ KEYS_PER_WRITE_MAX = 4
 
 # --- watching and history -----------------------------------------------------------------
 # Commits kept in a worker with the view after each. The views share their structure, so a commit costs about as much
-# as its changes. Enough for a rollback of an hour of busy operation.
+# as its changes. The bytes are an estimate of their memory, some 7 kB for a commit of one Dataplane.
 HISTORY_COMMITS_MAX = 20_000
 HISTORY_BYTES_MAX = 128 * MIB
 # Resources in one message of a watch's snapshot: some 10 ms of the event loop, half a megabyte.

@@ -101,6 +101,9 @@ class _Bucket:
         self._cache = (base, ())
         return base
 
+    def release_order(self) -> None:
+        self._cache = (None, ())
+
     def _patched(self, base: tuple[Any, ...], pending: tuple[Any, ...]) -> tuple[Any, ...]:
         draft = list(base)
         for key in dict.fromkeys(pending):
@@ -219,6 +222,13 @@ class View:
         """The difference from the empty view."""
         kinds = ((KIND, *bucket) for bucket in self._kinds)
         return Changes(frozenset(self._records), frozenset((*kinds, *self._entries)))
+
+    def release_order(self, lists: Iterable[tuple[str, str]]) -> None:
+        """Free the sorted form of these lists, given as (kind, mesh), which a newer view does not share. It is as long
+        as the list, however little has changed. The next read sorts again."""
+        for kind, mesh in lists:
+            for name in ((kind, mesh), (kind, None)):
+                self._kinds.get(name, _EMPTY_BUCKET).release_order()
 
     # --- the next view ---------------------------------------------------------------
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.policy.matching.proxy import gateway_for, item_of, proxy_of
+from mesh.policy.matching.proxy import gateway_for, item_of, proxy_in
 from mesh.policy.matching.targetref import match_policies
 from mesh.resource import WORKLOAD, Resource
 from xds.engine import Context, derivation
@@ -82,7 +82,7 @@ def targets_of(ctx: Context, mesh: str, name: str) -> tuple[Target, ...]:
     host = networking.advertised_address or networking.address
     host = f"[{host}]" if ":" in host else host
     service = _service(resource.spec, resource.labels)
-    found = match_policies(ctx, proxy_of(ctx, item_of(resource)), KIND, selectors_of(ctx, KIND, mesh))
+    found = match_policies(ctx, proxy_in(ctx, resource), KIND, selectors_of(ctx, KIND, mesh))
     endpoints = endpoints_of(ctx, mesh, found.key) if found.key else None
     if endpoints is not None:
         return tuple(

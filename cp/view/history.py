@@ -17,7 +17,13 @@ from mesh.view import View
 from raftstore.errors import Compacted
 from raftstore.types import Commit
 
-_EVENT_BYTES = 300  # an event without its value: key, actor, numbers
+# Measured with tracemalloc. The paths that a commit copies in the maps of the view; an event and its resource without
+# the value, with their own paths.
+_COMMIT_BYTES, _EVENT_BYTES = 2_000, 1_500
+# A decoded value takes several times its bytes, except for long strings, of which large values consist.
+_DECODED_FACTOR, _DECODED_EXTRA_BYTES_MAX = 3, 16_000
+# Dropped entries are freed once they are one in so many.
+_DROPPED_SHARE = 200
 
 
 class Entry(NamedTuple):
@@ -62,7 +68,9 @@ class History:
 
     def append(self, commit: Commit, view: View) -> None:
         """Add the next commit; drop the oldest ones beyond the limits."""
-        size = sum(_EVENT_BYTES + len(event.value or b"") for event in commit.events)
+        size = _memory_bytes(commit)
+        previous = self._entries[-1].view if len(self) else self._base
+        previous.release_order({(event.key.kind, event.key.mesh) for event in commit.events})
         last_ms = self._entries[-1].time_ms if len(self) else self._base_time_ms or 0
         time_ms = max((event.time_ms for event in commit.events), default=0)
         self._entries.append(Entry(commit, view, size, max(last_ms, time_ms)))
@@ -72,9 +80,11 @@ class History:
             self._base, self._base_time_ms = oldest.view, oldest.time_ms
             self._bytes -= oldest.size
             self._start += 1
-        if self._start > len(self._entries) // 2 and self._start >= 64:
-            del self._entries[: self._start]
-            self._start = 0
+        if self._start * _DROPPED_SHARE > len(self._entries):
+            self._entries, self._start = (
+                self._entries[self._start :],
+                0,
+            )  # a new list: iterations keep the old one
 
     def at(self, index: int) -> View:
         """The view at `index`, i.e. after the last commit up to it. Raises Compacted."""
@@ -131,6 +141,14 @@ class History:
 
     def _after(self, index: int) -> int:
         return bisect.bisect_right(self._entries, index, lo=self._start, key=_index)
+
+
+def _memory_bytes(commit: Commit) -> int:
+    """An estimate of the memory that a commit and the view after it keep."""
+    sizes = (len(event.value or b"") for event in commit.events)
+    return _COMMIT_BYTES + sum(
+        _EVENT_BYTES + size + min(_DECODED_FACTOR * size, size + _DECODED_EXTRA_BYTES_MAX) for size in sizes
+    )
 
 
 def _index(entry: Entry) -> int:

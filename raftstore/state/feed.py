@@ -11,8 +11,8 @@ gets nothing twice.
        be resumed after
 
 A reader that also needs earlier commits starts with OLDEST: it gets the oldest state within the
-replay limit, and then all later commits. Each node has the state after its commit; states share structure,
-so one needs about as much memory as its commit changed.
+replay limit, and then all later commits. Each node within that limit has the records after its commit; they share
+structure, but the copied paths still take several times as much memory as the commit.
 
 Retention is limited by count, bytes and age. A released node is unlinked, so a
 slow reader does not keep the rest in memory: it gets Compacted, and reads a
@@ -51,6 +51,8 @@ from raftstore.types import (
 
 # The size of an event without its value: a dozen small objects.
 _EVENT_BYTES = 300
+# Released nodes are freed once they are one in so many.
+_DROPPED_SHARE = 200
 
 
 def _ignore() -> None:
@@ -66,7 +68,7 @@ class _Node:
         self.index = index
         self.commit = commit
         self.time_ms = time_ms
-        self.state = state
+        self.state: State | None = State(records=state.records)
         self.size = sum(_EVENT_BYTES + len(e.value or b"") for e in commit.events) if commit else 0
         self.next: _Node | None = None
         self.dropped = False
@@ -245,6 +247,8 @@ class Feed:
         self._nodes[-1].next = node
         self._nodes.append(node)
         self._bytes += node.size
+        if len(self._nodes) > self._replay_max + 1:
+            self._nodes[-self._replay_max - 2].state = None
 
     def _drop(self, count: int, onward: _Node | None = None) -> None:
         """Release the first `count` commits. onward: where their readers continue; None: they seek again."""
@@ -253,7 +257,7 @@ class Feed:
             self._first += 1
             self._bytes -= self._nodes[self._first].size
             old.next, old.dropped = onward, onward is None
-        if self._first > 1000 and self._first * 2 > len(self._nodes):
+        if self._first * _DROPPED_SHARE > len(self._nodes):
             del self._nodes[: self._first]
             self._first = 0
 

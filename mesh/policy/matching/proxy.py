@@ -62,17 +62,21 @@ class Proxy:
 def item_of(resource: Resource) -> Item:
     """A resource with its spec as JSON values, durations in canonical form.
 
-    Converting takes ten times as long as a cache look-up, and each policy is examined for each proxy; so recent
-    conversions are cached, by content.
+    Converting takes ten times as long as a cache look-up, and each policy is examined for each proxy; so the last
+    conversion of each resource is cached.
     """
     if isinstance(resource.spec, Mapping):
         return Item(_meta(resource), resource.spec)
-    return _converted(resource)
+    slot = _slot(resource.kind, resource.mesh, resource.name)
+    last = slot[0]  # read once: other threads convert, too
+    if last is None or (last[0] is not resource and last[0] != resource):
+        last = slot[0] = resource, Item(_meta(resource), plain(resource.spec))
+    return last[1]
 
 
 @lru_cache(maxsize=ITEMS_KEPT)
-def _converted(resource: Resource) -> Item:
-    return Item(_meta(resource), plain(resource.spec))
+def _slot(kind: str, mesh: str, name: str) -> list[tuple[Resource, Item] | None]:
+    return [None]
 
 
 def _meta(resource: Resource) -> Meta:

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
-import pytest
+import tracemalloc
 
+import pytest
+from msgspec.structs import replace
+
+from bench.peers.documents import dataplane
 from cp.view.history import History
+from cp.view.live import LiveView
+from mesh.documents.codec import decode, encode_value
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.errors import Compacted
+from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Commit, Event, Key, Op
 
 
@@ -52,9 +59,27 @@ def test_beyond_the_window_the_answer_is_compacted() -> None:
 
 
 def test_bytes_are_bounded_too_but_the_last_commit_stays() -> None:
-    history = History(view(0), bytes_max=3000)
+    history = History(view(0), bytes_max=20_000)
     for index in range(1, 6):
         history.append(commit(index, 1000), view(index))
     assert len(history) == 2
     history.append(commit(6, 10_000), view(6))
     assert [c.index for c in history.after(5)] == [6]
+
+
+def test_the_limit_in_bytes_is_one_of_memory_also_if_each_view_is_listed() -> None:
+    limit, stored = 1_000_000, [decode(dataplane(number, 1_000)) for number in range(1_000)]
+    live = LiveView(MemoryStore())
+    live.view, live.ready = View.of(stored), True
+    live.history = History(live.view, bytes_max=limit)
+    tracemalloc.start()
+    try:
+        for index in range(1, 400):
+            changed = stored[index % 10]
+            event = replace(commit(index).events[0], key=Key(*changed.key), value=encode_value(changed))
+            live.fold(Commit(index, (event,)))
+            live.view.list("Dataplane", changed.mesh)
+        _, most = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert 0.7 * limit < most < 1.5 * limit

@@ -17,7 +17,7 @@ import msgspec
 
 from mesh.policy.kinds import POLICY_KINDS
 from mesh.policy.matching.destination import resolve
-from mesh.policy.matching.proxy import Proxy, item_of, proxy_of
+from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import find_route, match_policies, ordered_policies
 from mesh.policy.merging.inbound import InboundRules, from_entries, inbound_rules
 from mesh.policy.merging.merge import hash_matches, merge_configs
@@ -126,7 +126,7 @@ def matched_policies(ctx: Context, mesh: str, name: str, shadow: bool) -> Matche
     resource = ctx.get("Dataplane", mesh, name)
     if resource is None:
         return None
-    return match_all(ctx, proxy_of(ctx, item_of(resource)), shadow)
+    return match_all(ctx, proxy_in(ctx, resource), shadow)
 
 
 def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:

@@ -179,7 +179,7 @@ def _targets(
 ) -> list[tuple[str, str]]:
     """(kind, stored name) of the resources to which a reference in a Dataplane refers. A name refers to the resource of
     the own zone; if there is none, to the oldest one of Global and other zones."""
-    if name and ctx.get(kind, mesh, name) is not None:
+    if name and destination(ctx, kind, mesh, name) is not None:
         return [(kind, name)]
     ref = {"kind": kind, "name": name} | ({"labels": dict(labels)} if labels else {})
     meta = Meta("Dataplane", mesh, "", dict(origin))
