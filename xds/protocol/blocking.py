@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from functools import lru_cache
 
 from xds.encode import varint
 from xds.limits import NAMES_SEARCHED_MAX
@@ -28,19 +29,25 @@ class Blocked:
         if len(until) > NAMES_SEARCHED_MAX:  # everything waits
             self._patterns = [(b"", min(until.values()))]
         else:
-            self._patterns = [
-                (varint(len(encoded)) + encoded, at)
-                for encoded, at in ((name.encode(), at) for name, at in until.items())
-            ]
+            # The longest wait first: it is the one that counts.
+            names = sorted(until, key=until.__getitem__, reverse=True)
+            self._patterns = [(_pattern(name), until[name]) for name in names]
 
     def __call__(self, resource: Encoded) -> bool:
         """Whether the resource has to wait."""
-        waits = [at for pattern, at in self._patterns if pattern in resource.body]
-        if not waits:
-            return False
-        self.found = True
-        self.retry_at = min(self.retry_at, max(waits))
-        return True
+        body = resource.body
+        for pattern, at in self._patterns:
+            if pattern in body:
+                self.found = True
+                self.retry_at = min(self.retry_at, at)
+                return True
+        return False
+
+
+@lru_cache(maxsize=4096)
+def _pattern(name: str) -> bytes:
+    encoded = name.encode()
+    return varint(len(encoded)) + encoded
 
 
 NOTHING_BLOCKED = Blocked({})

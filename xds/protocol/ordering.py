@@ -71,9 +71,11 @@ def unusable_clusters(subscriptions: Mapping[str, Subscription], snapshot: Snaps
     if clusters is not None and clusters.started:
         known = snapshot.get(CLUSTER, _NOTHING)
         for name in clusters.adding(known):
+            if name in clusters.dirty or endpoints is None:
+                names.add(name)
+                continue
             body = known[name].body
-            has_endpoints = endpoints is not None and endpoints.has_accepted(endpoints_of(body))
-            if name in clusters.dirty or not (has_endpoints and is_warm_with_endpoints(body)):
+            if not (endpoints.has_accepted(endpoints_of(body)) and is_warm_with_endpoints(body)):
                 names.add(name)
     return names | awaited
 

@@ -289,8 +289,9 @@ class Session(ABC):
     def _respond(self, subscription: Subscription, content: ResponseContent, now: float) -> list[Effect]:
         self._nonces += 1
         nonce = str(self._nonces)
-        known = [resource for resource in content.upserts if resource.name in subscription.has]
-        added = [resource for resource in content.upserts if resource.name not in subscription.has]
+        clusters = content.upserts if subscription.type_url == CLUSTER else ()
+        known = [resource for resource in clusters if resource.name in subscription.has]
+        added = [resource for resource in clusters if resource.name not in subscription.has]
         subscription.sent(content, nonce, now)
         data = self._frame(subscription, content, nonce)
         if data is None:

@@ -21,7 +21,6 @@ wanted and its version is not the one the client has; nothing else decides.
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -91,7 +90,7 @@ class Subscription:
     rejected: Rejections = field(default_factory=Rejections)
     exchanged: frozenset[str] = frozenset()
     lacks_secret: bool = False
-    suspects: deque[frozenset[str]] = field(default_factory=deque)
+    suspects: list[frozenset[str]] = field(default_factory=list)
     in_flight: list[InFlight] = field(default_factory=list)
 
     # --- what the client wants -----------------------------------------------------------------
@@ -219,6 +218,8 @@ class Subscription:
 
     def adding(self, resources: Mapping[str, Encoded]) -> set[str]:
         """The resources that the client does not have, and that are in flight or wait to be sent."""
+        if self.quiet():
+            return set()
         names = {name for response in self.in_flight for name in response.added}
         names.update(name for name in self.dirty if not self._known(name) and self.wants(name))
         return {name for name in names if name in resources and name not in self.rejected}
@@ -239,7 +240,7 @@ class Subscription:
                 self._add_name(content, name, resources.get(name), removals, blocked)
             if content or not self.suspects:
                 return content
-            self.suspects.popleft()
+            self.suspects.pop(0)
 
     def _add_name(
         self,
@@ -301,7 +302,7 @@ class Subscription:
         self.in_flight.append(InFlight(nonce, upserts, before, tuple(content.removed), now))
         self.owed = False
         if self.suspects and not self.exchanged:
-            self.suspects.popleft()
+            self.suspects.pop(0)
         self.has.update(upserts)
         for name in content.removed:
             self.has.pop(name, None)
@@ -339,7 +340,8 @@ class Subscription:
 
     def acked(self, response: InFlight) -> None:
         """The response was accepted."""
-        self.rejected.drop((*response.upserts, *response.removed))
+        if self.rejected.entries:
+            self.rejected.drop((*response.upserts, *response.removed))
 
     def nacked(self, response: InFlight, message: str, now: float) -> tuple[str, ...]:
         """The response was rejected. Returns the names of the invalid resources, if known.
@@ -377,4 +379,4 @@ class Subscription:
             half = (len(valid) + 1) // 2
             for group in (valid[half:], valid[:half]):
                 if group:
-                    self.suspects.appendleft(frozenset(group))
+                    self.suspects.insert(0, frozenset(group))

@@ -66,7 +66,7 @@ class Waits:
             lacks_secret = Blocked(secrets)
             clusters = self._snapshot.get(CLUSTER, _NOTHING)
             for name in unusable:
-                if name in clusters and lacks_secret(clusters[name]):
+                if secrets and name in clusters and lacks_secret(clusters[name]):
                     until[name] = math.inf
                 elif now < (ends_at := self._clusters.setdefault(name, now) + ORDER_WAIT_S):
                     until[name] = ends_at
@@ -80,7 +80,7 @@ class Waits:
         """The time at which something can be sent without another event; infinity: never."""
         earliest = math.inf
         for subscription in self._subscriptions.values():
-            if subscription.started:
+            if subscription.started and (subscription.rejected.entries or subscription.due()):
                 at = subscription.rejected.next_retry_at()
                 if subscription.due():
                     at = min(at, self._retry_at.get(subscription.type_url, -math.inf))

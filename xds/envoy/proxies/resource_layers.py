@@ -25,6 +25,8 @@ Name = tuple[str, str]
 class Layer:
     """Named resources, each with the query that derives it. `users`: the proxies that use the layer."""
 
+    __slots__ = ("queries", "resources", "users")
+
     def __init__(self) -> None:
         self.queries: dict[Name, Query] = {}
         self.resources: dict[str, dict[str, Encoded]] = {}
@@ -57,6 +59,8 @@ class Layer:
 class Stack(Mapping[str, Encoded]):
     """The resources of one type in a stack of layers; the first layer with a name determines its resource."""
 
+    __slots__ = ("_parts",)
+
     def __init__(self, layers: Iterable[Layer], type_url: str) -> None:
         self._parts = [layer.resources.setdefault(type_url, {}) for layer in layers]
 
@@ -75,7 +79,7 @@ class Stack(Mapping[str, Encoded]):
         return default
 
     def __contains__(self, name: object) -> bool:
-        return any(name in part for part in self._parts)
+        return isinstance(name, str) and self.get(name) is not None
 
     def __iter__(self) -> Iterator[str]:
         if len(self._parts) == 1:
