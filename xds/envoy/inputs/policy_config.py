@@ -9,7 +9,7 @@ and listeners that it configures.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 
@@ -37,6 +37,7 @@ from mesh.policy.merging.typed import CONFIG_TYPES
 from mesh.policy.metadata import kri, with_section
 from mesh.policy.precedence import sort_outbound
 from mesh.policy.values import Entry, Item, target_of
+from mesh.proxies.host_addresses import at_ips
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.inputs.otel_backends import resolved
@@ -124,8 +125,11 @@ def matched_policies(ctx: Context, mesh: str, name: str, shadow: bool) -> Matche
     """The policies that select a Dataplane and each of its listeners, for gateways and zone proxies. It runs again
     for each new policy of the mesh, which `policy_sets.proxy_sets` does not."""
     resource = ctx.get("Dataplane", mesh, name)
-    if resource is None:
+    # Listeners are looked up by IP address, also if the Dataplane has a host name.
+    networking = at_ips(ctx, resource.spec.networking) if resource is not None else None
+    if resource is None or networking is None:
         return None
+    resource = replace(resource, spec=msgspec.structs.replace(resource.spec, networking=networking))
     return match_all(ctx, proxy_in(ctx, resource), shadow)
 
 

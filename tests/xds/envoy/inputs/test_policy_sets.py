@@ -7,10 +7,13 @@ import itertools
 import pytest
 
 from mesh.documents.codec import decode
-from tests.xds.envoy.worlds import Json, dataplane, mesh, mesh_service, policy, view_of
+from mesh.proxies.host_addresses import record_name
+from tests.xds.envoy.worlds import Json, dataplane, mesh, mesh_service, node, policy, view_of
 from xds.engine import Engine
 from xds.envoy.inputs.policy_config import matched_policies
 from xds.envoy.inputs.policy_sets import faults_exist, members, proxy_sets
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import LISTENER
 
 TARGETS: list[Json] = [
     {"kind": "Mesh"},
@@ -72,3 +75,17 @@ def test_clients_send_their_tags_once_a_fault_may_select_a_server() -> None:
     assert sent(
         {"type": "ZoneIngress", "name": "i", "zone": "west", "networking": {"address": "10.0.0.1", "port": 1}}
     )
+
+
+def test_policies_for_inbounds_apply_to_a_proxy_with_a_host_name() -> None:
+    address = {"type": "Config", "name": record_name("web.test"), "config": "10.0.0.1"}
+    log = policy(
+        "MeshAccessLog", "l", rules=[{"default": {"backends": [{"type": "File", "file": {"path": "/log"}}]}}]
+    )
+    source = DerivedConfigSource(
+        view_of([mesh(), dataplane("web", address="web.test"), decode(address), log])
+    )
+    snapshot = source.connect(node("web"), lambda deltas: None).snapshot()
+    assert snapshot is not None and b"/log" in snapshot[LISTENER]["inbound:10.0.0.1:80"].body
+    compared = source.engine.get(matched_policies, "default", "web", False)
+    assert compared is not None and compared.of_inbound("10.0.0.1", 80)
