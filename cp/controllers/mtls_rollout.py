@@ -3,6 +3,7 @@
 A step ends when all connected proxies have applied it. Before clients send TLS, that includes a certificate for each.
 The leader only knows what the proxies of its own worker have acknowledged. So a step lasts for some time after that,
 in which the others have it, too. One proxy that gets no certificate must not keep a mesh open: each step has a limit.
+It does not run while proxies wait for an external authority, whose outage would otherwise become one of the mesh.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.waiting import Wakeup
 from cp.view.live import LiveView
 from mesh.documents.codec import encode_value
+from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies.mtls_rollout import OFF, PREFIX, SENDS_PLAIN, next_step, recorded, target
 from mesh.resource import Resource
@@ -72,6 +74,8 @@ class Rollouts:
             step = recorded(record)
             needs_certificates = step == SENDS_PLAIN and target(mesh.spec) != OFF
             late = tuple(without_certificate(view, name)) if needs_certificates else ()
+            if late and mesh.spec.enabled_ca.type in EXTERNAL_TYPES:
+                self._began[key] = clock_s
             is_ready = is_quiet and not late
             if not is_ready:
                 self._ready.pop(key, None)

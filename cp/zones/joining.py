@@ -40,7 +40,7 @@ KINDS_TO_COPY = tuple(
 
 _RENAMED = tuple(name for name in KINDS_TO_COPY if KINDS[name].hashed_name)
 _KEYS = (TOKEN_KEY, "dataplane-token-revocations")
-_BUILTIN = "ca-builtin-"
+_AUTHORITIES = (".ca-builtin-", ".ca-external-")
 # Fields that differ between control planes for the same resource. Kuma does not know `compatibility`.
 _IRRELEVANT = frozenset({"creationTime", "modificationTime", "kri", "labels", "compatibility", "status"})
 _ONLY_AT_CREATION = frozenset({"skipCreatingInitialPolicies"})
@@ -89,7 +89,7 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
         if (
             kind == "Secret"
             and (mesh, name) not in referred
-            and not name.startswith((*_KEYS, f"{mesh}.{_BUILTIN}"))
+            and not name.startswith((*_KEYS, *(mesh + each for each in _AUTHORITIES)))
         ):
             continue
         other = there.get(_key(document))
@@ -185,7 +185,7 @@ def _effect(kind: str, name: str) -> str:
         return "the zone's proxies get the settings that the mesh has on Global"
     if name.startswith(TOKEN_KEY):
         return "tokens of proxies are only valid where they were issued: on Global, or in this zone"
-    if f".{_BUILTIN}" in name:
+    if any(each in name for each in _AUTHORITIES):
         return "proxies of this zone and of others do not trust each other's certificates"
     return "the zone keeps its own"
 

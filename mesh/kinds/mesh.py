@@ -297,6 +297,11 @@ def _ca_change(previous: Mesh, mesh: Mesh) -> Errors:
     if was and now and was != now:
         message = "Changing CA when mTLS is enabled is forbidden. Disable mTLS first and then change the CA"
         yield FieldError("mtls.enabledBackend", message)
+    elif previous.enabled_ca is not None and mesh.enabled_ca is not None:
+        types = previous.enabled_ca.type, mesh.enabled_ca.type
+        if sum(each in EXTERNAL_TYPES for each in types) == 1:
+            message = f"cannot change from {types[0]} to {types[1]} at once; use `raftmesh mesh rotate-ca`"
+            yield FieldError("mtls.backends[0].type", message)
 
 
 MESH = Kind(

@@ -12,6 +12,7 @@ from mesh.proxies.mtls_rollout import SENDS_PLAIN, SENDS_TLS, record_name, step_
 from mesh.view import View
 from raftstore.types import Delete, Key, Put, Txn, VersionIs
 from tests.cp.conftest import ApiFactory
+from tests.cp.external.servers import mesh_with
 from tests.xds.envoy.worlds import MTLS, dataplane, mesh, resource, view_of
 
 CONNECTED = [{"id": "1", "connectTime": "2026-01-01T00:00:00Z"}]
@@ -65,6 +66,15 @@ def test_a_proxy_without_a_certificate_does_not_keep_a_mesh_open_for_ever() -> N
     assert due(rollouts, view, 0.0) is None
     step = due(rollouts, view, STEP_S_MAX)
     assert step is not None and step.late == ("late",)
+
+
+def test_clients_do_not_send_tls_while_an_external_authority_fails() -> None:
+    rollouts, waiting = Rollouts(), [mesh_with("vault"), record(SENDS_PLAIN)]
+    failing, working = (view_of([*waiting, insight("web", certified=each)]) for each in (False, True))
+    assert due(rollouts, failing, 0.0) is None
+    assert due(rollouts, failing, 10 * STEP_S_MAX) is None
+    assert due(rollouts, working, 10 * STEP_S_MAX) is None
+    assert due(rollouts, working, 10 * STEP_S_MAX + SETTLE_S) is not None
 
 
 def test_the_last_step_deletes_the_record() -> None:

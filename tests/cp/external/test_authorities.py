@@ -92,6 +92,7 @@ async def test_roots_are_fetched_once_and_another_root_is_refused(
     roots = api.worker.live.view.get("Secret", "default", name).spec.value()
     assert roots == script.pair.certificate
     assert (await api.delete(f"/meshes/default/secrets/{name}")).status == 400
+    assert "rotate-ca" in (await api.put("/meshes/default", mesh_with("builtin", conf={}))).text
     remote = Remote(External("command", "corp", 60), roots)
     assert await api.worker.context.external.issue(remote, ORDER._replace(key="rsa"))
     script.new_root()
