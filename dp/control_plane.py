@@ -24,6 +24,8 @@ log = logging.getLogger("raftmesh.dp")
 
 BOOTSTRAP_BYTES_MAX = 4 << 20
 REQUEST_TIMEOUT_S = 10.0
+# How long a runner that has a cached bootstrap waits for a new one.
+PATIENCE_S = 3.0
 BACKOFF_FIRST_S = 0.1
 
 # Features of this runner; the control plane enables some functions only for runners that announce them.
@@ -183,12 +185,40 @@ async def fetch_bootstrap(options: Options, envoy_version: str, clock: Callable[
         await asyncio.sleep(pause_s)
 
 
+async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstrap) -> Bootstrap | None:
+    """Asks all control planes at once, and once: the first bootstrap; `cached` if none answers within PATIENCE_S.
+
+    None if one answered with a refusal, which `fetch_bootstrap` confirms or outlasts.
+    """
+    context, is_refused = tls_context(options), False
+    asked = [
+        asyncio.create_task(_request(context, each, options, envoy_version)) for each in options.cp_addresses
+    ]
+    try:
+        for answer in asyncio.as_completed(asked, timeout=PATIENCE_S):
+            try:
+                return await answer
+            except (_TokenRefused, _Unknown, BootstrapRefused):
+                is_refused = True
+            except (Failed, _Retry, _WrongPort, TimeoutError) as error:
+                log.warning("bootstrap: a control plane is away: %s", str(error) or f"no answer within {PATIENCE_S:g} s")
+    finally:
+        for each in asked:
+            each.cancel()
+        await asyncio.gather(*asked, return_exceptions=True)
+    return None if is_refused else cached
+
+
 class _Retry(Exception):
     """A response that may differ later, or from another control plane."""
 
 
 class _TokenRefused(_Retry):
     """The token was refused. Another control plane may already have a signing key that was just created."""
+
+
+class _Unknown(_Retry):
+    """The Dataplane does not exist."""
 
 
 class _WrongPort(Exception):
@@ -240,7 +270,7 @@ async def _request(context: ssl.SSLContext, address: str, options: Options, envo
     if response.status in _FINAL:
         raise BootstrapRefused(f"{address}: the bootstrap was refused with status {response.status}: {text}")
     if response.status == 404:
-        raise _Retry(
+        raise _Unknown(
             f"{options.proxy_type} {options.name!r}: does not exist in mesh {options.mesh!r} yet; create it, "
             "or pass it with --dataplane-file"
         )

@@ -35,6 +35,7 @@ class Options:
 
     drain_time_set: whether the user set a drain time. refusals_s: how long the runner retries with a refused token.
     keep_envoy: whether Envoy goes on if the runner is killed, for the next runner.
+    cache_dir: for the last configuration (dp/cache), None to keep none. cache_key_file: None for one in it.
     redirection: how the host redirects its traffic, None if it does not. dns_port: 0 without a DNS server.
     token_file: absolute path of the token; Envoy reads a changed one from it, if the control plane allows that.
     access_log_bytes: the limit of each file of access logs, 0 for none.
@@ -63,6 +64,8 @@ class Options:
     backoff_max_s: float = 3.0
     refusals_s: float = 3.0
     keep_envoy: bool = False
+    cache_dir: Path | None = None
+    cache_key_file: Path | None = None
     redirection: Settings | None = None
     dns_port: int = 15053
     readiness_port: int | None = None

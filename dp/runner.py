@@ -15,10 +15,12 @@ import socket
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from dp.envoy import log_file
-from dp.envoy.admin import Admin, admin_address
+from dp.envoy.admin import Admin, admin_address, parsed
 from dp.envoy.draining import drain, drain_inbounds
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.refusal import refusal
@@ -99,35 +101,46 @@ async def _serve(options: Options, signals: Signals) -> None:
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
             stack.enter_context(serving(probed, readiness.answer))
-        fetching = asyncio.ensure_future(launcher.bootstrap())
+        cache = None
+        if options.cache_dir is not None:
+            from dp.cache import relay, store
+
+            cache = await stack.enter_async_context(store.opened(options))
+        fetching = asyncio.ensure_future(launcher.bootstrap(cache.bootstrap if cache else None))
         await _first_of(fetching, stopping)
         if not fetching.done():
             fetching.cancel()
             return
         bootstrap = fetching.result()
-        address = admin_address(bootstrap.config)
+        address, config = admin_address(bootstrap.config), parsed(bootstrap.config)
+        if cache is not None:
+            config = await stack.enter_async_context(relay.relaying(cache, bootstrap, options))
         async with services(options, directory, bootstrap, address, dns):
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
-            refused = asyncio.ensure_future(refusal(log_path, Admin(address)))
-            refused.add_done_callback(lambda _: signals.stop_at_once())
-            beside: list[asyncio.Future[Any]] = [
-                refused,
-                asyncio.ensure_future(log_file.bound(log_path)),
-                asyncio.ensure_future(_drain_when_told(Admin(address), signals.draining)),
-            ]
-            try:
-                await supervise(launcher.start, Admin(address), stopping, options.access_log_bytes)
-                if refused.done():
-                    raise BootstrapRefused(
-                        f"{options.proxy_type} {options.name!r}: token: {refused.result()}"
-                    )
-            except EnvoyFailed:
-                log.error("%s ends with:\n%s", log_path, log_file.last_lines(log_path))
-                raise
-            finally:
-                for each in beside:
-                    each.cancel()
+            await _run_envoy(options, partial(launcher.start, config), Admin(address), log_path, signals)
+
+
+async def _run_envoy(
+    options: Options, start: Callable[[], Awaitable[Process]], admin: Admin, log_path: Path, signals: Signals
+) -> None:
+    refused = asyncio.ensure_future(refusal(log_path, admin))
+    refused.add_done_callback(lambda _: signals.stop_at_once())
+    beside: list[asyncio.Future[Any]] = [
+        refused,
+        asyncio.ensure_future(log_file.bound(log_path)),
+        asyncio.ensure_future(_drain_when_told(admin, signals.draining)),
+    ]
+    try:
+        await supervise(start, admin, signals.stopping, options.access_log_bytes)
+        if refused.done():
+            raise BootstrapRefused(f"{options.proxy_type} {options.name!r}: token: {refused.result()}")
+    except EnvoyFailed:
+        log.error("%s ends with:\n%s", log_path, log_file.last_lines(log_path))
+        raise
+    finally:
+        for each in beside:
+            each.cancel()
 
 
 async def _drain_when_told(admin: Admin, told: asyncio.Event) -> None:

@@ -31,22 +31,29 @@ def work_dir(path: Path) -> Iterator[Path]:
             f"--work-dir {path}: has more than {PATH_BYTES_MAX} bytes, so that sockets in it have too long paths; "
             "use a shorter one"
         )
+    with locked_dir(path, "--work-dir"):
+        yield path
+
+
+@contextlib.contextmanager
+def locked_dir(path: Path, option: str) -> Iterator[Path]:
+    """The same for a directory without sockets. option: the one that names it."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with contextlib.suppress(FileExistsError):
             path.mkdir(mode=0o700)
-        _check_ours(path, path.lstat())
+        _check_ours(path, path.lstat(), option)
         descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     except OSError as error:
-        raise BadInput(f"--work-dir {path}: {error.strerror}") from None
+        raise BadInput(f"{option} {path}: {error.strerror}") from None
     with open(descriptor, "r+") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             process = lock.read().strip() or "unknown"
             raise Busy(
-                f"--work-dir {path}: another `raftmesh dp run` (process {process}) runs this proxy; "
-                "stop it first, or use another --name or --work-dir"
+                f"{option} {path}: another `raftmesh dp run` (process {process}) runs this proxy; "
+                f"stop it first, or use another --name or {option}"
             ) from None
         lock.truncate(0)
         lock.write(str(os.getpid()))
@@ -54,17 +61,17 @@ def work_dir(path: Path) -> Iterator[Path]:
         yield path
 
 
-def _check_ours(path: Path, found: os.stat_result) -> None:
+def _check_ours(path: Path, found: os.stat_result, option: str) -> None:
     if not stat.S_ISDIR(found.st_mode):
-        raise BadInput(f"--work-dir {path}: is not a directory; remove it, or use another one")
+        raise BadInput(f"{option} {path}: is not a directory; remove it, or use another one")
     if found.st_uid != os.geteuid():
         raise BadInput(
-            f"--work-dir {path}: belongs to user {found.st_uid}, who could read the proxy's token; "
+            f"{option} {path}: belongs to user {found.st_uid}, who could read the proxy's token; "
             "remove it, or use another one"
         )
     if found.st_mode & 0o022:
         raise BadInput(
-            f"--work-dir {path}: other users can write to it; run `chmod 700 {path}`, or use another one"
+            f"{option} {path}: other users can write to it; run `chmod 700 {path}`, or use another one"
         )
 
 

@@ -30,11 +30,12 @@ IDLE_S = 60.0
 SETTLED_S = 5.0  # until a runner that has just started does nothing more
 START_S = 60.0
 POLL_S = 0.005
-OURS, KUMAS = "raftmesh dp run", "kuma-dp"
+OURS, CACHING, KUMAS = "raftmesh dp run", "raftmesh dp run --cache-dir", "kuma-dp"
 
 
 def run(report: Report) -> None:
     programs = {OURS: [str(Path(sys.executable).with_name("raftmesh")), "dp", "run"]}
+    programs[CACHING] = programs[OURS]
     if kuma_dp := os.environ.get("KUMA_DP"):
         programs[KUMAS] = [kuma_dp, "run"]
     else:
@@ -58,7 +59,7 @@ def _starts(report: Report, cp: ControlPlane, home: Path, programs: dict[str, li
                 taken[program].append(seconds)
     medians = {program: statistics.median(each) for program, each in taken.items()}
     for program, median in medians.items():
-        base = medians.get(KUMAS) if program == OURS else None
+        base = medians.get(KUMAS) if program != KUMAS else None
         report.figure(f"{program}, start until Envoy serves", median, "s", base, KUMAS)
 
 
@@ -99,6 +100,8 @@ def _proxy(
         *("--dataplane-file", str(directory / "dataplane.yaml"), "--work-dir", str(directory)),
         *("--binary-path", find_envoy(""), "--dns-enabled=false", "--drain-time", "1s"),
     ]
+    if program == CACHING:
+        arguments += ["--cache-dir", str(directory / "cache")]
     environment = os.environ | {"KUMA_READINESS_PORT": str(free_ports(1)[0])}
     # Like an installed package, whose modules are compiled once.
     environment |= {"PYTHONPYCACHEPREFIX": str(home / "compiled"), "PYTHONDONTWRITEBYTECODE": ""}

@@ -51,6 +51,11 @@ class Admin:
         response = await requested(self._address, method, path, timeout_s=REQUEST_TIMEOUT_S)
         return response.status, response.text
 
+    async def is_initialized(self) -> bool:
+        """Whether Envoy has got its first configuration; it may be draining since. Raises Failed."""
+        _, state = await self.request("GET", "/ready")
+        return state.strip() in ("LIVE", "DRAINING")
+
     async def is_live(self) -> bool:
         """Whether Envoy has finished its initialisation (`/ready` returns 200 LIVE)."""
         try:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Mapping
 from pathlib import Path
-from typing import IO, Protocol
+from typing import IO, Any, Protocol
 
-from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap
-from dp.envoy.admin import parsed
+from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached
 from dp.envoy.adoption import Adopted, left_running, record, request_id
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
 from dp.envoy.stats_tags import faster
@@ -59,18 +59,23 @@ class Launcher:
         if self._loaded is not None:
             await self._loaded.stop()
 
-    async def bootstrap(self) -> Bootstrap:
-        """The bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError."""
+    async def bootstrap(self, cached: Bootstrap | None = None) -> Bootstrap:
+        """The bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError.
+
+        cached: for the case that no control plane answers.
+        """
         self._version = envoy_version(self._binary)
         if self._options.keep_envoy:
-            self._request = request_id(bootstrap_request(self._options, "", self._version))
+            relayed = {"relayed": True} if self._options.cache_dir else {}
+            self._request = request_id(bootstrap_request(self._options, "", self._version) | relayed)
         running = left_running(self._directory)
         if running is not None and self._options.keep_envoy and running.request == self._request:
             log.info("envoy: process %d goes on, which a former runner started", running.pid)
             self._adopted = Adopted(running.pid)
             self._bootstrap = running.bootstrap(self._directory)
             return self._bootstrap
-        fetched = await self._fetched()
+        fetched = await fetch_or_cached(self._options, self._version, cached) if cached else None
+        fetched = fetched or await self._fetched()
         self._bootstrap = fetched._replace(config=faster(fetched.config))
         if running is not None:
             await Adopted(running.pid).stop()
@@ -89,8 +94,8 @@ class Launcher:
         finally:
             fetching.cancel()
 
-    async def start(self) -> Process:
-        """Start Envoy, except the first time if it runs. Raises EnvoyFailed."""
+    async def start(self, config: Mapping[str, Any]) -> Process:
+        """Start Envoy, except the first time if it runs. config: its bootstrap. Raises EnvoyFailed."""
         assert self._bootstrap is not None
         if self._adopted is not None:
             envoy, self._adopted = self._adopted, None
@@ -98,7 +103,7 @@ class Launcher:
         made, self._loaded = self._loaded or await self._load(), None
         if self._options.keep_envoy:  # before it serves: without a bootstrap, it ends with this runner
             record(self._directory, made.pid, self._request, self._bootstrap)
-        made.configure(parsed(self._bootstrap.config))
+        made.configure(config)
         return made
 
     async def _load(self) -> Envoy:

@@ -1,6 +1,7 @@
 """Installs a proxy on this host for one service, and removes it again.
 
-/etc/raftmesh/dp/  dataplane.yaml, token, ca.pem, transparent-proxy.yaml
+/etc/raftmesh/dp/  dataplane.yaml, token, ca.pem, transparent-proxy.yaml, cache.key
+/var/lib/raftmesh-dp/  the cache
 /etc/systemd/system/  the unit of dp/host/units.py
 """
 
@@ -27,6 +28,7 @@ from dp.transparent_proxy.settings import Settings, merged
 from mesh.formats.yaml_loader import YamlError, load
 
 DIRECTORY: Final = Path("/etc/raftmesh/dp")
+CACHE: Final = Path("/var/lib") / units.PROXY
 UNITS: Final = Path("/etc/systemd/system")
 # Marks a user that was created here, and may be deleted again.
 COMMENT: Final = "created by raftmesh dp install"
@@ -49,6 +51,7 @@ class Installation:
     ca_cert: bytes | None = None
     redirection: Settings = field(default_factory=lambda: merged([{"redirect": {"dns": {"enabled": True}}}]))
     drain_time_s: float = 30.0
+    has_cache: bool = True
     root: Path = Path("/")
 
     def path(self, path: Path) -> Path:
@@ -106,6 +109,7 @@ def write_files(wanted: Installation) -> None:
     run += [part for address in wanted.cp_addresses for part in ("--cp-address", address)]
     run += ["--dataplane-file", f"{DIRECTORY}/dataplane.yaml", "--dataplane-token-file", f"{DIRECTORY}/token"]
     run += ["--transparent-proxy-config", settings_path, "--drain-time", f"{wanted.drain_time_s:g}s"]
+    run += _prepare_cache(wanted)
     if wanted.ca_cert is not None:
         run += ["--ca-cert-file", f"{DIRECTORY}/ca.pem"]
         _write(directory / "ca.pem", wanted.ca_cert.decode())
@@ -120,12 +124,25 @@ def write_files(wanted: Installation) -> None:
     _write(folder / f"{units.PROXY}.service", service)
 
 
+def _prepare_cache(wanted: Installation) -> list[str]:
+    """The runner's flags. Without its key, a cache of an earlier installation cannot be read any more."""
+    key = wanted.path(DIRECTORY) / "cache.key"
+    if not wanted.has_cache:
+        key.unlink(missing_ok=True)
+        return []
+    if not key.exists():
+        _write(key, os.urandom(32).hex(), is_secret=True)
+    return ["--cache-dir", str(CACHE), "--cache-key-file", f"{DIRECTORY}/{key.name}"]
+
+
 def _write(path: Path, text: str, *, is_secret: bool = False) -> None:
     temporary = path.with_name(f".{path.name}.new")
     temporary.unlink(missing_ok=True)
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with open(descriptor, "w") as file:
         file.write(text)
+        file.flush()
+        os.fsync(descriptor)
     if not is_secret:
         temporary.chmod(0o644)
     elif not os.geteuid():
@@ -158,7 +175,8 @@ def remove() -> bool:
         call([systemctl_path(), "daemon-reload"])
     had_rules = uninstall(merged([]))
     is_there = DIRECTORY.is_dir()
-    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    for directory in (DIRECTORY, CACHE):
+        shutil.rmtree(directory, ignore_errors=True)
     for directory in (DIRECTORY.parent, record.DIRECTORY):
         with contextlib.suppress(OSError):
             directory.rmdir()

@@ -60,6 +60,8 @@ def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain
             "RuntimeDirectory=raftmesh-dp",
             "RuntimeDirectoryMode=0700",
             "RuntimeDirectoryPreserve=restart",
+            f"StateDirectory={PROXY}",
+            "StateDirectoryMode=0700",
             "LimitNOFILE=1048576",
             "AmbientCapabilities=CAP_NET_BIND_SERVICE",
             "CapabilityBoundingSet=CAP_NET_BIND_SERVICE",

@@ -12,6 +12,7 @@ from grpclib import client, const, server
 from grpclib.config import Configuration
 from grpclib.encoding.base import CodecBase
 from grpclib.exceptions import GRPCError, StreamTerminatedError
+from grpclib.protocol import H2Protocol
 from h2.exceptions import H2Error
 
 from dp.http.client import Address
@@ -60,6 +61,19 @@ class _Bytes(CodecBase):
         return data
 
 
+class _Channel(client.Channel):
+    """Does not wait 30 s for a dead server to end TLS (findings/grpclib-keepalive-waits-for-tls.sh)."""
+
+    async def _create_connection(self) -> H2Protocol:
+        if self._ssl is None:
+            return await super()._create_connection()
+        assert self._host is not None and self._port is not None
+        _, protocol = await self._loop.create_connection(
+            self._protocol_factory, self._host, self._port, ssl=self._ssl, ssl_shutdown_timeout=0.001
+        )
+        return protocol
+
+
 class Channel:
     """A connection that is opened when a call needs it. pings: whether it is checked while a call is open."""
 
@@ -68,7 +82,7 @@ class Channel:
         if address.context is not None:
             address.context.set_alpn_protocols(["h2"])
         config = _PINGS if pings else None
-        self._channel = client.Channel(**where, ssl=address.context, codec=_Bytes(), config=config)
+        self._channel = _Channel(**where, ssl=address.context, codec=_Bytes(), config=config)
 
     async def call(self, method: str, message: bytes, headers: Mapping[str, str], timeout_s: float) -> bytes:
         """The answer to one message. Raises RpcError."""

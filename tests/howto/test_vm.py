@@ -59,7 +59,7 @@ print(ok, failed, round(longest_s, 2), last)
 # What `raftmesh dp uninstall` must leave as it was.
 STATE = """
 iptables-save | grep -i kuma || true
-ls /etc/systemd/system/*raftmesh* /run/raftmesh* /etc/raftmesh 2>&1 || true
+ls /etc/systemd/system/*raftmesh* /run/raftmesh* /etc/raftmesh /var/lib/raftmesh-dp 2>&1 || true
 getent passwd
 ps -eo user,comm | grep -E 'envoy|raftmesh' || true
 """
@@ -150,10 +150,13 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         assert int(found[0]) > 10 and found[1] == "0", found
         say(f"the proxy was killed and restarted during {found[0]} requests")
 
-        docker("restart", vm.name)
+        web.until("test -s /var/lib/raftmesh-dp/configuration")
+        docker("kill", cp.name)
+        for machine in (vm, web):
+            docker("restart", "-t", "60", machine.name)
         serve(vm)
         is_served(web)
-        say("the machine was restarted")
+        say("both machines were restarted without a control plane")
         vm.run("/opt/raftmesh/bin/raftmesh dp uninstall")
         assert vm.run(STATE) == before
         say("everything is removed")

@@ -21,6 +21,7 @@ from tests.runners.planes import Plane
 
 INBOUND_PORT, OUTBOUND_PORT, IDLE_PORT = 8080, 8081, 8082
 DRAIN_S = 5
+MEMORY_MB_MAX = 40
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,7 @@ from dp.otel.exporter import METHODS
 from tests.certificates import make_certificate
 from tests.runners.collectors import collectors
 from tests.runners.planes import KINDS, Plane, control_plane
-from tests.runners.proxies import OUTBOUND_PORT, runner
+from tests.runners.proxies import MEMORY_MB_MAX, OUTBOUND_PORT, runner
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
@@ -138,6 +138,7 @@ async def test_telemetry_goes_where_the_host_says(cp: str, dp: str, tmp_path: Pa
                     return text in collector.arrived.get(where, b"")
 
                 await until(f"{text!r} arrives at {where}", has_arrived, 60)
+            assert dp != "raftmesh" or proxy.memory_mb() <= MEMORY_MB_MAX
             for path in (proxy.process.log_path, tmp_path / "web/work/bootstrap.yaml"):
                 assert KEY not in path.read_text().replace("%20", " ")
         finally:

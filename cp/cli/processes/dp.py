@@ -80,6 +80,16 @@ def _otel_variables() -> Variables:
     return variables
 
 
+def _cache_dir(args: argparse.Namespace) -> Path | None:
+    if not args.cache_dir:
+        if args.cache_key_file:
+            raise BadInput("--cache-key-file: needs --cache-dir")
+        return None
+    if args.work_dir and Path(args.cache_dir).resolve() == Path(args.work_dir).resolve():
+        raise BadInput("--cache-dir: must not be --work-dir, which has the token in plain text")
+    return Path(args.cache_dir).absolute()
+
+
 def _seconds(text: str, option: str) -> float:
     try:
         return parse_s(text)
@@ -113,15 +123,7 @@ def options_from(args: argparse.Namespace) -> Options:
     mesh = mesh or ("default" if args.proxy_type == SIDECAR else "")
     if not name:
         raise BadInput("--name: required without --dataplane-file")
-    token = args.dataplane_token
-    if args.dataplane_token_file:
-        token_bytes = read_limited(args.dataplane_token_file, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")
-        token = token_bytes.decode(errors="replace").strip()
-        if Path(args.dataplane_token_file).stat().st_mode & 0o044:
-            log.warning(
-                "--dataplane-token-file: other users can read the proxy's token; run `chmod 600 %s`",
-                args.dataplane_token_file,
-            )
+    token = _token(args)
     ca_cert = env("CONTROL_PLANE_CA_CERT").encode() or None
     if args.ca_cert_file:
         ca_cert = read_limited(args.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file")
@@ -145,6 +147,8 @@ def options_from(args: argparse.Namespace) -> Options:
         drain_time_set=bool(args.drain_time),
         bootstrap_timeout_s=_seconds(args.bootstrap_timeout, "--bootstrap-timeout"),
         otel=_otel_variables(),
+        cache_dir=_cache_dir(args),
+        cache_key_file=Path(args.cache_key_file) if args.cache_key_file else None,
         keep_envoy=args.keep_envoy,
         redirection=_redirection(args),
         dns_port=0 if args.dns_enabled == "false" else args.dns_port,
@@ -154,6 +158,18 @@ def options_from(args: argparse.Namespace) -> Options:
         metrics_cert_path=args.metrics_cert_path,
         metrics_key_path=args.metrics_key_path,
     )
+
+
+def _token(args: argparse.Namespace) -> str:
+    path = args.dataplane_token_file
+    if not path:
+        return str(args.dataplane_token)
+    content = read_limited(path, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")
+    if Path(path).stat().st_mode & 0o044:
+        log.warning(
+            "--dataplane-token-file: other users can read the proxy's token; run `chmod 600 %s`", path
+        )
+    return content.decode(errors="replace").strip()
 
 
 def _port(port: int | None) -> int | None:

@@ -45,6 +45,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     """Add all of them."""
     _add_proxy_flags(parser)
     _add_envoy_flags(parser)
+    _add_cache_flags(parser)
     _add_service_flags(parser)
 
 
@@ -137,6 +138,19 @@ def _add_envoy_flags(parser: argparse.ArgumentParser) -> None:
         "--bootstrap-timeout",
         default=env("CONTROL_PLANE_RETRY_MAX_DURATION", "5m"),
         help="how long to retry until a control plane answers (default: 5m)",
+    )
+
+
+def _add_cache_flags(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--cache-dir",
+        metavar="DIR",
+        help="keep the last configuration and certificate there, encrypted, to start without a control plane",
+    )
+    parser.add_argument(
+        "--cache-key-file",
+        metavar="FILE",
+        help="32 or more random bytes that encrypt it, with this machine's ID (default: created in DIR)",
     )
 
 

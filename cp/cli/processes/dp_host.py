@@ -49,6 +49,7 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
     )
     add.add_argument("--exclude-inbound-ports", default="", help="besides 22, such as 9100,9182")
     add.add_argument("--exclude-outbound-ports", default="")
+    add.add_argument("--no-cache", action="store_true", help="keep no configuration or certificate on disk")
     add.set_defaults(handler=_install)
     gone = actions.add_parser("uninstall", help="remove what `raftmesh dp install` has installed")
     gone.set_defaults(handler=_uninstall)
@@ -138,6 +139,7 @@ def installation_from(args: argparse.Namespace) -> Installation:
         token=token,
         ca_cert=ca_cert,
         redirection=merged([{"redirect": redirect}]),
+        has_cache=not args.no_cache,
     )
 
 

@@ -40,6 +40,17 @@ def test_only_the_proxy_reads_its_token(tmp_path: Path) -> None:
     write_files(installation(tmp_path))  # again, with other settings
 
 
+def test_the_key_of_the_cache_stays_until_the_cache_is_turned_off(tmp_path: Path) -> None:
+    key, unit = tmp_path / "etc/raftmesh/dp/cache.key", tmp_path / "etc/systemd/system/raftmesh-dp.service"
+    write_files(installation(tmp_path))
+    first = key.read_text()
+    write_files(installation(tmp_path))
+    assert (key.read_text(), stat.S_IMODE(key.stat().st_mode)) == (first, 0o600)
+    assert "--cache-dir /var/lib/raftmesh-dp" in unit.read_text()
+    write_files(replace(installation(tmp_path), has_cache=False))
+    assert not key.exists() and "--cache" not in unit.read_text()
+
+
 def test_a_host_has_one_proxy(tmp_path: Path) -> None:
     first = installation(tmp_path)
     assert not check_other(first)

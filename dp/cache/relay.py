@@ -1,0 +1,156 @@
+"""Passes Envoy's streams on to a control plane, and gives a new Envoy the cached configuration if none answers.
+
+Each stream of Envoy is either passed on or answered from the cache. To change between the two, the relay ends it: Envoy
+opens another, and presents the versions that it has, as after any failover.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
+from functools import partial
+from typing import Any, Final
+
+from dp.cache.bootstrap import control_planes_in, relayed
+from dp.cache.mirror import Replay
+from dp.cache.store import Cache
+from dp.cache.upstream import Upstream
+from dp.control_plane import Bootstrap
+from dp.envoy.admin import Admin, admin_address, parsed
+from dp.http.client import Failed
+from dp.options import Options
+from dp.rpc.transport import UNAVAILABLE, RpcError, Stream, serving
+
+log = logging.getLogger("raftmesh.dp")
+
+SOCKET: Final = "xds.sock"
+ADS: Final = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
+# These are passed on, too, so that all streams have the same token.
+REPORTS: Final = (
+    "/envoy.service.health.v3.HealthDiscoveryService/StreamHealthCheck",
+    "/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats",
+)
+# How long a new Envoy waits for a control plane. A replica without a quorum answers after 5 s, from a view that may be
+# older than the cache (ADR 24).
+PATIENCE_S: Final = 3.0
+# If the cache does not initialize Envoy within this time, control planes get another, equally long chance.
+REPLAY_S: Final = 30.0
+POLL_S: Final = 0.2
+# With all other statuses, a control plane is there and refuses the proxy.
+_ABSENT: Final = (UNAVAILABLE, "RESOURCE_EXHAUSTED", "CANCELLED")
+
+Connect = Callable[[str], contextlib.AbstractAsyncContextManager[Stream]]
+
+
+class Relay:
+    """connect: see Upstream.stream. is_initialized: see Admin.is_initialized."""
+
+    def __init__(self, cache: Cache, connect: Connect, is_initialized: Callable[[], Awaitable[bool]]) -> None:
+        self._cache = cache
+        self._connect = connect
+        self._is_initialized = is_initialized
+        self._replays_next = False
+        self._patience_s = PATIENCE_S
+        self._last_code = ""
+
+    async def configuration(self, envoy: Stream) -> None:
+        """Serve a stream of ADS. Raises RpcError."""
+        try:
+            is_new = not await self._is_initialized()
+            self._cache.stream_opened()
+            if not is_new:
+                self._cache.initialized()
+            replays, self._replays_next = self._replays_next, False
+            await (self._replay(envoy) if is_new and replays else self._forward(envoy, is_new))
+        except Failed as error:
+            raise RpcError(UNAVAILABLE, f"Envoy's admin interface: {error}") from None
+
+    async def reports(self, method: str, envoy: Stream) -> None:
+        """Serve a stream of REPORTS. Raises RpcError."""
+        async with self._connect(method) as control_plane:
+            await _until_one_ends(_copy(envoy, control_plane), _copy(control_plane, envoy))
+
+    async def _forward(self, envoy: Stream, is_new: bool) -> None:
+        may_replay = is_new and any(self._cache.resources.values())
+        patience = asyncio.timeout(self._patience_s if may_replay else None)
+
+        def received(message: bytes) -> bytes:
+            if not patience.expired():
+                patience.reschedule(None)
+            if self._last_code:
+                log.info("control plane: answers again")
+            self._last_code, self._patience_s = "", PATIENCE_S
+            self._cache.response(message)
+            return message
+
+        async def watch() -> None:
+            if is_new:
+                await self._initialization()
+                self._cache.initialized(is_new=True)
+            await asyncio.Event().wait()
+
+        try:
+            async with patience, self._connect(ADS) as control_plane:
+                requests = _copy(envoy, control_plane, self._cache.request)
+                await _until_one_ends(requests, _copy(control_plane, envoy, received), watch())
+        except (RpcError, TimeoutError) as error:
+            failure = error if isinstance(error, RpcError) else RpcError(UNAVAILABLE, "no answer in time")
+            self._replays_next = may_replay and failure.code in _ABSENT
+            if failure.code != self._last_code:
+                log.warning("control plane: %s", failure)
+            self._last_code = failure.code
+            raise failure from None
+
+    async def _replay(self, envoy: Stream) -> None:
+        since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self._cache.changed_s))
+        log.warning("cache: no control plane answers, so Envoy starts with its configuration of %s", since)
+        replay = Replay(self._cache.resources)
+        try:
+            async with asyncio.timeout(REPLAY_S):
+                await _until_one_ends(_copy(envoy, envoy, replay.answer), self._initialization())
+            self._patience_s = PATIENCE_S
+        except TimeoutError:
+            log.error("cache: Envoy is not ready after %g s; see its log", REPLAY_S)
+            self._patience_s = REPLAY_S
+        raise RpcError(UNAVAILABLE, "the cached configuration was sent")
+
+    async def _initialization(self) -> None:
+        while True:
+            with contextlib.suppress(Failed):
+                if await self._is_initialized():
+                    return
+            await asyncio.sleep(POLL_S)
+
+
+async def _copy(source: Stream, target: Stream, changed: Callable[[bytes], bytes | None] = bytes) -> None:
+    while (message := await source.recv_message()) is not None:
+        if (message := changed(message)) is not None:
+            await target.send_message(message)
+        del message  # it may have megabytes, and the next one may take hours
+
+
+async def _until_one_ends(*jobs: Coroutine[Any, Any, None]) -> None:
+    tasks = [asyncio.create_task(job) for job in jobs]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        done.pop().result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@contextlib.asynccontextmanager
+async def relaying(cache: Cache, bootstrap: Bootstrap, options: Options) -> AsyncIterator[Mapping[str, Any]]:
+    """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
+    config, socket = parsed(bootstrap.config), str(options.work_dir / SOCKET)
+    upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
+    cache.bootstrap = bootstrap
+    relay = Relay(cache, upstream.stream, Admin(admin_address(bootstrap.config)).is_initialized)
+    async with serving(
+        socket, {ADS: relay.configuration} | {each: partial(relay.reports, each) for each in REPORTS}
+    ):
+        yield relayed(config, socket)

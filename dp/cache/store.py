@@ -1,0 +1,167 @@
+"""The bootstrap and the resources of a proxy, in memory, and soon after each change on disk.
+
+The first chunk of the file is JSON with the bootstrap. Each other one has a type URL (field 1) and resources (2).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import threading
+import time
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Final
+
+from dp.cache import encrypted_file
+from dp.cache.mirror import Mirror, Resources, name_of
+from dp.control_plane import Bootstrap, redirection_of
+from dp.options import Options
+from dp.rpc.wire import Fields, field, text
+from dp.workdir import locked_dir
+
+log = logging.getLogger("raftmesh.dp")
+
+FILE, SECRET = "configuration", "key"
+# One change of the mesh is several responses, which should be saved together.
+SETTLE_S: Final = 1.0
+# After each write. So a change is written at most SETTLE_S + PAUSE_S later (docs/guarantees.md).
+PAUSE_S: Final = 4.0
+RESOURCES_PER_CHUNK: Final = 64
+
+
+class Cache:
+    """proxy: the settings that the configuration was made for; a file for others is not used.
+
+    bootstrap: None if nothing is known. changed_s: when the resources last changed (Unix seconds).
+    """
+
+    def __init__(self, path: Path, key: bytes, proxy: str) -> None:
+        self.bootstrap: Bootstrap | None = None
+        self.resources: Resources = {}
+        self.changed_s = 0.0
+        self._path, self._key, self._proxy = path, key, proxy
+        self._mirror = Mirror(self.resources)
+        self._unsaved, self._complete = asyncio.Event(), asyncio.Event()
+        self._writing = threading.Lock()
+        self._last_error = ""
+
+    def load(self) -> None:
+        """Read the file. One that cannot be used is reported in the log."""
+        try:
+            chunks = encrypted_file.read(self._path, self._key)
+            head = json.loads(next(chunks))
+            if head["proxy"] != self._proxy:
+                raise ValueError("is for another Dataplane, control plane, redirection or --work-dir")
+            for chunk in map(Fields, chunks):
+                self.resources.setdefault(chunk.text(1), {}).update(
+                    (name_of(each), each) for each in chunk.all(2)
+                )
+        except FileNotFoundError:
+            return
+        except (OSError, ValueError) as error:
+            self.resources.clear()
+            log.warning("cache: %s: %s; this start needs a control plane", self._path, error)
+            return
+        self.bootstrap = Bootstrap(head["config"].encode(), head["address"], head["applications"])
+        self.changed_s = head["changed"]
+
+    # --- the stream of Envoy ----------------------------------------------------------------------
+
+    def stream_opened(self) -> None:
+        """Envoy has a new stream. It may be a new Envoy, so nothing is saved until `initialized`."""
+        if self._complete.is_set() and self._unsaved.is_set():
+            self._mirror.prune()
+        self._mirror = Mirror(self.resources)
+        self._complete.clear()
+
+    def initialized(self, *, is_new: bool = False) -> None:
+        """Envoy has a whole configuration. is_new: it got that on this stream, so it may have less than is here."""
+        self._complete.set()
+        if is_new:
+            self._changed()
+
+    def request(self, message: bytes) -> bytes:
+        """See Mirror.request."""
+        before = self._mirror.changes
+        forwarded = self._mirror.request(message)
+        if self._mirror.changes != before:
+            self._changed()
+        return forwarded
+
+    def response(self, message: bytes) -> None:
+        """See Mirror.response."""
+        self._mirror.response(message)
+
+    def _changed(self) -> None:
+        self.changed_s = time.time()
+        self._unsaved.set()
+
+    # --- the file ---------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Save changes, until cancelled."""
+        while True:
+            await self._unsaved.wait()
+            await asyncio.sleep(SETTLE_S)
+            while not self._complete.is_set():
+                await self._complete.wait()
+            await self.save()
+            await asyncio.sleep(PAUSE_S)
+
+    async def save(self) -> None:
+        """Write the file, if there is a whole configuration that it lacks. A failure is reported in the log."""
+        if self.bootstrap is None or not (self._unsaved.is_set() and self._complete.is_set()):
+            return
+        self._unsaved.clear()
+        self._mirror.prune()
+        head = self.bootstrap._asdict() | {"config": self.bootstrap.config.decode()}
+        head |= {"proxy": self._proxy, "changed": self.changed_s}
+        resources = {type_url: list(found.values()) for type_url, found in self.resources.items()}
+        try:
+            await asyncio.to_thread(self._write, _chunks(json.dumps(head).encode(), resources))
+            self._last_error = ""
+        except OSError as error:
+            self._unsaved.set()
+            if self._last_error != str(error):
+                log.error("cache: %s is outdated, until it can be written: %s", self._path, error.strerror)
+            self._last_error = str(error)
+
+    def _write(self, chunks: Iterator[bytes]) -> None:
+        with self._writing:  # the thread of a cancelled save goes on
+            encrypted_file.write(self._path, self._key, chunks)
+
+
+def _chunks(head: bytes, resources: dict[str, list[bytes]]) -> Iterator[bytes]:
+    yield head
+    for type_url, found in resources.items():
+        for at in range(0, len(found), RESOURCES_PER_CHUNK):
+            yield text(1, type_url) + b"".join(
+                field(2, each) for each in found[at : at + RESOURCES_PER_CHUNK]
+            )
+
+
+@contextlib.asynccontextmanager
+async def opened(options: Options) -> AsyncIterator[Cache]:
+    """The cache in `options.cache_dir`, which is saved inside the block and at its end. Raises BadInput, Busy."""
+    assert options.cache_dir is not None
+    with locked_dir(options.cache_dir, "--cache-dir") as directory:
+        secret = options.cache_key_file or encrypted_file.create_secret(directory / SECRET)
+        cache = Cache(directory / FILE, encrypted_file.host_key(secret), _proxy(options))
+        cache.load()
+        saving = asyncio.create_task(cache.run())
+        try:
+            yield cache
+        finally:
+            saving.cancel()
+            await cache.save()
+
+
+def _proxy(options: Options) -> str:
+    """Neither the token nor the versions of runner and Envoy count: they may change during an outage."""
+    who = [options.proxy_type, options.mesh, options.name, options.resource]
+    control_planes = [sorted(options.cp_addresses), (options.ca_cert or b"").decode()]
+    host = [str(options.work_dir), options.redirection and redirection_of(options)]
+    return json.dumps([who, control_planes, host], sort_keys=True)

@@ -1,0 +1,28 @@
+"""The relay takes the place of the control planes in both forms of a bootstrap."""
+
+import json
+from typing import Any
+
+import pytest
+
+from cp.dp_server.bootstrap_config import DELTA_FEATURE, Parameters, build
+from dp.cache.bootstrap import control_planes_in, relayed
+from dp.errors import BadInput
+
+
+def bootstrap(**more: Any) -> dict[str, Any]:
+    return build(Parameters("default", "web", "web", [("::1", 5678)], b"PEM", **more))
+
+
+@pytest.mark.parametrize("token", ["token", "token_path"])
+def test_the_runner_connects_where_envoy_would(token: str) -> None:
+    made = bootstrap(features=[DELTA_FEATURE], **{token: "the-token"})
+    assert control_planes_in(made, ["https://balancer:443"]) == ([("::1", 5678)], "PEM")
+    assert control_planes_in(made, ["https://b:1", "https://[::1]:5678"])[0] == [("b", 1), ("::1", 5678)]
+    assert "the-token" not in json.dumps(relayed(made, "/socket"))
+    assert "the-token" in json.dumps(made)
+
+
+def test_only_delta_xds_is_cached() -> None:
+    with pytest.raises(BadInput, match=r"--cache-dir: .* has no delta xDS"):
+        control_planes_in(bootstrap(), [])
