@@ -41,7 +41,10 @@ esac
 
 if [[ -z ${RAFTMESH_BASE:-} ]]; then
     RAFTMESH_BASE=python:3.11-slim
-    if ! docker image inspect "$RAFTMESH_BASE" >/dev/null 2>&1 && ! timeout 60 docker pull -q "$RAFTMESH_BASE" 2>/dev/null; then
+    # The guides need systemd, which only our own base image has.
+    if [[ -n ${HOWTO:-} ]] && compose/base.sh raftmesh-base:bookworm; then
+        RAFTMESH_BASE=raftmesh-base:bookworm
+    elif ! docker image inspect "$RAFTMESH_BASE" >/dev/null 2>&1 && ! timeout 60 docker pull -q "$RAFTMESH_BASE" 2>/dev/null; then
         RAFTMESH_BASE=raftmesh-base:bookworm
         compose/base.sh "$RAFTMESH_BASE" || fail "no base image can be pulled, and creating $RAFTMESH_BASE failed"
     fi
@@ -63,7 +66,7 @@ say "built the image"
 
 if [[ -n ${HOWTO:-} ]]; then
     if docker run --rm --entrypoint test "$RAFTMESH_BASE" -x /lib/systemd/systemd; then
-        "$python" -m pytest -m compose tests/howto
+        "$python" -m pytest -rs -m compose tests/howto
         say "tested docs/howto"
     else
         say "docs/howto is not tested: $RAFTMESH_BASE has no systemd; use an image of compose/base.sh"

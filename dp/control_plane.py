@@ -201,7 +201,10 @@ async def fetch_or_cached(options: Options, envoy_version: str, cached: Bootstra
             except (_TokenRefused, _Unknown, BootstrapRefused):
                 is_refused = True
             except (Failed, _Retry, _WrongPort, TimeoutError) as error:
-                log.warning("bootstrap: a control plane is away: %s", str(error) or f"no answer within {PATIENCE_S:g} s")
+                log.warning(
+                    "bootstrap: a control plane is away: %s",
+                    str(error) or f"no answer within {PATIENCE_S:g} s",
+                )
     finally:
         for each in asked:
             each.cancel()

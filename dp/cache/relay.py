@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mappi
 from functools import partial
 from typing import Any, Final
 
-from dp.cache.bootstrap import control_planes_in, relayed
+from dp.cache.bootstrap import RETRY_S_MAX, control_planes_in, relayed
 from dp.cache.mirror import Replay
 from dp.cache.store import Cache
 from dp.cache.upstream import Upstream
@@ -70,8 +70,14 @@ class Relay:
 
     async def reports(self, method: str, envoy: Stream) -> None:
         """Serve a stream of REPORTS. Raises RpcError."""
-        async with self._connect(method) as control_plane:
-            await _until_one_ends(_copy(envoy, control_plane), _copy(control_plane, envoy))
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        try:
+            async with self._connect(method) as control_plane:
+                await _until_one_ends(_copy(envoy, control_plane), _copy(control_plane, envoy))
+        except RpcError:
+            await asyncio.sleep(began_s + RETRY_S_MAX - loop.time())  # Envoy would try HDS twice a second
+            raise
 
     async def _forward(self, envoy: Stream, is_new: bool) -> None:
         may_replay = is_new and any(self._cache.resources.values())

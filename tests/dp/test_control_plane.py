@@ -13,7 +13,14 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from dp.control_plane import BOOTSTRAP_BYTES_MAX, bootstrap_request, fetch_bootstrap
+from chaos.virtual_time import run
+from dp.control_plane import (
+    BOOTSTRAP_BYTES_MAX,
+    Bootstrap,
+    bootstrap_request,
+    fetch_bootstrap,
+    fetch_or_cached,
+)
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.options import Options
 from tests.certificates import Certificate, make_certificate
@@ -194,3 +201,22 @@ def test_a_port_for_the_admin_listener_is_offered_unless_nobody_wants_one() -> N
     assert offered(9901) == 9901
     assert offered(0) is None
     assert isinstance(free := offered(None), int) and free > 0
+
+
+@pytest.mark.parametrize(("delays_s", "expected"), [("60 60 2", (b"new", 2)), ("60 60 4", (b"cached", 3))])
+def test_a_runner_with_a_cache_waits_three_seconds(
+    delays_s: str, expected: tuple[bytes, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In virtual time, with three control planes that answer after these delays."""
+
+    async def answer(context: object, address: str, *more: object) -> Bootstrap:
+        return await asyncio.sleep(float(address), Bootstrap(b"new"))
+
+    async def start() -> tuple[bytes, float]:
+        given = Options(tuple(delays_s.split()), "web", "default", skip_verify=True)
+        found = await fetch_or_cached(given, "", Bootstrap(b"cached"))
+        assert found is not None
+        return found.config, round(asyncio.get_running_loop().time(), 2)
+
+    monkeypatch.setattr("dp.control_plane._request", answer)
+    assert run(start()) == expected
