@@ -11,14 +11,18 @@ from urllib.parse import urlsplit
 from dp.errors import BadInput
 
 CLUSTER: Final = "system_runner"
+EITHER: Final = "system_runner_or_ads"
 # Envoy's own pauses between attempts grow to 30 s, longer than a control plane waits for a proxy to return.
 RETRY_S_MAX: Final = 3
-_SERVICE: Final = {
-    "envoyGrpc": {
-        "clusterName": CLUSTER,
-        "retryPolicy": {"retryBackOff": {"baseInterval": "0.1s", "maxInterval": f"{RETRY_S_MAX}s"}},
-    }
+_RETRIES: Final = {"retryBackOff": {"baseInterval": "0.1s", "maxInterval": f"{RETRY_S_MAX}s"}}
+# A stream that bypasses the runner ends after this time, so that Envoy finds a runner that is back.
+BYPASS_S: Final = 8
+_IS_RUNNER_THERE: Final = {
+    "tcpHealthCheck": {},
+    **dict.fromkeys(("interval", "noTrafficInterval", "timeout"), "2s"),
+    **dict.fromkeys(("healthyThreshold", "unhealthyThreshold"), 1),
 }
+_AGGREGATE: Final = "type.googleapis.com/envoy.extensions.clusters.aggregate.v3.ClusterConfig"
 _HTTP: Final = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 
@@ -59,21 +63,40 @@ def _address(url: str) -> tuple[str, int]:
     return parts.hostname or "", parts.port or 443
 
 
-def relayed(bootstrap: Mapping[str, Any], socket: str) -> dict[str, Any]:
-    """The bootstrap with streams to a Unix socket, and without the token."""
+def relayed(bootstrap: Mapping[str, Any], socket: str, *, outlives_runner: bool = False) -> dict[str, Any]:
+    """The bootstrap with streams to a Unix socket.
+
+    outlives_runner: while nothing listens there, they go to the control planes, which would remove the proxy otherwise.
+    That needs a cluster for them, and no runtime from xDS, which Envoy awaits before it uses an aggregate cluster.
+    """
     found = copy.deepcopy(dict(bootstrap))
+    ads, static = found["dynamicResources"]["adsConfig"], found["staticResources"]
+    clusters = {each["name"]: each for each in static.get("clusters", ())} | {CLUSTER: _runner(socket)}
+    service: dict[str, Any] = {"envoyGrpc": {"clusterName": CLUSTER, "retryPolicy": _RETRIES}}
+    direct = ads["grpcServices"][0].get("envoyGrpc", {}).get("clusterName")
+    has_runtime = any("rtdsLayer" in each for each in found.get("layeredRuntime", {}).get("layers", ()))
+    if direct:
+        clusters[direct]["waitForWarmOnInit"] = False  # its names may not resolve during an outage
+    if direct and outlives_runner and not has_runtime:
+        service = ads["grpcServices"][0] | {"envoyGrpc": {"clusterName": EITHER, "retryPolicy": _RETRIES}}
+        clusters[CLUSTER]["healthChecks"] = [_IS_RUNNER_THERE]
+        http = clusters[direct]["typedExtensionProtocolOptions"][_HTTP]
+        http["commonHttpProtocolOptions"] = {"maxStreamDuration": f"{BYPASS_S}s"}
+        both = {"@type": _AGGREGATE, "clusters": [CLUSTER, direct]}
+        kind = {"name": "envoy.clusters.aggregate", "typedConfig": both}
+        clusters[EITHER] = {"name": EITHER, "lbPolicy": "CLUSTER_PROVIDED", "clusterType": kind}
+    static["clusters"] = list(clusters.values())
     loads = found.get("clusterManager", {}).get("loadStatsConfig")
-    for source in filter(None, (found["dynamicResources"]["adsConfig"], found.get("hdsConfig"), loads)):
-        source["grpcServices"] = [_SERVICE]
+    for source in filter(None, (ads, found.get("hdsConfig"), loads)):
+        source["grpcServices"] = [service]
+    return found
+
+
+def _runner(socket: str) -> dict[str, Any]:
     endpoint = {"endpoint": {"address": {"pipe": {"path": socket}}}}
     http2 = {"@type": f"type.googleapis.com/{_HTTP}", "explicitHttpConfig": {"http2ProtocolOptions": {}}}
-    cluster = {
+    return {
         "name": CLUSTER,
         "loadAssignment": {"clusterName": CLUSTER, "endpoints": [{"lbEndpoints": [endpoint]}]},
         "typedExtensionProtocolOptions": {_HTTP: http2},
     }
-    static = found["staticResources"]
-    static["clusters"] = [*static.get("clusters", ()), cluster]
-    for each in static["clusters"]:
-        each["waitForWarmOnInit"] = False  # the names of control planes may not resolve during an outage
-    return found

@@ -159,4 +159,4 @@ async def relaying(cache: Cache, bootstrap: Bootstrap, options: Options) -> Asyn
     async with serving(
         socket, {ADS: relay.configuration} | {each: partial(relay.reports, each) for each in REPORTS}
     ):
-        yield relayed(config, socket)
+        yield relayed(config, socket, outlives_runner=options.keep_envoy)

@@ -186,21 +186,23 @@ async def a_silent_control_plane_counts_as_away(world: World) -> None:
     try:
         await world.web.lose_power()
         await world.web.runner.process.start()
-        await world.serves("route-2")
+        await world.serves("route-alone")
         async with asyncio.timeout(20):  # pings take 8 s
             await holds("backend notices it", lambda: log_path.read_text().count("UNAVAILABLE") > before)
     finally:
         os.kill(world.plane.process.pid, signal.SIGCONT)
 
 
-async def a_new_runner_learns_what_envoy_has(world: World) -> None:
+async def envoy_needs_no_runner_and_the_next_one_catches_up(world: World) -> None:
     async with world.no_request_fails():
-        await world.web.runner.process.kill()
-        (world.web.home / "cache/configuration").unlink()
-        await world.web.runner.process.start()
-        await holds(
-            "it is saved", lambda: all(each in world.web.saved() for each in (b"route-2", b"PRIVATE KEY"))
-        )
+        for each in (world.web, world.backend):
+            await each.runner.process.kill()
+        (world.backend.home / "cache/configuration").unlink()
+        await world.change_route("route-alone")
+        for each in (world.web, world.backend):
+            await each.runner.process.start()
+        await holds("web has saved the route", lambda: b"route-alone" in world.web.saved())
+        await holds("backend has saved its key", lambda: b"PRIVATE KEY" in world.backend.saved())
 
 
 async def a_new_token_counts_and_a_revoked_one_does_not(world: World) -> None:
@@ -245,7 +247,7 @@ async def test_proxies_restart_without_a_control_plane(cp: str, tmp_path: Path) 
         await everything_restarts_during_an_outage(world)
         if cp == "raftmesh":  # this Kuma has its store in memory
             await the_control_plane_returns(world)
-            await a_new_runner_learns_what_envoy_has(world)
+            await envoy_needs_no_runner_and_the_next_one_catches_up(world)
             await a_silent_control_plane_counts_as_away(world)
             await a_new_token_counts_and_a_revoked_one_does_not(world)
         assert not any("Traceback" in each.runner.process.log_path.read_text() for each in proxies)
