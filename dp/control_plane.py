@@ -105,6 +105,9 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["appProbeProxyDisabled"] = (
             True  # the name lies: Kuma's runner sends it if the proxy is enabled
         )
+    if options.spire_socket:
+        request["features"] = [*request["features"], "feature-spire"]
+        request["spireResources"] = {"socketPath": options.spire_socket}
     if options.metrics_cert_path:
         request["metricsResources"] = {
             "certPath": options.metrics_cert_path,

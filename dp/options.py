@@ -71,6 +71,7 @@ class Options:
     readiness_port: int | None = None
     access_log_bytes: int = 100 << 20
     probe_port: int = 0
+    spire_socket: str = ""
     metrics_cert_path: str = ""
     metrics_key_path: str = ""
     otel: Variables = field(default_factory=dict)

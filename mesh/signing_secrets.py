@@ -7,6 +7,8 @@ certificate of a gateway, nor as the client key for an external service.
 from __future__ import annotations
 
 from mesh.errors import FieldError
+from mesh.kinds.security.meshidentity import authority_secrets, generated_names
+from mesh.kinds.security.transition import RECORD
 from mesh.reader import Reader
 from mesh.redaction import secret_references
 from mesh.resource import Resource
@@ -30,17 +32,13 @@ def signs(reader: Reader, mesh: str, name: str) -> str:
 
 
 def _authority_keys(reader: Reader, mesh: str) -> set[str]:
-    found: set[str] = set()
+    found = {RECORD}
     stored = reader.get("Mesh", "", mesh)
     for backend in stored.spec.mtls.backends if stored is not None and stored.spec.mtls else ():
         key = (backend.conf or {}).get("key")
         found.add(str(key.get("secret", "")) if isinstance(key, dict) else "")
     for identity in reader.list("MeshIdentity", mesh):
-        found.add(f"{identity.name}-private-key")
-        provider = identity.spec.provider
-        ca = provider.bundled.ca if provider is not None and provider.bundled is not None else None
-        if ca is not None and ca.private_key is not None and ca.private_key.secret_ref is not None:
-            found.add(ca.private_key.secret_ref.name)
+        found |= {generated_names(identity.display_name)[1], authority_secrets(identity)[1]}
     return found - {""}
 
 

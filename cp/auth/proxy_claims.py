@@ -15,7 +15,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from cp.auth.tokens import InvalidToken
+from mesh.proxies.identity import PATH
 from mesh.proxies.types import SIDECAR, TYPE_OF_KIND
+from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
 
 Claims = Mapping[str, Any]
@@ -44,6 +46,29 @@ def check_dataplane(claims: Claims, dataplane: Resource) -> None:
         )
     _check_tags(dataplane, tags)
     _equal("workload of the proxy", dataplane.labels.get(WORKLOAD, ""), claims.get("Workload"))
+
+
+def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:
+    """Check that a token for certain services gives no SPIFFE ID of another workload. Raises InvalidToken.
+
+    The proxy chooses its own labels. Call `check_dataplane` first.
+    """
+    tags, workload = claims.get("Tags") or {}, dataplane.labels.get(WORKLOAD)
+    if (
+        SERVICE_TAG not in tags
+        or WORKLOAD in tags
+        or claims.get("Workload")
+        or workload in (None, *tags[SERVICE_TAG])
+    ):
+        return
+    # Also those that do not select it: its document lacks the labels that the control plane adds.
+    for identity in reader.list("MeshIdentity", dataplane.mesh):
+        path = (identity.spec.spiffe_id and identity.spec.spiffe_id.path) or PATH
+        if ".Workload" in path or WORKLOAD in path:
+            raise InvalidToken(
+                f"the label {WORKLOAD} decides SPIFFE IDs in this mesh, and {workload!r} is no service of the "
+                f"token; generate a token with --workload {workload}"
+            )
 
 
 def check_scope(claims: Claims, kind: str, zone: str) -> None:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from cp.auth.tokens import SKEW_S, Keys, revoked, unverified_claims
+from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, revoked, unverified_claims
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
 from cp.view.live import LiveView
 from mesh.resource import ResourceKey
@@ -97,6 +97,9 @@ class TokenWatch:
         ):
             for keys, tokens in list(self._open.items()):
                 self._recheck(_affected(view, secrets, keys, tokens))
+        # With a MeshIdentity, the labels that a proxy chose become its name (proxy_claims.check_workload).
+        for mesh in {key.mesh for key in changes.keys if key.kind == "MeshIdentity"}:
+            self._recheck(self._open.get(of_dataplanes(mesh), ()))
 
     def _on_time(self) -> None:
         self._timer = None

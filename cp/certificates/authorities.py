@@ -86,7 +86,7 @@ def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None
         return Backend(found.name, Pair(roots, b""), leaf_lifetime_s(found), external_of(found))
     if found.type == BUILTIN:
         names = cert_secret(mesh, found.name), key_secret(mesh, found.name)
-        certificate, key = (_secret(reader, mesh, name) for name in names)
+        certificate, key = (secret_value(reader, mesh, name) for name in names)
     elif found.type == PROVIDED:
         conf = found.conf or {}
         certificate, key = (
@@ -121,7 +121,8 @@ def ca_settings(backend: CertificateAuthorityBackend) -> tuple[int, float]:
     return min(max(wanted.rsa_bits or 0, RSA_BITS_MIN), RSA_BITS_MAX), lifetime_s
 
 
-def _secret(reader: Reader, mesh: str, name: str) -> bytes:
+def secret_value(reader: Reader, mesh: str, name: str) -> bytes:
+    """The contents of a Secret. Raises NoAuthority."""
     resource = reader.get("Secret", mesh, name)
     if resource is None:
         raise NoAuthority(f"Secret {name!r} does not exist in mesh {mesh!r}")
@@ -133,7 +134,7 @@ def _source(reader: Reader, mesh: str, source: Any, field: str, read_file: ReadF
     """The bytes of a DataSource."""
     given: Mapping[str, Any] = source if isinstance(source, Mapping) else {}
     if name := given.get("secret"):
-        return _secret(reader, mesh, str(name))
+        return secret_value(reader, mesh, str(name))
     if text := given.get("inlineString"):
         return str(text).encode()
     if text := given.get("inline"):

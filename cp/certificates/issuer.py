@@ -1,10 +1,9 @@
-"""The identity provider of a worker: issues certificates from Mesh.mtls to the proxies connected to it.
+"""The identity provider of a worker: issues certificates of Mesh.mtls and of bundled MeshIdentities to its proxies.
 
     RenewalSchedule (what is due, pure)  ──>  a thread that signs  ──>  the proxy's secrets, reported to its source
 
 Every worker issues for its own proxies, since its view has the authority's key: this needs no leader and no
-round trip, and renewal continues without a quorum. Keys of proxies never enter the log. Another provider serves
-proxies whose identity comes from a MeshIdentity (docs/adr/0017).
+round trip, and renewal continues without a quorum. Keys of proxies never enter the log. See docs/adr/0017.
 """
 
 from __future__ import annotations
@@ -15,13 +14,15 @@ import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from cp.certificates.authorities import ReadFile, backend_of
+from cp.certificates.authorities import Backend, ReadFile, backend_of
+from cp.certificates.bundled import bundled_backend
 from cp.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
 from cp.certificates.signing import IssueRemotely, NotSigned, Signing, authority_of
 from cp.certificates.source_files import NotReadYet, SourceFiles
-from cp.certificates.x509 import KeyType, Leaf, NoAuthority
+from cp.certificates.x509 import KeyType, NoAuthority
 from cp.reconciliation.waiting import timer_s
 from cp.view.live import LiveView
+from mesh.kinds.security.transition import rotating_roots
 from mesh.reader import Reader
 from mesh.view import Changes, View
 from raftstore.types import Commit
@@ -31,7 +32,7 @@ from xds.types import Encoded
 log = logging.getLogger(__name__)
 
 # Kinds that determine the authority of a mesh and its settings.
-_DECISIVE = frozenset({"Mesh", "Secret", "MeshTLS"})
+_DECISIVE = frozenset({"Mesh", "Secret", "MeshTLS", "MeshIdentity"})
 
 
 class Issued(NamedTuple):
@@ -45,25 +46,32 @@ class Issued(NamedTuple):
 class Handle:
     """The certificates of one connected proxy."""
 
-    def __init__(self, issuer: Issuer, entry: Entry, on_change: Callable[[], None]) -> None:
-        self._issuer = issuer
+    def __init__(self, forget: Callable[[Handle], None], entry: Entry, on_change: Callable[[], None]) -> None:
+        self._forget = forget
         self.entry = entry
         self.on_change = on_change
+        self.issued: Issued | None = None
         self._secrets: Mapping[str, Encoded] = {}
 
     def secrets(self) -> Mapping[str, Encoded]:
         return self._secrets
 
     def close(self) -> None:
-        self._issuer.forget(self)
+        self._forget(self)
 
-    def take(self, leaf: Leaf, roots: bytes) -> None:
-        """Replace the certificate."""
-        identity, pair = self.entry.identity, leaf.pair
-        found = [certificate_secret(identity.identity_secret, pair.certificate, pair.key)]
+    def update(self, rotating: bytes) -> bool:
+        """Take the certificate of the entry. Returns whether a secret changed.
+
+        rotating: the authorities to trust instead of that of the certificate, while it is being replaced.
+        """
+        identity, leaf, signer = self.entry.identity, self.entry.leaf, self.entry.signer
+        if leaf is None or signer is None:
+            return False
+        found = [certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key)]
         if identity.ca_secret:
-            found.append(authority_secret(identity.ca_secret, roots))
-        self._secrets = {secret.name: secret for secret in found}
+            found.append(authority_secret(identity.ca_secret, rotating or signer.authority.roots))
+        before, self._secrets = self._secrets, {secret.name: secret for secret in found}
+        return before != self._secrets
 
 
 class Issuer:
@@ -86,7 +94,8 @@ class Issuer:
         self._schedule = RenewalSchedule()
         self._handles: dict[Entry, Handle] = {}
         self._problems: dict[str, str] = {}
-        self._issued: dict[tuple[str, str], Issued] = {}
+        self._of_proxy: dict[tuple[str, str], list[Handle]] = {}
+        self._rotating: dict[str, bytes] = {}
         self._signing = Signing(now_s, remotely)
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -94,33 +103,53 @@ class Issuer:
 
     @property
     def problems(self) -> Mapping[str, str]:
-        """Meshes whose authority cannot issue, with the reason."""
+        """Issuers (`Identity.issuer`) whose authority cannot issue, with the reason."""
         return self._problems
 
     def entries(self) -> list[Entry]:
         """The proxies that get certificates from this worker."""
-        return [entry for entry in self._handles if uris_of(entry.identity)]
+        return [entry for entry in self._handles if entry.identity.uris]
 
     def issued(self, mesh: str, dataplane: str) -> Issued | None:
         """The last certificate issued to a proxy that is connected to this worker."""
-        return self._issued.get((mesh, dataplane))
+        handles = self._of_proxy.get((mesh, dataplane))
+        return handles[-1].issued if handles else None
+
+    def is_current(self, mesh: str, dataplane: str) -> bool:
+        """Whether a proxy has a certificate of the present authority, if it needs one from this worker."""
+        return all(
+            each.entry.signer is not None
+            and each.entry.signer == self._schedule.signer(each.entry.identity.issuer)
+            for each in self._of_proxy.get((mesh, dataplane), ())
+        )
 
     def open(self, identity: Identity, on_change: Callable[[], None]) -> Handle:
         """Start issuing for a proxy; `on_change` is called when its certificate is available."""
-        if identity.provider:
-            return Handle(self, Entry(identity, open=False), on_change)
-        if self._schedule.signer(identity.mesh) is None:
-            self._look(self._live.view, identity.mesh)
+        if identity.provider and not identity.spiffe_id:
+            log.warning(
+                "%s.%s gets no certificate: MeshIdentity %s is not ready, or has no SPIFFE ID for it; "
+                "see `raftmesh mesh status`",
+                identity.mesh,
+                identity.dataplane,
+                identity.provider,
+            )
+            return Handle(self.forget, Entry(identity, open=False), on_change)
+        if self._schedule.signer(identity.issuer) is None:
+            self._look(self._live.view, identity.issuer)
         entry = self._schedule.open(identity)
-        handle = self._handles[entry] = Handle(self, entry, on_change)
+        handle = self._handles[entry] = Handle(self.forget, entry, on_change)
+        if identity.uris:  # a mere ingress may have no name
+            self._of_proxy.setdefault(_proxy_of(entry), []).append(handle)
         self._arm()
         return handle
 
     def forget(self, handle: Handle) -> None:
         """Remove a closed handle."""
-        self._schedule.close(handle.entry)
-        self._handles.pop(handle.entry, None)
-        self._issued.pop(_proxy_of(handle.entry), None)
+        entry = handle.entry
+        self._schedule.close(entry)
+        self._handles.pop(entry, None)
+        if others := [each for each in self._of_proxy.pop(_proxy_of(entry), ()) if each is not handle]:
+            self._of_proxy[_proxy_of(entry)] = others
 
     def close(self) -> None:
         """Stop issuing."""
@@ -136,32 +165,45 @@ class Issuer:
 
     def _moved(self, view: View, changes: Changes, commit: Commit | None) -> None:
         touched = {key.mesh or key.name for key in changes.keys if key.kind in _DECISIVE}
-        for mesh in touched & self._schedule.meshes:
-            self._look(view, mesh)
         if touched:
+            for issuer in self._schedule.issuers:
+                if issuer.partition("/")[0] in touched:
+                    self._look(view, issuer)
             self._arm()
 
     def _look_again(self) -> None:
         """Check all meshes: a file may have changed."""
-        for mesh in self._schedule.meshes:
-            self._look(self._live.view, mesh)
+        for issuer in self._schedule.issuers:
+            self._look(self._live.view, issuer)
         self._arm()
 
-    def _look(self, view: View, mesh: str) -> None:
+    def _look(self, view: View, issuer: str) -> None:
+        self._follow_rotation(view, issuer)
         try:
-            known = self._schedule.signer(mesh)
-            self._schedule.set_signer(mesh, signer_of(view, mesh, self._files.read, known))
-            self._problems.pop(mesh, None)
+            known = self._schedule.signer(issuer)
+            self._schedule.set_signer(issuer, signer_of(view, issuer, self._files.read, known))
+            self._problems.pop(issuer, None)
         except NotReadYet:
             return
         except NoAuthority as error:
-            self._schedule.set_signer(mesh, None)
-            if self._problems.get(mesh) != str(error):
-                log.warning("cannot issue certificates for mesh %s: %s", mesh, error)
-            self._problems[mesh] = str(error)
+            self._schedule.set_signer(issuer, None)
+            if self._problems.get(issuer) != str(error):
+                log.warning("cannot issue certificates for mesh %s: %s", issuer, error)
+            self._problems[issuer] = str(error)
         except Exception as error:  # it must not keep other meshes from their certificates
-            log.exception("the authority of mesh %s cannot be used", mesh)
-            self._problems[mesh] = repr(error)
+            log.exception("the authority of mesh %s cannot be used", issuer)
+            self._problems[issuer] = repr(error)
+
+    def _follow_rotation(self, view: View, issuer: str) -> None:
+        """Change which authorities the proxies trust. Nothing is signed for that, so it works while one is failing."""
+        roots = rotating_roots(view, issuer)
+        before = self._rotating.pop(issuer, b"")
+        if roots:
+            self._rotating[issuer] = roots
+        for entry in self._schedule.entries(issuer) if roots != before else ():
+            handle = self._handles.get(entry)
+            if handle is not None and handle.update(roots):
+                asyncio.get_running_loop().call_soon(handle.on_change)
 
     # --- issuing ---
 
@@ -180,7 +222,7 @@ class Issuer:
             self._timer = loop.call_at(max(min(known), loop.time()), self._arm)
 
     async def _issue(self, entry: Entry, signer: Signer) -> None:
-        uris = uris_of(entry.identity)
+        uris = entry.identity.uris
         loop, lifetime_s = asyncio.get_running_loop(), signer.backend.leaf_lifetime_s
         try:
             leaf = await self._signing.issue(
@@ -203,8 +245,8 @@ class Issuer:
         self._schedule.issued(entry, signer, leaf, self._now_s())
         handle = self._handles.get(entry)
         if handle is not None:
-            self._issued[_proxy_of(entry)] = Issued(signer.backend.name, self._now_s(), leaf.not_after_s)
-            handle.take(leaf, signer.authority.roots)
+            handle.issued = Issued(signer.backend.name, self._now_s(), leaf.not_after_s)
+            handle.update(self._rotating.get(entry.identity.issuer, b""))
             handle.on_change()
         self._arm()
 
@@ -213,18 +255,28 @@ def _proxy_of(entry: Entry) -> tuple[str, str]:
     return entry.identity.mesh, entry.identity.dataplane
 
 
-def signer_of(reader: Reader, mesh: str, read_file: ReadFile, known: Signer | None = None) -> Signer | None:
-    """The signer of a mesh; None without mTLS. Raises the errors of `backend_of`.
+def signer_of(reader: Reader, issuer: str, read_file: ReadFile, known: Signer | None = None) -> Signer | None:
+    """The signer of an issuer (`Identity.issuer`); None if it is gone. Raises the errors of `backend_of`.
 
     known: the current signer, which is returned if nothing changed.
     """
-    backend = backend_of(reader, mesh, read_file)
+    mesh = issuer.partition("/")[0]
+    backend = backend_of_issuer(reader, issuer, read_file)
     if backend is None:
         return None
     key = key_type(reader, mesh)
     if known is not None and known.backend == backend:
         return known if known.key == key else Signer(backend, key, known.authority)
     return Signer(backend, key, authority_of(backend))
+
+
+def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backend | None:
+    """The authority of a mesh, or of one of its identities. Raises the errors of `backend_of`."""
+    mesh, _, name = issuer.partition("/")
+    if not name:
+        return backend_of(reader, mesh, read_file)
+    identity = reader.get("MeshIdentity", mesh, name)
+    return bundled_backend(reader, identity, read_file) if identity is not None else None
 
 
 def key_type(reader: Reader, mesh: str) -> KeyType:
@@ -236,9 +288,3 @@ def key_type(reader: Reader, mesh: str) -> KeyType:
             if ciphers and not any("ECDSA" in cipher for cipher in ciphers):
                 return "rsa"
     return "ecdsa"
-
-
-def uris_of(identity: Identity) -> list[str]:
-    """The URIs in a proxy's certificate: one for each of its services, and one for each of its tags."""
-    services = [f"spiffe://{identity.mesh}/{service}" for service in identity.services]
-    return services + [f"kuma://{tag}/{value}" for tag, value in identity.tags]

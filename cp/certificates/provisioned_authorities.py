@@ -12,10 +12,14 @@ from functools import partial
 
 from cp.certificates.authorities import BUILTIN, ca_settings, cert_secret, enabled, key_secret
 from cp.certificates.x509 import Authority, Pair, new_authority
-from cp.reconciliation.provisioning import Need
+from cp.reconciliation.provisioning import Document, Need
+from mesh.formats.go_templates import TemplateError
 from mesh.kinds.mesh import CertificateAuthorityBackend
+from mesh.kinds.security.meshidentity import MANAGER, authority_secrets, bundled_of
+from mesh.proxies.identity import trust_domain
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.reader import Reader
+from mesh.resource import MANAGED_BY, ORIGIN
 from xds.envoy.identity.admin_tls import ADMIN_CA, CONTROL_PLANE_NAME
 
 TEN_YEARS_S = 10 * 365 * 86_400
@@ -41,6 +45,34 @@ def _builtin(
     pair = new_authority(mesh, now_s, lifetime_s, uri=f"spiffe://{mesh}", bits=bits)
     named = {cert_secret(mesh, backend.name): pair.certificate, key_secret(mesh, backend.name): pair.key}
     return [_document("Secret", name, data, mesh) for name, data in named.items()]
+
+
+def identity_authorities(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
+    """The absent authorities of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
+    for identity in reader.list("MeshIdentity", mesh):
+        bundled, names = bundled_of(identity), authority_secrets(identity)
+        if (
+            bundled is None
+            or bundled.ca is not None
+            or any(reader.get("Secret", mesh, each) for each in names)
+        ):
+            continue
+        try:
+            domain = trust_domain(identity, zone)
+        except TemplateError:
+            continue  # its status tells
+        name = f"authority of MeshIdentity {identity.display_name} of mesh {mesh}"
+        yield Need(name, mesh, partial(_generated, mesh, domain, names))
+
+
+def _generated(
+    mesh: str, domain: str, names: tuple[str, str], reader: Reader, now_s: float
+) -> list[Document]:
+    pair = new_authority(domain, now_s, TEN_YEARS_S, uri=f"spiffe://{domain}")
+    return [
+        {**_document("Secret", name, data, mesh), "labels": {MANAGED_BY: MANAGER, ORIGIN: "zone"}}
+        for name, data in zip(names, (pair.certificate, pair.key), strict=True)
+    ]
 
 
 def admin_authority(reader: Reader) -> Iterator[Need]:

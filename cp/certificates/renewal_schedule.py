@@ -61,17 +61,20 @@ class RenewalSchedule:
         self._pushed = 0
 
     @property
-    def meshes(self) -> frozenset[str]:
-        """The meshes that have entries."""
+    def issuers(self) -> frozenset[str]:
+        """The issuers (`Identity.issuer`) that have entries."""
         return frozenset(self._entries)
 
-    def signer(self, mesh: str) -> Signer | None:
-        return self._signers.get(mesh)
+    def signer(self, issuer: str) -> Signer | None:
+        return self._signers.get(issuer)
+
+    def entries(self, issuer: str) -> list[Entry]:
+        return list(self._entries.get(issuer, ()))
 
     def open(self, identity: Identity) -> Entry:
         """Add a connected proxy."""
         entry = Entry(identity)
-        self._entries.setdefault(identity.mesh, {})[entry] = None
+        self._entries.setdefault(identity.issuer, {})[entry] = None
         self._queue.add(entry)
         return entry
 
@@ -79,19 +82,19 @@ class RenewalSchedule:
         """Remove a proxy that left, or needs another identity. Idempotent."""
         entry.open = False
         self._queue.remove(entry)
-        of_mesh = self._entries.get(entry.identity.mesh, {})
-        of_mesh.pop(entry, None)
-        if not of_mesh:
-            self._entries.pop(entry.identity.mesh, None)
-            self._signers.pop(entry.identity.mesh, None)
+        of_issuer = self._entries.get(entry.identity.issuer, {})
+        of_issuer.pop(entry, None)
+        if not of_issuer:
+            self._entries.pop(entry.identity.issuer, None)
+            self._signers.pop(entry.identity.issuer, None)
 
-    def set_signer(self, mesh: str, signer: Signer | None) -> None:
-        """Set the signer of a mesh. While there is none, issued certificates stay in use."""
+    def set_signer(self, issuer: str, signer: Signer | None) -> None:
+        """Set the signer of an issuer. While there is none, issued certificates stay in use."""
         if signer is None:
-            self._signers.pop(mesh, None)
+            self._signers.pop(issuer, None)
             return
-        self._signers[mesh] = signer
-        for entry in self._entries.get(mesh, ()):
+        self._signers[issuer] = signer
+        for entry in self._entries.get(issuer, ()):
             if entry.waits or entry.signer != signer:
                 entry.waits = False
                 self._queue.add(entry)
@@ -103,7 +106,7 @@ class RenewalSchedule:
             if entry.open and entry.renew_s <= now_s:
                 self._queue.add(entry)
         for entry in self._queue.take(clock_s):
-            signer = self._signers.get(entry.identity.mesh)
+            signer = self._signers.get(entry.identity.issuer)
             if signer is None:
                 entry.waits = True
                 self._queue.done(entry)

@@ -69,7 +69,8 @@ class Authority:
         if len(pair.certificate) > CERTIFICATES_BYTES_MAX:
             raise NoAuthority(f"the certificate chain is longer than {CERTIFICATES_BYTES_MAX} bytes of PEM")
         try:
-            self.certificate = x509.load_pem_x509_certificates(pair.certificate)[0]
+            chain = x509.load_pem_x509_certificates(pair.certificate)
+            self.certificate = chain[0]
             certified = self.certificate.public_key()
             key = load_private_key(pair.key)
         except (ValueError, UnsupportedAlgorithm) as error:
@@ -83,6 +84,12 @@ class Authority:
         self.slow = isinstance(key, rsa.RSAPrivateKey) and key.key_size > RSA_BITS_FAST_MAX
         # What peers trust: the whole given chain.
         self.roots = pair.certificate
+        self.is_self_signed = self.certificate.subject == self.certificate.issuer
+        # Sent with each leaf, for peers that only know the root.
+        self._intermediates = b"".join(
+            each.public_bytes(_PEM) for each in chain if each.subject != each.issuer
+        )
+        self._key_id = key_id(self.certificate)
 
     @property
     def not_after_s(self) -> float:
@@ -104,18 +111,20 @@ class Authority:
             names.append(x509.DNSName(dns))
         begin, end = now_s - SKEW_S, min(now_s + lifetime_s, self.not_after_s)
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        certificate = (
+        builder = (
             certificate_builder(x509.Name([]), self.certificate.subject, private.public_key(), begin, end)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(key_usage("digital_signature", "key_encipherment"), critical=True)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
             # Critical, as there is no subject (RFC 5280, 4.2.1.6).
             .add_extension(x509.SubjectAlternativeName(names), critical=True)
-            .sign(self._key, hashes.SHA256())
         )
-        return Leaf(
-            Pair(certificate.public_bytes(_PEM), private_pem(private, is_traditional=True)), begin, end
-        )
+        if self._key_id:  # while two authorities of one name are trusted, peers find the issuer by this
+            builder = builder.add_extension(
+                x509.AuthorityKeyIdentifier(self._key_id, None, None), critical=False
+            )
+        chain = builder.sign(self._key, hashes.SHA256()).public_bytes(_PEM) + self._intermediates
+        return Leaf(Pair(chain, private_pem(private, is_traditional=True)), begin, end)
 
 
 def new_authority(
@@ -193,6 +202,19 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
+
+
+def has_root(chain: bytes) -> bool:
+    """Whether a chain (PEM) has a self-signed certificate. Raises ValueError if it has none at all."""
+    return any(each.subject == each.issuer for each in x509.load_pem_x509_certificates(chain))
+
+
+def key_id(certificate: x509.Certificate) -> bytes:
+    """The subject key identifier; b"" without one."""
+    try:
+        return certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+    except (x509.ExtensionNotFound, ValueError):
+        return b""
 
 
 def new_key(key: KeyType, bits: int = RSA_BITS) -> PrivateKey:

@@ -14,7 +14,7 @@ from typing import Any
 
 from cp.auth import tokens
 from cp.auth.users import ADMIN, ADMIN_GROUP
-from cp.certificates.provisioned_authorities import admin_authority, builtin_authority
+from cp.certificates.provisioned_authorities import admin_authority, builtin_authority, identity_authorities
 from cp.reconciliation.provisioning import Absent, Need
 from cp.settings.federation import is_federated, signs_dataplane_tokens
 from cp.settings.schema import Config
@@ -42,6 +42,8 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
                 yield from _signing_key(tokens.of_dataplanes(mesh), reader)
             yield from builtin_authority(reader, mesh)
             yield from external_roots(reader, mesh)
+        if mesh and config.mode == "zone":
+            yield from identity_authorities(reader, mesh, config.multizone.zone.name)
 
     return absent
 

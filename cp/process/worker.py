@@ -27,6 +27,7 @@ from cp.certificates.server_tls import api_context, server_context
 from cp.controllers.config_audit import Auditor
 from cp.controllers.generators.controller import generate as keep_generating
 from cp.controllers.host_addresses import look_up_hosts
+from cp.controllers.identities import reconcile_identities
 from cp.controllers.initial_resources import provided_by
 from cp.controllers.mtls_rollout import roll_out_mtls
 from cp.dp_server.server import Proxies
@@ -40,6 +41,7 @@ from cp.metrics import Metrics
 from cp.monitoring.server import MonitoringAssignments
 from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
 from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
+from cp.proxy_lifecycle.applied_steps import note_applied_steps
 from cp.proxy_lifecycle.connections import Connections
 from cp.proxy_lifecycle.removal import remove_departed
 from cp.reconciliation.provisioning import Provisioner
@@ -184,6 +186,7 @@ class Worker:
             self.background.keep(
                 "mTLS rollouts", partial(roll_out_mtls, config.raft.node_id, store, live, self._is_quiet)
             )
+            self.background.keep("identities", partial(reconcile_identities, config, store, live))
             self.background.keep("host names", partial(look_up_hosts, config.raft.node_id, store, live))
             self.background.keep("clean-up", partial(remove_departed, config, store, live))
             zone_side = ZoneSide(config, store, live, resources, self.context.instance)
@@ -256,6 +259,10 @@ class Worker:
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")
         await proxies.start(opened)
+        noting = partial(
+            note_applied_steps, self.live, self.connections, source.when_derived, issuer.is_current
+        )
+        self.background.keep("steps of transitions", noting)
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name
             auditor = Auditor(source, self.connections, zone, self.metrics, interval_s)

@@ -31,6 +31,7 @@ class Connection:
     """One stream. since_ms: Unix milliseconds. resources_sent, removed: totals since it was opened.
 
     acknowledged_s: Unix seconds of the last ACK, 0 before the first. rejected: number of resources currently rejected.
+    applied_steps: see applied_steps.py.
     """
 
     stream: Stream
@@ -40,6 +41,7 @@ class Connection:
     responses: int = 0
     acknowledged_s: float = 0.0
     rejected: int = 0
+    applied_steps: tuple[str, ...] = ()
 
     def document(self) -> dict[str, Any]:
         status, node = self.stream.status, self.stream.node
@@ -135,8 +137,12 @@ class Connections:
         if isinstance(effect, Acked | Nacked):
             self._note(stream.node.id, connection)
         if isinstance(effect, Acked) and effect.type_url == SECRET and _was_running(stream):
-            self._urgent[stream.node.id] = None
-            self.urgent.set()
+            self.report_soon(stream.node.id)
+
+    def report_soon(self, node_id: str) -> None:
+        """Have the status of a connected node reported without waiting for the interval."""
+        self._urgent[node_id] = None
+        self.urgent.set()
 
     def _note(self, node_id: str, connection: Connection) -> None:
         """Record that the status of a stream has changed."""
@@ -144,8 +150,7 @@ class Connections:
         rejected = sum(len(of_type.rejections) for of_type in connection.stream.status.types.values())
         if rejected != connection.rejected:
             connection.rejected = rejected
-            self._urgent[node_id] = None
-            self.urgent.set()
+            self.report_soon(node_id)
 
     def stream_closed(self, stream: Stream) -> None:
         connection = self._open.pop(stream.id, None)

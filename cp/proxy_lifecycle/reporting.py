@@ -14,6 +14,8 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from cp.certificates.issuer import Issued
 from cp.proxy_lifecycle.connections import Connection, Connections
 from cp.proxy_lifecycle.presence import stream_status
@@ -74,4 +76,5 @@ class Reporter:
             last_certificate_regeneration=rfc3339(int(issued.at_s * 1000)),
             certificate_expiration_time=rfc3339(int(issued.expires_s * 1000)),
         )
-        return Report(stream_status(connection.stream.status, self._wall_time()), certificate)
+        status = stream_status(connection.stream.status, self._wall_time())
+        return Report(replace(status, applied_steps=connection.applied_steps), certificate)

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from cp.certificates.authorities import enabled
 from cp.problems import Problem
 from cp.proxy_lifecycle.node_identity import NodeIdentity
 from cp.proxy_lifecycle.presence import (
@@ -48,6 +49,8 @@ from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.reconciler import Missing, Reconciler
 from mesh.documents.codec import encode_value
 from mesh.kinds.observability.insights import DiscoverySubscription, DiscoverySubscriptionStatus, MtlsInsight
+from mesh.naming import kri_of
+from mesh.proxies.identity import identity_for, is_in_use
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -143,7 +146,9 @@ class ServedProxies:
 
     def report(self, registration: Registration, report: Report) -> None:
         """Record a new status of a stream."""
-        registration.report = report
+        before, registration.report = registration.report, report
+        if before is not None and before.status.applied_steps != report.status.applied_steps:
+            self.reconciler.reset_backoff(registration.proxy.key)  # a command waits for it
         self.reconciler.enqueue(registration.proxy.key)
 
     def changed(self, view: View, keys: Iterable[ResourceKey], commit: Commit | None) -> None:
@@ -339,19 +344,24 @@ def _with_report(spec: Any, registration: Registration, view: View) -> Any:
         spec = reported(spec, report.status)
     if registration.proxy.kind != "Dataplane":
         return spec
-    mtls = _certificate(spec.mtls, report.issued, view.get("Mesh", "", registration.proxy.mesh))
+    mtls = _certificate(spec.mtls, report.issued, view, registration.proxy.key)
     return spec if mtls == spec.mtls else replace(spec, mtls=mtls)
 
 
 def _certificate(
-    recorded: MtlsInsight | None, issued: MtlsInsight | None, mesh: Resource | None
+    recorded: MtlsInsight | None, issued: MtlsInsight | None, view: View, key: ResourceKey
 ) -> MtlsInsight | None:
     """The certificate data for a proxy's insight. recorded: that in the insight now."""
-    if mesh is None or mesh.spec.enabled_ca is None:
+    dataplane, backend = view.get(*key), enabled(view, key.mesh)
+    identity = identity_for(view, dataplane) if dataplane is not None else None
+    if identity is None and backend is None:
         return None
+    if identity is not None and is_in_use(identity) and identity.spec.provider.type == "Spire":
+        return MtlsInsight(issued_backend=kri_of(identity))  # only the agent knows the certificate
     if issued is None:
         return recorded  # it was not issued yet, or on another worker
-    return certified(recorded, issued, [each.name for each in mesh.spec.mtls.backends])
+    trusted = [kri_of(each) for each in view.list("MeshTrust", key.mesh)]
+    return certified(recorded, issued, [backend.name, *trusted] if backend is not None else trusted)
 
 
 def refusal(problem: Problem) -> str:

@@ -36,7 +36,7 @@ RESYNC_S = 60.0
 # From this pause on, failures are logged as warnings: they do not seem to pass by themselves.
 WARN_PAUSE_S = 10.0
 # Kinds whose changes may make something absent, with the mesh concerned if it is not their own.
-_DECISIVE = frozenset({"Mesh", "Secret", "GlobalSecret", *TYPE_OF_KIND})
+_DECISIVE = frozenset({"Mesh", "MeshIdentity", "Secret", "GlobalSecret", *TYPE_OF_KIND})
 _OF_ALL_MESHES = frozenset({"GlobalSecret", *TYPE_OF_KIND})
 # Another replica was first, or the mesh is gone.
 _OVERTAKEN = frozenset({400, 404, 409, 412})

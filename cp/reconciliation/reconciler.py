@@ -139,6 +139,10 @@ class Reconciler:
             self._timer_of[key] = at
             heapq.heappush(self._timers, (at, next(self._numbers), key))
 
+    def reset_backoff(self, key: ResourceKey) -> None:
+        """Forget the recent writes of a key: the next one is progress, not a disagreement."""
+        self._recent.pop(key, None)
+
     # --- what to submit -------------------------------------------------------------------
 
     def step(self, view: View, now: float) -> list[Attempt]:

@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from cp.write.lost_identities import advice
+from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.view import View
 
 if TYPE_CHECKING:
@@ -24,11 +26,15 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
     the whole transaction, so that one may enable mTLS and allow traffic."""
     for result in results:
         mesh = result.key.name if result.key.kind == "Mesh" else result.key.mesh
-        may_deny = result.resource is not None if result.key.kind == "Mesh" else result.key.kind == PERMISSION
+        may_deny = (
+            result.resource is not None
+            if result.key.kind in ("Mesh", "MeshIdentity")
+            else result.key.kind == PERMISSION
+        )
+        added = list(advice(result.resource, after)) if result.resource is not None else []
         if may_deny and denies_everything(mesh, after):
-            yield replace(result, warnings=(*result.warnings, warning(mesh)))
-        else:
-            yield result
+            added.append(warning(mesh))
+        yield replace(result, warnings=(*result.warnings, *added)) if added else result
 
 
 def warning(mesh: str) -> str:
@@ -50,6 +56,4 @@ def allow_all(mesh: str) -> str:
 
 def denies_everything(mesh: str, view: View) -> bool:
     """Whether the mesh has mTLS, and nothing that allows traffic."""
-    resource = view.get("Mesh", "", mesh)
-    mtls = resource.spec.mtls if resource is not None else None
-    return mtls is not None and bool(mtls.enabled_backend) and not view.list(PERMISSION, mesh)
+    return (has_mesh_ca(view, mesh) or has_issuing_identity(view, mesh)) and not view.list(PERMISSION, mesh)

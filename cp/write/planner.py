@@ -30,6 +30,13 @@ from cp.write.checks import (
     expect_mesh,
     precondition_failed,
 )
+from cp.write.lost_identities import (
+    Unidentified,
+    identity_warnings,
+    may_matter,
+    plain_text_faults,
+    without_identity,
+)
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order, located
 from cp.write.provided_authorities import authority_faults
 from kds.link_status import REMOVAL
@@ -77,6 +84,7 @@ class Plan:
         self._guarded: set[Guard] = set()
         self.writes: list[Write] = []
         self.results: list[Result] = []
+        self.unidentified: list[Unidentified] = []
         self.expected: dict[int, ResourceKey] = {}
         self._view = base
         self._changed: list[Change] = []  # not yet in the view: most plans end before it is read
@@ -148,6 +156,7 @@ def plan(
             raise (
                 located(problem, position, operations[position]) if len(operations) > 1 else problem
             ) from None
+    planner.check_identities()
     for mesh, key in (signing_keys or {}).items():
         planner.add_signing_key(mesh, key)
     return made
@@ -213,6 +222,21 @@ class _Planner:
             return
         if faults := list(authority_faults(mesh, self._plan.view)):
             raise not_valid(f"Could not {'create' if result.created else 'update'} a resource", faults)
+
+    def check_identities(self) -> None:
+        """Refuse a transaction that leads to plain text by omission; note which proxies it leaves without identity."""
+        made = self._plan
+        written = [result.key for result in made.results if may_matter(self._base, result.key)]
+        if not written:
+            return
+        on_global = self._control_plane.mode == "global"
+        made.unidentified = without_identity(self._base, made.view, written, on_global=on_global)
+        if faults := list(plain_text_faults(self._base, made.view, made.unidentified, on_global=on_global)):
+            raise not_valid(PROCESS, faults)
+        warnings = identity_warnings(made.unidentified)
+        made.results = [
+            replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in made.results
+        ]
 
     def _check_accepted(self, admitted: AdmissionResult, resource: Resource) -> None:
         """Raise Problem for faults found by admission, forbidden files in a Mesh, and what Envoy would refuse."""

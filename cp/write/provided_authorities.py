@@ -50,7 +50,7 @@ def authority_faults(mesh: Resource, reader: Reader) -> Iterator[FieldError]:
             yield from (FieldError(f"{path}.{part}", str(missing)) for part in ("cert", "key"))
             continue
         if certificate is not None and key is not None:
-            yield from _pair_faults(f"{path}.cert", certificate, key)
+            yield from pair_faults(f"{path}.cert", certificate, key)
 
 
 def _roots_faults(path: str, reader: Reader, mesh: str, source: DataSource) -> Iterator[FieldError]:
@@ -86,7 +86,8 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
     return value
 
 
-def _pair_faults(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
+def pair_faults(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
+    """Why a certificate chain and a key, both PEM, are no authority."""
     if len(certificate) > CERTIFICATES_BYTES_MAX:
         yield FieldError(path, f"has to be PEM of at most {CERTIFICATES_BYTES_MAX} bytes")
         return

@@ -98,6 +98,7 @@ def admit_document(
         if faults or own
         else (
             *warnings(resource),
+            *kuma_lines.edit_warnings(resource, previous),
             *kuma_lines.warnings(document, resource, line),
             *(removed_forms.warnings(decoded) if line == "3.0" else ()),
             *without_effect(resource),

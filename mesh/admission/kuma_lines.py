@@ -15,12 +15,14 @@ from mesh.errors import FieldError
 from mesh.formats.dns_names import label_1035_faults
 from mesh.kinds.mesh import KumaLine, Mesh
 from mesh.kinds.observability.meshmetric import MeshMetric
+from mesh.kinds.security.meshidentity import SpiffeId
 from mesh.kinds.traffic.meshpassthrough import MeshPassthrough
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
 WITHOUT_EFFECT = "unknown field: it has no effect; check its name and its indentation"
+_SECOND_IDENTITY = "move to a second MeshIdentity with `raftmesh mesh migrate-identity --from NAME -f FILE`"
 _PREFIXES = ("kuma.io/", "k8s.kuma.io/")
 _OF_USERS = frozenset({"kuma.io/workload", "kuma.io/kds-sync", "kuma.io/effect"})
 _OF_CONTROL_PLANE = frozenset(
@@ -66,6 +68,29 @@ def faults(
         yield from (FieldError("name", fault) for fault in label_1035_faults(resource.name))
     if isinstance(resource.spec, MeshPassthrough):
         yield from _domains_without_port(resource.spec)
+    for path in _changed_templates(resource, previous):
+        yield FieldError(path, f"cannot be changed; {_SECOND_IDENTITY}")
+
+
+def _changed_templates(resource: Resource, previous: Resource | None) -> Iterator[str]:
+    """The parts of a MeshIdentity's SPIFFE ID that a write changes."""
+    if resource.kind == "MeshIdentity" and previous is not None:
+        old, new = (each.spec.spiffe_id or SpiffeId() for each in (previous, resource))
+        if old.trust_domain != new.trust_domain:
+            yield "spec.spiffeID.trustDomain"
+        if old.path != new.path:
+            yield "spec.spiffeID.path"
+
+
+def edit_warnings(resource: Resource, previous: Resource | None) -> Iterator[str]:
+    """Changes that only the older line accepts."""
+    for path in _changed_templates(resource, previous):
+        effect = (
+            "requests may fail until all proxies know the new IDs"
+            if path.endswith("path")
+            else "has no effect once status.trustDomain is set"
+        )
+        yield f"{path}: {effect}; {_SECOND_IDENTITY}"
 
 
 def _domains_without_port(passthrough: MeshPassthrough) -> Iterator[FieldError]:

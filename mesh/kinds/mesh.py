@@ -13,6 +13,7 @@ from mesh.kinds.base import Duration, Kds, Kind, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import DataSource
 from mesh.kinds.mesh_backends import Conf, Logging, Metrics, Tracing
+from mesh.kinds.security.transition import is_trusted
 from mesh.limits import CERTIFICATES_BYTES_MAX, KEY_BYTES_MAX, MESH_NAME_CHARS_MAX, NEW_RSA_BITS_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -185,7 +186,9 @@ def validate(resource: Resource, reader: Reader) -> Errors:
     if mesh.zone_egress and (mesh.mtls is None or not mesh.mtls.enabled_backend):
         yield FieldError("mtls", "has to be set when zoneEgress enabled")
     previous = reader.get("Mesh", "", resource.name)
-    if previous is not None:
+    if previous is not None and not (
+        mesh.mtls and is_trusted(reader, resource.name, mesh.mtls.enabled_backend)
+    ):
         yield from _ca_change(previous.spec, mesh)
 
 

@@ -19,7 +19,6 @@ EXCEPTIONS = tuple(("backends", each) for each in EXTERNAL_TYPES)
 
 _LEGACY = "Kuma only uses it with {0}, which was removed; use {1}"
 _EXTENSION = "raftmesh has no extensions"
-_IDENTITIES = "certificates of a MeshIdentity are not issued yet; enable mTLS in the Mesh instead"
 
 FIELDS: Mapping[str, Mapping[str, str]] = MappingProxyType(
     {
@@ -42,11 +41,11 @@ FIELDS: Mapping[str, Mapping[str, str]] = MappingProxyType(
             ),
             "conf.listeners[].tls.options": "there are no options",
         },
-        "MeshIdentity": {"": _IDENTITIES},
+        "MeshIdentity": {"provider.extension": _EXTENSION},
         "MeshOpenTelemetryBackend": {
             "env": "only runners of Kuma use the environment of their host, and only for collectors with gRPC"
         },
-        "MeshTrust": {"": f"it is only used together with a MeshIdentity: {_IDENTITIES}"},
+        "MeshTrust": {"origin": "the control plane writes status.origin"},
         "ZoneIngress": {
             "availableServices[].externalService": _LEGACY.format("ExternalService", "MeshExternalService")
         },

@@ -6,24 +6,37 @@ status is ready: before, it has no certificates.
 
 from __future__ import annotations
 
+import re
+
 from mesh.formats import go_templates
+from mesh.formats.go_templates import TemplateError
+from mesh.kinds.security.meshidentity import is_trust_domain
 from mesh.reader import Reader
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, Resource
 
 TRUST_DOMAIN = "{{ .Mesh }}.{{ .Zone }}.mesh.local"
 PATH = "/workload/{{ .Workload }}"
 SERVICE_ACCOUNT = "k8s.kuma.io/service-account"
+# SPIFFE-ID.md, 2.2 and 2.3.
+_PATH = re.compile(r"(/(?!\.\.?(/|$))[a-zA-Z0-9._-]+)+")
+ID_CHARS_MAX = 2048
 
 
 def identity_for(reader: Reader, dataplane: Resource) -> Resource | None:
-    """The MeshIdentity that selects a proxy by the most labels; among equals the first by name."""
+    """The first MeshIdentity that selects a proxy and is in use; without one, the first that has a provider."""
+    found = [each for each in selecting(reader, dataplane) if each.spec.provider is not None]
+    return next(filter(is_in_use, found), found[0] if found else None)
+
+
+def selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
+    """The MeshIdentities that select a proxy: those with the most labels first, then by name."""
     found = [
         (-len(labels), identity.name, identity)
         for identity in reader.list("MeshIdentity", dataplane.mesh)
         if (labels := _selector(identity)) is not None
         and all(dataplane.labels.get(key) == value for key, value in labels.items())
     ]
-    return min(found, key=lambda candidate: candidate[:2])[2] if found else None
+    return [identity for *_, identity in sorted(found, key=lambda candidate: candidate[:2])]
 
 
 def _selector(identity: Resource) -> dict[str, str] | None:
@@ -37,11 +50,29 @@ def is_ready(identity: Resource) -> bool:
     return any(found.type == "Ready" and found.status == "True" for found in conditions)
 
 
+def is_in_use(identity: Resource) -> bool:
+    """Whether an identity is or was ready. If its authority fails later, its proxies keep their certificates."""
+    was_ready = identity.status is not None and bool(identity.status.trust_domain)
+    return identity.spec.provider is not None and (was_ready or is_ready(identity))
+
+
+def announced_ids(reader: Reader, dataplane: Resource, zone: str) -> tuple[str, ...]:
+    """The SPIFFE IDs that a proxy may present, sorted. An identity without provider only adds its ID here, so that
+    clients know it before the proxy changes to it."""
+    found = (each for each in selecting(reader, dataplane) if each.spec.provider is None or is_in_use(each))
+    return tuple(sorted({valid_id(each, dataplane, zone) for each in found} - {""}))
+
+
 def trust_domain(identity: Resource, zone: str) -> str:
     """The trust domain of an identity, for the zone that wrote it, else `zone`. Raises TemplateError."""
+    if identity.status is not None and identity.status.trust_domain:
+        return str(identity.status.trust_domain)
     template = identity.spec.spiffe_id.trust_domain if identity.spec.spiffe_id else None
     fields = {"Mesh": identity.mesh, "Zone": identity.zone or zone}
-    return go_templates.parse(template or TRUST_DOMAIN).render(fields, identity.labels)
+    domain = go_templates.parse(template or TRUST_DOMAIN).render(fields, identity.labels)
+    if not is_trust_domain(domain):
+        raise TemplateError(f"{domain[:300]!r} is not a trust domain; change spec.spiffeID.trustDomain")
+    return domain
 
 
 def spiffe_id(identity: Resource, dataplane: Resource, zone: str) -> str:
@@ -55,5 +86,25 @@ def spiffe_id(identity: Resource, dataplane: Resource, zone: str) -> str:
         "Namespace": labels.get(K8S_NAMESPACE, ""),
         "ServiceAccount": labels.get(SERVICE_ACCOUNT, ""),
         "Workload": labels.get(WORKLOAD, ""),
+        "Service": next(iter(services_of(dataplane)), ""),
     }
-    return f"spiffe://{fields['TrustDomain']}{go_templates.parse(template or PATH).render(fields, labels)}"
+    path = go_templates.parse(template or PATH).render(fields, labels)
+    found = f"spiffe://{fields['TrustDomain']}{path}"
+    if len(found) > ID_CHARS_MAX or not _PATH.fullmatch(path):
+        lacks_label = WORKLOAD not in labels and ".Workload" in (template or PATH)
+        remedy = f"give the Dataplane the label {WORKLOAD}" if lacks_label else "change spec.spiffeID.path"
+        raise TemplateError(f"{path[:300]!r} is not the path of a SPIFFE ID; {remedy}")
+    return found
+
+
+def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:
+    """The same; "" if there is none."""
+    try:
+        return spiffe_id(identity, dataplane, zone)
+    except TemplateError:
+        return ""
+
+
+def services_of(dataplane: Resource) -> tuple[str, ...]:
+    """The names of a proxy in a certificate of `Mesh.mtls`: its services, sorted; without any, its workload."""
+    return dataplane.spec.services or tuple({dataplane.labels.get(WORKLOAD, "")} - {""})

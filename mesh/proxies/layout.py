@@ -6,10 +6,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from mesh import naming
-from mesh.formats.go_templates import TemplateError
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import item_of
-from mesh.proxies.identity import identity_for, is_ready, spiffe_id
+from mesh.proxies.identity import identity_for, is_in_use, valid_id
 from mesh.reader import Reader
 from mesh.resource import PROTOCOL_TAG, Resource
 
@@ -68,12 +67,7 @@ def _egress_destinations(reader: Reader, mesh: str) -> Iterator[tuple[Resource, 
 
 def _spiffe_id(reader: Reader, dataplane: Resource, zone: str) -> str:
     identity = identity_for(reader, dataplane)
-    if identity is None or not is_ready(identity):
-        return ""
-    try:
-        return spiffe_id(identity, dataplane, zone)
-    except TemplateError:
-        return ""  # the proxy lacks a label of the template, so it has no identity
+    return valid_id(identity, dataplane, zone) if identity is not None and is_in_use(identity) else ""
 
 
 def _destinations(reached: Iterable[tuple[Resource, Any]]) -> list[Json]:

@@ -21,6 +21,7 @@ from typing import Protocol
 
 from mesh.kinds.mesh import Mesh
 from mesh.kinds.security.secrets import ConfigSpec
+from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -77,6 +78,9 @@ def first_record(reader: Reader, previous: Resource, mesh: Resource) -> Resource
     """
     step = next_step(target(previous.spec), mesh.spec)
     name = record_name(mesh.name)
-    if step is None or reader.get("Config", "", name) is not None or not reader.list("Dataplane", mesh.name):
+    if step is None or reader.get("Config", "", name) is not None:
+        return None
+    proxies = filter(needs_identity, reader.list("Dataplane", mesh.name))
+    if all(intended_identity(reader, each) for each in proxies):
         return None
     return Resource("Config", "", name, spec=ConfigSpec(config=str(step)))

@@ -4,6 +4,4 @@ and passes makes its suite fail until it is taken off."""
 from __future__ import annotations
 
 # suite -> case -> reason
-KNOWN_FAILURES: dict[str, dict[str, str]] = {
-    "answers": {"03-identity-some": "MeshIdentity has no effect yet"},
-}
+KNOWN_FAILURES: dict[str, dict[str, str]] = {}

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from tests.identity.documents import root
 from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh_service
 
 Json = dict[str, Any]
@@ -139,7 +140,7 @@ def zone_proxies() -> World:
 def _identities(mesh: str) -> list[Json]:
     ready = [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]
     selector: Json = {"dataplane": {"matchLabels": {}}}
-    bundle = {"type": "Pem", "pem": {"value": "CA"}}
+    bundle = {"type": "Pem", "pem": {"value": root().certificate.decode()}}
     return [
         {
             "type": "MeshIdentity",

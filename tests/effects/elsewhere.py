@@ -12,6 +12,9 @@ _GENERATED = "tests/cp/controllers/generators/test_core.py::"
 _GATEWAY = "tests/xds/envoy/resources/gateway/test_gateway.py::"
 _MEMBERS = "tests/mesh/kinds/proxies/test_dataplane_membership.py::"
 _CHECKS = "tests/xds/envoy/observability/test_health_checks.py::test_a_probe_sets_how_it_is_checked"
+_STATUS = "tests/cp/controllers/test_identity_status.py::"
+_BUNDLED = "tests/cp/certificates/test_bundled.py::"
+_SPIFFE = "tests/xds/envoy/identity/test_spiffe.py::"
 _TARGETS = f"{_ROLES}test_the_target_of_a_policy"
 
 # Kind -> test -> fields.
@@ -55,6 +58,34 @@ _SHOWN: dict[str, dict[str, str]] = {
     },
     "MeshGateway": {
         f"{_GATEWAY}test_tls_may_end_at_the_gateway": "conf.listeners[].tls.mode",
+    },
+    "MeshIdentity": {
+        "tests/mesh/proxies/test_identity.py::test_the_most_labels_win": "selector.dataplane.matchLabels",
+        "tests/mesh/proxies/test_identity.py::test_own_templates": "spiffeID.trustDomain spiffeID.path",
+        f"{_STATUS}test_a_generated_authority_is_trusted_until_its_identity_is_deleted": (
+            "provider.bundled.autogenerate.enabled"
+        ),
+        f"{_STATUS}test_ready_without_a_trust": "provider.type provider.bundled.meshTrustCreation",
+        f"{_STATUS}test_why_it_is_not_ready": "provider.bundled.insecureAllowSelfSigned",
+        f"{_BUNDLED}test_the_lifetime_of_certificates": "provider.bundled.certificateParameters.expiry",
+        f"{_BUNDLED}test_each_source": " ".join(
+            f"provider.bundled.ca.{part}.{field}"
+            for part in ("certificate", "privateKey")
+            for field in (
+                "type",
+                "file.path",
+                "secretRef.kind",
+                "secretRef.name",
+                "envVar.name",
+                "insecureInline.value",
+            )
+        ),
+        f"{_SPIFFE}test_envoy_asks_the_spire_agent": "provider.spire.agent.timeout",
+    },
+    "MeshTrust": {
+        f"{_SPIFFE}test_the_bundle_has_each_domain_with_its_own_authorities": (
+            "trustDomain caBundles[].type caBundles[].pem.value"
+        )
     },
     "MeshService": {
         f"{_GENERATED}test_a_service_by_hand_is_available_if_a_proxy_serves_all_its_ports": "state",

@@ -59,6 +59,15 @@ class DryRuns:
             "index": view.index,
             "results": list(self._results(request, view, made, changes)),
         }
+        if unidentified := [
+            {"mesh": proxy.mesh, "name": proxy.name, "plainText": gap.is_plain, "reason": gap.reason}
+            for proxy, gap, _ in made.unidentified
+            if may_see(request, context, KINDS[proxy.kind], proxy.key)
+        ]:
+            body |= {
+                "withoutIdentity": unidentified[:DRY_RUN_PROXIES_MAX],
+                "withoutIdentityTotal": len(unidentified),
+            }
         if with_proxies:
             body |= await self._proxies(
                 request, view, made.view, [change for change in changes if _differs(view, change)]

@@ -155,6 +155,7 @@ def options_from(args: argparse.Namespace) -> Options:
         readiness_port=args.readiness_port,
         access_log_bytes=max(args.access_log_size, 0) << 20,
         probe_port=args.application_probe_proxy_port,
+        spire_socket=args.spire_socket,
         metrics_cert_path=args.metrics_cert_path,
         metrics_key_path=args.metrics_key_path,
     )

@@ -31,6 +31,7 @@ VARIABLES = frozenset(
         "DATAPLANE_RUNTIME_TOKEN",
         "DATAPLANE_RUNTIME_TOKEN_PATH",
         "DATAPLANE_RUNTIME_WORK_DIR",
+        "DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH",
         "DATAPLANE_RUNTIME_METRICS_CERT_PATH",
         "DATAPLANE_RUNTIME_METRICS_KEY_PATH",
         "DATAPLANE_RUNTIME_TRANSPARENT_PROXY_CONFIG",
@@ -199,3 +200,8 @@ def _add_service_flags(parser: argparse.ArgumentParser) -> None:
         help="for scrapes with TLS",
     )
     add("--metrics-key-path", default=env("DATAPLANE_RUNTIME_METRICS_KEY_PATH"))
+    add(
+        "--spire-socket",
+        default=env("DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH"),
+        help="of the SPIRE agent, for a MeshIdentity of type Spire (default: /tmp/spire-agent/public/api.sock)",
+    )

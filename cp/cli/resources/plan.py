@@ -64,7 +64,12 @@ def dry_run(client: Client, operations: list[Operation]) -> Answer:
 
 def show(answer: Answer) -> None:
     """Print a plan, with colours on a terminal."""
-    for line in [*results_lines(answer["results"]), *proxy_lines(answer), *call_lines(answer)]:
+    for line in [
+        *results_lines(answer["results"]),
+        *proxy_lines(answer),
+        *identity_lines(answer),
+        *call_lines(answer),
+    ]:
         print(coloured(line))
 
 
@@ -88,6 +93,18 @@ def resource_lines(result: Mapping[str, Any]) -> Iterator[str]:
     if verb == "update":
         yield from (f"    {of_document(change)}" for change in result["changes"])
     yield from (f"    warning: {warning}" for warning in result.get("warnings") or ())
+
+
+def identity_lines(answer: Answer) -> Iterator[str]:
+    """The proxies that would be without identity."""
+    proxies, total = answer.get("withoutIdentity") or [], answer.get("withoutIdentityTotal", 0)
+    if total:
+        yield f"{total} {'proxy' if total == 1 else 'proxies'} would be without identity:"
+    for proxy in proxies:
+        effect = "plain text" if proxy["plainText"] else "no certificate"
+        yield f"    {proxy['mesh']}/{proxy['name']}: {effect}: {proxy['reason']}"
+    if total > len(proxies):
+        yield f"    and {total - len(proxies)} more"
 
 
 def proxy_lines(answer: Answer) -> Iterator[str]:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.proxies.coverage import has_mesh_ca
+from mesh.proxies.identity import services_of
 from mesh.resource import SERVICE_TAG, Resource
 from xds.engine import Context, derivation
-from xds.envoy.identity.spiffe import spiffe_of
+from xds.envoy.identity.spiffe import spiffe_ids_of
 from xds.envoy.inputs.endpoints import Selector, candidates
 
 Ports = tuple[int | str, ...]
@@ -58,13 +60,15 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     ready = gateway is not None or _serves([each for each in inbounds if each.is_ready], ports)
     tagged = [gateway] if gateway is not None else inbounds
     services = {(each.tags or {}).get(SERVICE_TAG, "") for each in tagged} - {""}
-    spiffe = spiffe_of(ctx, mesh, name, dataplane.zone)
+    spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
+    if spiffe_ids and not services and has_mesh_ca(ctx, mesh):  # it may still have a certificate of that CA
+        services = set(services_of(dataplane))
     online = is_online(ctx, mesh, name)
     return Behind(
         Count(int(online is True), int(ready and online is not False), 1),
         ready,
         tuple(services),
-        (spiffe.spiffe_id,) if spiffe is not None else (),
+        spiffe_ids,
     )
 
 

@@ -13,21 +13,21 @@ from mesh.formats.dns_names import is_1035_label
 from mesh.kinds.common import LabelSelector
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.services.meshservice import Identity, MeshService, Port, Selector
+from mesh.proxies.coverage import has_mesh_ca
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource
 from xds.engine import Context, derivation
-from xds.envoy.identity.spiffe import spiffe_of
+from xds.envoy.identity.spiffe import spiffe_ids_of
 
 MANAGER = "meshservice-generator"
 
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What one Dataplane contributes to a service. ready: at least one of its inbounds is ready. spiffe_id: "" without
-    a MeshIdentity."""
+    """What one Dataplane contributes to a service. ready: at least one of its inbounds is ready."""
 
     ports: tuple[Port, ...]
     ready: bool
-    spiffe_id: str = ""
+    spiffe_ids: tuple[str, ...] = ()
 
 
 @derivation
@@ -40,25 +40,19 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
     found = [offer(ctx, key.name, mesh, service) for key in ctx.lookup("dataplane_by_service", mesh, service)]
     if not any(found):
         selector = Selector(dataplane_labels=LabelSelector(match_labels={WORKLOAD: service}))
-        identities = identities if _has_mtls(ctx, mesh) else []
+        identities = identities if has_mesh_ca(ctx, mesh) else []
         labelled = ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, service)
         found = [offer(ctx, key.name, mesh, "") for key in labelled]
     offers = [each for each in found if each is not None]
     if not offers:
         return None
-    spiffe_ids = sorted({each.spiffe_id for each in offers} - {""})
+    spiffe_ids = sorted({value for each in offers for value in each.spiffe_ids})
     return MeshService(
         state="Available" if any(each.ready for each in offers) else "Unavailable",
         selector=selector,
         ports=offers[0].ports,
         identities=(*(Identity(type="SpiffeID", value=value) for value in spiffe_ids), *identities) or None,
     )
-
-
-def _has_mtls(ctx: Context, mesh: str) -> bool:
-    """Whether a mesh issues certificates with the names of services."""
-    resource = ctx.get("Mesh", "", mesh)
-    return resource is not None and resource.spec.enabled_ca is not None
 
 
 @derivation
@@ -81,9 +75,8 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
     ports = {inbound.port: _port(inbound) for inbound in inbounds}
     if not ports:
         return None
-    spiffe = spiffe_of(ctx, mesh, name, dataplane.zone)
-    spiffe_id = spiffe.spiffe_id if spiffe is not None else ""
-    return Offer(tuple(ports.values()), any(inbound.is_ready for inbound in inbounds), spiffe_id)
+    spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
+    return Offer(tuple(ports.values()), any(inbound.is_ready for inbound in inbounds), spiffe_ids)
 
 
 def _inbounds(dataplane: Resource, service: str) -> list[Inbound]:

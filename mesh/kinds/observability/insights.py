@@ -29,7 +29,10 @@ class RejectedResource(Model):
 
 
 class DiscoverySubscriptionStatus(Model):
-    """Statistics of one stream by xDS type, and the currently rejected resources."""
+    """Statistics of one stream by xDS type, and the currently rejected resources.
+
+    applied_steps: tokens of the steps of transitions that the proxy has applied (mesh/kinds/security/transition.py).
+    """
 
     last_update_time: str | None = None
     total: DiscoveryServiceStats | None = None
@@ -38,6 +41,7 @@ class DiscoverySubscriptionStatus(Model):
     lds: DiscoveryServiceStats | None = None
     rds: DiscoveryServiceStats | None = None
     rejections: tuple[RejectedResource, ...] = ()
+    applied_steps: tuple[str, ...] = ()
 
 
 class KumaDpVersion(Model):

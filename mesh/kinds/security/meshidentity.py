@@ -121,7 +121,10 @@ class MeshIdentity(Model):
 
 
 class MeshIdentityStatus(Model):
+    """trust_domain: as it was rendered when the identity first became ready; it does not change."""
+
     conditions: tuple[Condition, ...] = ()
+    trust_domain: str | None = None
 
 
 class Pem(Model):
@@ -151,6 +154,44 @@ class MeshTrustStatus(Model):
     origin: Origin | None = None
 
 
+MANAGER = "meshidentity"
+"""`kuma.io/managed-by` of the Secrets that were generated for an identity."""
+
+
+def bundled_of(identity: Resource) -> Bundled | None:
+    """The settings of the provider, if that is `Bundled`."""
+    provider: Provider | None = identity.spec.provider
+    return (provider.bundled or Bundled()) if provider is not None and provider.type == "Bundled" else None
+
+
+def creates_trust(identity: Resource) -> bool:
+    """Whether each zone writes a MeshTrust with the authority of an identity."""
+    bundled = bundled_of(identity)
+    return bundled is not None and bundled.mesh_trust_creation != "Disabled"
+
+
+def generated_names(display_name: str) -> tuple[str, str]:
+    """The Secrets with the certificate and the key of an identity's generated authority, as Kuma names them."""
+    return f"{display_name}-root-ca", f"{display_name}-private-key"
+
+
+def authority_secrets(identity: Resource) -> tuple[str, str]:
+    """The Secrets with the certificate and the key of an identity's authority; "" for a part that is elsewhere."""
+    bundled = bundled_of(identity)
+    if bundled is None:
+        return "", ""
+    if bundled.ca is None:
+        return generated_names(identity.display_name)
+    sources = bundled.ca.certificate, bundled.ca.private_key
+    certificate, key = (each.secret_ref.name if each and each.secret_ref else "" for each in sources)
+    return certificate, key
+
+
+def origin_of(trust: Resource) -> str:
+    """The KRI of the MeshIdentity for which a zone wrote a MeshTrust; "" if a user did."""
+    return (trust.status and trust.status.origin and trust.status.origin.kri) or ""
+
+
 # An example proxy for checking the templates.
 _SAMPLE = {
     "Mesh": "mesh",
@@ -158,6 +199,8 @@ _SAMPLE = {
     "Namespace": "namespace",
     "ServiceAccount": "account",
     "Workload": "workload",
+    "Service": "service",
+    "TrustDomain": "domain",
     "ClusterDomain": "cluster",
 }
 # The document names of a source's settings and of the field in them that must not be empty, by type.

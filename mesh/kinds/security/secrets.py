@@ -9,6 +9,8 @@ from mesh.errors import FieldError
 from mesh.kinds import checks
 from mesh.kinds.base import Kds, KeyBytes, KeyMaterial, Kind, Model
 from mesh.kinds.checks import Errors
+from mesh.kinds.security.meshidentity import authority_secrets
+from mesh.kinds.security.transition import RECORD, parsed
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -35,10 +37,19 @@ class ConfigSpec(Model):
 def validate(resource: Resource, reader: Reader) -> Errors:
     if not checks.is_base64(resource.spec.data):
         yield FieldError("data", "has to be base64-encoded bytes")
+    elif (resource.kind, resource.name) == ("Secret", RECORD) and parsed(resource.spec.value()) is None:
+        yield FieldError(
+            "name", "is reserved for `raftmesh mesh migrate-identity` and `rotate-ca`; choose another"
+        )
 
 
 def in_use(secret: Resource, reader: Reader) -> Errors:
-    """Faults of deleting a Secret that holds the certificate authority of its mesh."""
+    """Faults of deleting a Secret that holds a certificate authority of its mesh."""
+    for identity in reader.list("MeshIdentity", secret.mesh):
+        if secret.name in authority_secrets(identity):
+            yield FieldError(
+                "name", f'holds the authority of MeshIdentity "{identity.display_name}"; delete that first'
+            )
     mesh = reader.get("Mesh", "", secret.mesh)
     backend = mesh.spec.enabled_ca if mesh is not None else None
     if backend is None or secret.name not in _secrets_of(secret.mesh, backend):

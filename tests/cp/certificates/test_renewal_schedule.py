@@ -138,4 +138,4 @@ def test_who_left_is_not_due(signer: Signer) -> None:
     schedule.issued(due(schedule, 0)[0], signer, leaf(0), 0)
     schedule.close(entry)
     schedule.close(entry)
-    assert due(schedule, 200) == [] and schedule.meshes == frozenset()
+    assert due(schedule, 200) == [] and schedule.issuers == frozenset()

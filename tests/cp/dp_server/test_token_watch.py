@@ -20,6 +20,7 @@ from cp.settings.loader import load
 from cp.view.live import LiveView
 from raftstore.service.in_memory import MemoryStore
 from tests.cp.api.resources.test_crud import dataplane
+from tests.identity.documents import identity, sidecar
 from tests.virtualtime import MEETINGS, run
 from tests.xds.fixtures import StaticSource, cluster
 from tests.xds.server.test_stream import Wire, first_request, settle
@@ -230,5 +231,24 @@ def test_whether_a_token_is_valid_for_any_proxy() -> None:
         for given, expected in ((token(), True), ("", False), ("x.y.z", False), (foreign, False)):
             assert world.admission.has_valid_token({"authorization": f"Bearer {given}"}) == expected
         assert World(RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE="none").admission.has_valid_token({})
+
+    run(work())
+
+
+@pytest.mark.parametrize(
+    ("label", "claim", "stays"), [("web", "", True), ("bank", "bank", True), ("bank", "", False)]
+)
+def test_a_token_of_one_service_gets_no_identity_of_another_workload(
+    label: str, claim: str, stays: bool
+) -> None:
+    async def work() -> None:
+        world = World()
+        world.put(sidecar("web") | {"name": "dp-1", "labels": {"kuma.io/workload": label}})
+        claims = dataplane_claims("", "default", {"kuma.io/service": ["web"]}, "") | {"Workload": claim}
+        wire = await world.connect(sign(PEM, "1", claims, NOW, 3600))
+        world.put(identity(spiffeID={"path": "/{{ .Service }}"}))
+        assert wire.ends == []
+        world.put(identity())
+        assert wire.ends == [] if stays else ended(wire, "--workload bank")
 
     run(work())

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 from typing import Any
 
+from tests.identity.documents import root
 from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service
 from xds.config_source import NodeInfo
 
@@ -239,7 +240,7 @@ def secret(name: str, text: str) -> Json:
     }
 
 
-PEM = "-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----\n"
+PEM = root().certificate.decode()
 KEY = "-----BEGIN PRIVATE KEY-----\nMA==\n-----END PRIVATE KEY-----\n"
 
 

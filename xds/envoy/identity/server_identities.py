@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
-from xds.envoy.identity.spiffe import spiffe_of
+from xds.envoy.identity.spiffe import spiffe_ids_of, spiffe_of
 from xds.envoy.inputs.endpoints import Selector, candidates, multi_zone_members, service_selector
 from xds.envoy.inputs.facts import Destination, Pairs, dataplane_facts, destination
 
@@ -49,7 +49,8 @@ def has_certificate(ctx: Context, mesh: str, name: str, zone: str) -> bool:
     insight = ctx.get("DataplaneInsight", mesh, name)
     if insight is not None and insight.spec.mtls is not None and insight.spec.mtls.issued_backend:
         return True
-    return spiffe_of(ctx, mesh, name, zone) is not None
+    spiffe = spiffe_of(ctx, mesh, name, zone)
+    return spiffe is not None and bool(spiffe.spiffe_id)
 
 
 @derivation
@@ -60,6 +61,18 @@ def service_certified(ctx: Context, mesh: str, service: str, zone: str) -> bool:
     if facts is not None and facts.tls_ready:
         return True
     return certified_behind(ctx, mesh, Selector(tags=((SERVICE_TAG, service),)), zone)
+
+
+@derivation
+def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, ...]:
+    """The SPIFFE IDs of the proxies of a service known by tags; in other zones, those of its MeshServices there."""
+    proxies = ctx.lookup("dataplane_by_service", mesh, service)
+    found = {each for key in proxies for each in spiffe_ids_of(ctx, mesh, key.name, zone)}
+    for key in ctx.lookup("by_display_name", "MeshService", mesh, service):
+        facts = destination(ctx, *key)
+        if facts is not None and facts.zone not in ("", zone):
+            found |= {value for kind, value in facts.identities if kind == "SpiffeID"}
+    return tuple(sorted(found))
 
 
 @derivation
@@ -84,10 +97,9 @@ def _identities_at(ctx: Context, mesh: str, name: str, selector: Selector, zone:
     inbounds = [inbound for inbound in facts.inbounds if set(selector.tags) <= set(inbound.tags)]
     if not inbounds:
         return ()
-    spiffe = spiffe_of(ctx, mesh, name, zone)
     services = {
         ("ServiceTag", service)
         for inbound in inbounds
         for service in ([inbound.service] if inbound.service else facts.services)
     }
-    return tuple(sorted(services | ({("SpiffeID", spiffe.spiffe_id)} if spiffe is not None else set())))
+    return tuple(sorted(services | {("SpiffeID", each) for each in spiffe_ids_of(ctx, mesh, name, zone)}))

@@ -1,73 +1,125 @@
-"""SPIFFE identities of proxies (MeshIdentity), and the trust domains that they accept (MeshTrust)."""
+"""SPIFFE identities of proxies (MeshIdentity), and the trust domains that they accept (MeshTrust).
+
+While a mesh has both a MeshTrust and `Mesh.mtls`, its own CA is one more trust domain, with the name of the mesh, and
+all its proxies verify their peers by the same bundle. So proxies with either sort of certificate reach each other.
+"""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import NamedTuple
 
 from mesh import naming
-from mesh.formats.go_templates import TemplateError
-from mesh.proxies.identity import identity_for, is_ready, spiffe_id, trust_domain
+from mesh.formats.pem import certificates_in
+from mesh.kinds.security.transition import transition_of
+from mesh.proxies.coverage import allows_plain_text
+from mesh.proxies.identity import announced_ids, identity_for, is_in_use, selecting, valid_id
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import named, serialized
-from xds.envoy.identity.tls import Security
+from xds.envoy.identity.tls import SPIRE_BUNDLE, Security, mesh_security
+from xds.envoy.inputs.cross_mesh_listeners import mesh_roots
+from xds.envoy.inputs.facts import mesh_facts
 from xds.envoy.inputs.identity_provider import SECRET_MESSAGE
 from xds.types import SECRET, Encoded
 
 VALIDATOR = "envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig"
+SPIRE_TIMEOUT = "1s"
 
 
 class Spiffe(NamedTuple):
-    """The identity of a proxy. kri, name: of its MeshIdentity. spire: whether a SPIRE agent issues the certificate."""
+    """The identity of a proxy. kri, name: of its MeshIdentity. spiffe_id: "" if it cannot get a certificate.
+    spire_timeout: for connections to the SPIRE agent that issues the certificate; "" if the control plane does."""
 
     kri: str
     name: str
-    trust_domain: str
     spiffe_id: str
+    spire_timeout: str = ""
 
 
 @derivation
 def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
-    """The identity of a Dataplane; None without one, or until it can be issued."""
+    """The identity of a Dataplane; None if `Mesh.mtls` decides. That also does until the identity is ready, if it is
+    enabled: otherwise the proxy waits for its certificate, and does not use plain text meanwhile."""
     dataplane = ctx.get("Dataplane", mesh, name)
-    identity = identity_for(ctx, dataplane) if dataplane is not None else None
-    if dataplane is None or identity is None or not is_ready(identity):
+    if dataplane is None:
         return None
-    try:
-        domain, own = trust_domain(identity, zone), spiffe_id(identity, dataplane, zone)
-    except TemplateError:
-        return None  # the identity's own status tells; without an id there is nothing to prove
-    return Spiffe(naming.kri_of(identity), identity.name, domain, own)
+    identity = identity_for(ctx, dataplane)
+    if identity is None and (announcing := selecting(ctx, dataplane)) and transition_of(ctx, mesh):
+        identity = announcing[0]  # a zone that catches up may have only a part of a step
+    if identity is None:
+        return None
+    if not is_in_use(identity):
+        settings = mesh_facts(ctx, mesh)
+        return None if settings and settings.ca else Spiffe(naming.kri_of(identity), identity.name, "")
+    own, provider, timeout = valid_id(identity, dataplane, zone), identity.spec.provider, ""
+    if provider.type == "Spire" and own:
+        timeout = (provider.spire and provider.spire.agent and provider.spire.agent.timeout) or SPIRE_TIMEOUT
+    return Spiffe(naming.kri_of(identity), identity.name, own, timeout)
 
 
 @derivation
-def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, str], ...]:
-    """(trust domain, PEM of its CAs) of a mesh, sorted by domain."""
-    found: dict[str, list[str]] = {}
+def spiffe_ids_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[str, ...]:
+    """The SPIFFE IDs by which clients accept a Dataplane as a server."""
+    dataplane = ctx.get("Dataplane", mesh, name)
+    return announced_ids(ctx, dataplane, zone) if dataplane is not None else ()
+
+
+@derivation
+def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
+    """(trust domain, PEM of its CAs) of a mesh, sorted by domain; none without a MeshTrust.
+
+    What is no certificate is left out: Envoy would refuse the whole bundle.
+    """
+    found: dict[str, list[bytes]] = {}
     for resource in ctx.list("MeshTrust", mesh):
-        pems = [bundle.pem.value for bundle in resource.spec.ca_bundles if bundle.pem is not None]
+        pems = [bundle.pem.value.encode() for bundle in resource.spec.ca_bundles if bundle.pem is not None]
         found.setdefault(resource.spec.trust_domain, []).extend(pems)
-    return tuple((domain, "\n".join(dict.fromkeys(found[domain]))) for domain in sorted(found))
+    if found and (roots := mesh_roots(ctx, mesh)):
+        found.setdefault(mesh, []).append(roots)
+    return tuple((domain, b"".join(certificates_in(*found[domain]))) for domain in sorted(found))
 
 
-def spiffe_security(found: Spiffe, domains: tuple[str, ...]) -> Security:
-    """The mTLS settings of a proxy with a SPIFFE identity: it accepts certificates of all trusted CAs."""
-    believed = dict.fromkeys((found.trust_domain, *domains))
+@derivation
+def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -> Security | None:
+    """The mTLS settings of a proxy with this identity, or else with the CA of its mesh; None for plain text."""
+    settings = mesh_facts(ctx, mesh)
+    if settings is None:
+        return None
+    prefixes = tuple(f"spiffe://{domain}/" for domain, _ in trusts(ctx, mesh))
+    if spiffe is None:
+        own = mesh_security(settings, unified=unified)
+        if own is None or own.trust_prefixes[0] not in prefixes:
+            return own
+        names_servers = not _is_mixed_by_hand(ctx, mesh)
+        return replace(
+            own, ca_secret=naming.TRUST_BUNDLE_SECRET, trust_prefixes=(), names_servers=names_servers
+        )
+    # An agent knows its own trust domain and federated ones, but not the MeshTrusts.
+    by_agent = bool(spiffe.spire_timeout) and not spiffe.spiffe_id.startswith(prefixes)
     return Security(
-        identity_secret=found.kri,
-        ca_secret=naming.TRUST_BUNDLE_SECRET,
-        trust_prefixes=tuple(f"spiffe://{domain}/" for domain in believed),
+        identity_secret=spiffe.spiffe_id if spiffe.spire_timeout else spiffe.kri,
+        ca_secret=SPIRE_BUNDLE if by_agent else naming.TRUST_BUNDLE_SECRET,
+        trust_prefixes=() if by_agent else prefixes,
         spiffe=True,
+        has_mesh_ca=bool(settings.ca),
+        permissive=settings.permissive if settings.ca else allows_plain_text(ctx, mesh),
     )
 
 
+def _is_mixed_by_hand(ctx: Context, mesh: str) -> bool:
+    """Whether servers may change to a SPIFFE ID that their clients were not told of before (docs/adr/0038)."""
+    return transition_of(ctx, mesh) is None and any(map(is_in_use, ctx.list("MeshIdentity", mesh)))
+
+
 @derivation
-def trust_bundle(ctx: Context, mesh: str) -> Encoded:
-    """The secret with the CAs of each trust domain."""
+def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
+    """The secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
     domains = [
-        {"name": domain, "trust_bundle": {"inline_bytes": pem.encode()}} for domain, pem in trusts(ctx, mesh)
+        {"name": domain, "trust_bundle": {"inline_bytes": pem}} for domain, pem in trusts(ctx, mesh) if pem
     ]
+    if not domains:
+        return None
     validator = named("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
-    name = naming.TRUST_BUNDLE_SECRET
     draft = {"name": name, "validation_context": {"custom_validator_config": validator}}
     return encode(SECRET, name, serialized(SECRET_MESSAGE, draft))

@@ -16,6 +16,9 @@ from xds.envoy.inputs.facts import Destination, DestinationPort, MeshFacts, Pair
 TLS = "envoy.extensions.transport_sockets.tls.v3."
 SOCKET = "envoy.transport_sockets.tls"
 ALPN_MESH = "kuma"
+SPIRE_CLUSTER = "system_identity_sds-spire-agent"
+# A SPIRE agent serves certificates under their SPIFFE IDs, and under this name the CAs of all its trust domains.
+SPIRE_BUNDLE = "ALL"
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +27,8 @@ class Security:
 
     trust_prefixes: accepted identities begin with one of them. spiffe: identities come from a MeshIdentity, so
     servers are verified by the ids that their destinations declare. permissive: whether an inbound accepts unencrypted
-    requests unless a MeshTLS says otherwise; accepts_plain: whatever it says.
+    requests unless a MeshTLS says otherwise; accepts_plain: whatever it says. has_mesh_ca: peers may have certificates
+    of `Mesh.mtls`. names_servers: whether servers must have an identity of their destination.
     """
 
     identity_secret: str
@@ -33,6 +37,13 @@ class Security:
     spiffe: bool = False
     permissive: bool = False
     accepts_plain: bool = False
+    has_mesh_ca: bool = True
+    names_servers: bool = True
+
+    @property
+    def trusts_spiffe_ids(self) -> bool:
+        """Whether peers may have certificates of a MeshIdentity."""
+        return self.spiffe or self.ca_secret == naming.TRUST_BUNDLE_SECRET
 
     def for_all_clients(self) -> Security:
         """The same settings, but every certificate of a trusted CA is accepted."""
@@ -86,8 +97,8 @@ def upstream_tls(
 
 
 def _sans(security: Security, destination: Destination) -> Iterable[str]:
-    kinds = ("SpiffeID", "ServiceTag") if security.spiffe else ("ServiceTag",)
-    for wanted in kinds:
+    kinds = ("SpiffeID", "ServiceTag") if security.trusts_spiffe_ids else ("ServiceTag",)
+    for wanted in kinds if security.names_servers else ():
         for kind, value in destination.identities:
             if kind == wanted:
                 yield value if kind == "SpiffeID" else f"spiffe://{destination.mesh}/{value}"
@@ -124,9 +135,11 @@ def sni_of(security: Security, destination: Destination, port: DestinationPort) 
     return (readable_sni if security.spiffe else hashed_sni)(destination, port)
 
 
-def service_tls(security: Security, mesh: str, service: str, sni: str) -> UpstreamTls:
-    """The TLS settings for a service known by its tag."""
-    return UpstreamTls(security.identity_secret, security.ca_secret, (f"spiffe://{mesh}/{service}",), sni)
+def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tuple[str, ...]) -> UpstreamTls:
+    """The TLS settings for a service known by its tag. ids: the SPIFFE IDs of its proxies."""
+    return UpstreamTls(
+        security.identity_secret, security.ca_secret, (*ids, f"spiffe://{mesh}/{service}"), sni
+    )
 
 
 def upstream_socket(tls: UpstreamTls) -> Draft:
@@ -192,7 +205,11 @@ def _common(identity: str, ca: str, matchers: list[Draft]) -> Draft:
 
 
 def _sds(name: str) -> Draft:
-    return {"name": name, "sds_config": ADS}
+    if name != SPIRE_BUNDLE and not name.startswith("spiffe://"):
+        return {"name": name, "sds_config": ADS}
+    agent = {"envoy_grpc": {"cluster_name": SPIRE_CLUSTER}}
+    source = {"api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [agent]}
+    return {"name": name, "sds_config": {"api_config_source": source, "resource_api_version": "V3"}}
 
 
 def common_context(socket: Draft) -> Draft:

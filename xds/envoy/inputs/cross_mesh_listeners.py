@@ -13,8 +13,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from mesh.kinds.mesh import EXTERNAL_TYPES, external_roots
+from mesh.kinds.security.transition import rotating_roots
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
+from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.encode import socket_endpoint_frame
 from xds.engine import Context, derivation
@@ -97,6 +99,11 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
 
 @derivation
 def mesh_roots(ctx: Context, mesh: str) -> bytes:
+    """The authorities of `Mesh.mtls` (PEM): the enabled one, and both while it is rotated."""
+    return rotating_roots(ctx, mesh) or enabled_roots(ctx, mesh)
+
+
+def enabled_roots(ctx: Reader, mesh: str) -> bytes:
     """The authority of a mesh (PEM); b"" while it is not known. Those in files of a control plane are not."""
     resource = ctx.get("Mesh", "", mesh)
     backend = resource.spec.enabled_ca if resource is not None else None
@@ -110,12 +117,12 @@ def mesh_roots(ctx: Context, mesh: str) -> bytes:
     return without_private_keys(_source(ctx, mesh, given)) if isinstance(given, Mapping) else b""
 
 
-def _secret(ctx: Context, mesh: str, name: str) -> bytes:
+def _secret(ctx: Reader, mesh: str, name: str) -> bytes:
     resource = ctx.get("Secret", mesh, name)
     return b"" if resource is None else bytes(resource.spec.value())
 
 
-def _source(ctx: Context, mesh: str, given: Mapping[str, Any]) -> bytes:
+def _source(ctx: Reader, mesh: str, given: Mapping[str, Any]) -> bytes:
     if name := given.get("secret"):
         return _secret(ctx, mesh, str(name))
     if text := given.get("inlineString"):

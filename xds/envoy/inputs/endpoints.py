@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
 
+from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
 from xds.encode import merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
@@ -119,7 +120,7 @@ def selected_endpoints(ctx: Context, mesh: str, selector: Selector) -> tuple[End
     return tuple(found)
 
 
-def candidates(ctx: Context, mesh: str, selector: Selector) -> Sequence[str]:
+def candidates(ctx: Reader, mesh: str, selector: Selector) -> Sequence[str]:
     """The names of the Dataplanes that a selector may match, from the most selective index."""
     if selector.name:
         return (selector.name,)

@@ -93,6 +93,7 @@ class Client:
     redirect: Redirect | None = None
     restrict_outbound: bool | None = None
     otel: tuple[OtelSettings, ...] = ()
+    spire_socket: str = ""
 
     @property
     def unified(self) -> bool:

@@ -20,7 +20,8 @@ class Identity(NamedTuple):
     """The certificate that a proxy needs.
 
     identity_secret, ca_secret: names of the secrets; ca_secret is "" if the plan itself contains it. services, tags:
-    contained in the certificate. provider: name of a MeshIdentity, "" for the mesh's own CA.
+    contained in the certificate. provider: name of a MeshIdentity, "" for the mesh's own CA. by_agent: Envoy gets it
+    from SPIRE, not from the control plane.
     """
 
     mesh: str
@@ -31,6 +32,7 @@ class Identity(NamedTuple):
     tags: tuple[tuple[str, str], ...]
     provider: str = ""
     spiffe_id: str = ""
+    by_agent: bool = False
 
     @property
     def uris(self) -> list[str]:
@@ -39,6 +41,11 @@ class Identity(NamedTuple):
             return [self.spiffe_id]
         services = [f"spiffe://{self.mesh}/{service}" for service in self.services]
         return services + [f"kuma://{tag}/{value}" for tag, value in self.tags]
+
+    @property
+    def issuer(self) -> str:
+        """What issues it: `<mesh>`, or `<mesh>/<MeshIdentity>`."""
+        return f"{self.mesh}/{self.provider}" if self.provider else self.mesh
 
 
 class IdentityHandle(Protocol):

@@ -36,7 +36,7 @@ class Inbound(msgspec.Struct, frozen=True, cache_hash=True):
     @property
     def callers_mesh(self) -> str:
         """The mesh whose own CA identifies clients; "" if certificates contain a single identity."""
-        return self.mesh if self.security is not None and not self.security.spiffe else ""
+        return self.mesh if self.security is not None and self.security.has_mesh_ca else ""
 
     @property
     def asks_server_names(self) -> bool:

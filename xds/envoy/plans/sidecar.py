@@ -18,7 +18,7 @@ from mesh.resource import WORKLOAD
 from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
 from xds.envoy.identity.admin_tls import admin_tls
-from xds.envoy.identity.spiffe import Spiffe, spiffe_of, spiffe_security, trust_bundle, trusts
+from xds.envoy.identity.spiffe import security_of, spiffe_of
 from xds.envoy.inputs import policy_config
 from xds.envoy.inputs.facts import (
     Client,
@@ -37,6 +37,7 @@ from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.model.transparent_proxy import Passthrough
 from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetry
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
+from xds.envoy.plans.identities import identities, identity_items
 from xds.envoy.plans.inbounds import inbound_items
 from xds.envoy.plans.outbounds import outbound_groups, profile_of, reach_of
 from xds.envoy.plans.patched import patch_of, patched_group, patched_items
@@ -47,7 +48,7 @@ from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.dns import dns_item
 from xds.envoy.resources.gateway.plan import gateway_items
 from xds.envoy.resources.zone_proxy import zone_proxy_items
-from xds.types import CLUSTER, LISTENER, SECRET
+from xds.types import CLUSTER, LISTENER
 
 UNKNOWN_SERVICE = "unknown"
 """The name in logs and spans of a proxy without a service tag, for example a zone proxy."""
@@ -95,11 +96,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
         return None
     facts = found.redirected(client.redirect)
     spiffe = spiffe_of(ctx, mesh, name, client.zone)
-    if spiffe is not None:
-        domains = tuple(domain for domain, _ in trusts(ctx, mesh))
-        security: tls.Security | None = spiffe_security(spiffe, domains)
-    else:
-        security = tls.mesh_security(settings, unified=client.unified)
+    security = security_of(ctx, mesh, spiffe, client.unified)
     policies = proxy_policies(ctx, sets, client.unified)
     source = source_of(facts, client, policies.log_clusters)
     inbounds = tuple(_inbounds(facts, client, security, policies.of_listeners, source))
@@ -108,9 +105,8 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
         *_transparent(facts, settings, client, policies, source, _permissive(facts, security, policies)),
         *admin_items(ctx, facts.address, facts.admin_port, client),
         *_telemetry(ctx, facts, settings, client, security, policies.proxy, policies.log_clusters),
+        *identity_items(mesh, client, security, spiffe),
     ]
-    if spiffe is not None:
-        items.append(Item(SECRET, naming.TRUST_BUNDLE_SECRET, trust_bundle.query(mesh)))
     as_client = None if settings.sends_plain and spiffe is None else security
     profile = profile_of(ctx, settings, facts, client, as_client, sets.outbound, policies, source)
     items += _listeners(ctx, facts, client, security, profile, source)
@@ -118,26 +114,8 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     groups = tuple(
         outbound_groups(ctx, facts, settings, profile, policies.passthrough, restricted=restricted)
     )
-    plan = ProxyPlan(tuple(items), groups, _identities(facts, security, spiffe))
+    plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe))
     return _Outline(plan, inbounds, sets.endpoints[: len(inbounds)], patch_of(policies.proxy))
-
-
-def _identities(
-    facts: DataplaneFacts, security: tls.Security | None, spiffe: Spiffe | None
-) -> tuple[Identity, ...]:
-    if security is None:
-        return ()
-    identity = Identity(
-        facts.mesh,
-        facts.name,
-        security.identity_secret,
-        "" if spiffe is not None else security.ca_secret,
-        facts.services,
-        facts.tags,
-        provider=spiffe.name if spiffe is not None else "",
-        spiffe_id=spiffe.spiffe_id if spiffe is not None else "",
-    )
-    return (identity,)
 
 
 def _listeners(

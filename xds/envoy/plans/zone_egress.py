@@ -8,6 +8,7 @@ any case: if it got the second one together with its clients, their requests wou
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from mesh import naming
 from mesh.policy.matching.proxy import Proxy
@@ -15,8 +16,9 @@ from mesh.policy.metadata import Meta
 from mesh.resource import ORIGIN, ZONE
 from xds.engine import Context, derivation
 from xds.envoy.identity import tls
+from xds.envoy.identity.spiffe import security_of, trust_bundle
 from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.facts import Client, Pairs, destination, destinations, mesh_facts
+from xds.envoy.inputs.facts import Client, Pairs, destination, destinations
 from xds.envoy.inputs.identity_provider import Identity
 from xds.envoy.inputs.localities import ClientLocality, locality_assignment
 from xds.envoy.inputs.other_zones import (
@@ -34,7 +36,7 @@ from xds.envoy.policies import BACKEND_KINDS
 from xds.envoy.resources import external_service
 from xds.envoy.resources.backends import Item, shared_cluster_name
 from xds.envoy.resources.zone_proxy import passed_cluster
-from xds.types import CLUSTER, ENDPOINT, Encoded
+from xds.types import CLUSTER, ENDPOINT, SECRET, Encoded
 
 _OPEN = '{"from":[{"tags":[],"conf":{"action":"Allow"}}]}'
 _CLOSED = '{"from":[]}'
@@ -53,11 +55,13 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
     items: list[Item] = []
     identities: list[Identity] = []
     for found in ctx.list("Mesh", ""):
-        settings = mesh_facts(ctx, found.name)
-        security = tls.mesh_security(settings, unified=client.unified) if settings is not None else None
-        if settings is None or security is None:
+        security = security_of(ctx, found.name, None, client.unified)
+        if security is None:
             continue
-        secrets = (security.identity_secret, security.ca_secret)
+        if security.trusts_spiffe_ids:  # each mesh has a bundle of its own
+            security = replace(security, ca_secret=f"{security.ca_secret}_{found.name}")
+            items.append(Item(SECRET, security.ca_secret, trust_bundle.query(found.name, security.ca_secret)))
+        secrets = (security.identity_secret, naming.ca_secret_name(found.name, unified=client.unified))
         identities.append(Identity(found.name, name, *secrets, (external_service.EGRESS_SERVICE,), ()))
         for of_mesh, found_items in (
             external_exits(ctx, found.name, zone, client, security),

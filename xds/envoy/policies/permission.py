@@ -35,7 +35,9 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Restrict the access in all filter chains that verify clients."""
     if inbound.security is None:
         return
-    fields = guard(dict(inbound.rules).get(KIND, ""), inbound.mesh, spiffe=inbound.security.spiffe)
+    fields = guard(
+        dict(inbound.rules).get(KIND, ""), inbound.mesh, inbound.callers_mesh, spiffe=inbound.security.spiffe
+    )
     for chain in draft["filter_chains"]:
         if "transport_socket" in chain:
             _guard_chain(chain, fields, inbound.listener_name)
@@ -52,15 +54,16 @@ def _guard_chain(chain: Draft, fields: Draft, listener: str) -> None:
 
 def edit_zone_chain(draft: Draft, chain: Chain, value: ZoneListener) -> None:
     """Restrict the access to an external service through an egress."""
-    fields = guard(chain.permissions, value.mesh, spiffe=True)
+    fields = guard(chain.permissions, value.mesh, "", spiffe=True)
     _guard_chain(draft, fields, value.name)
 
 
-def guard(text: str, mesh: str, *, spiffe: bool) -> Draft:
-    """The fields of an RBAC filter. text: JSON of the permissions, "" if there are none."""
+def guard(text: str, mesh: str, callers_mesh: str, *, spiffe: bool) -> Draft:
+    """The fields of an RBAC filter. text: JSON of the permissions, "" if there are none. callers_mesh: see
+    `predicate`."""
     found: Json = msgspec.json.decode(text) if text else {}
     if "rules" in found:
-        return by_identity(found["rules"], "" if spiffe else mesh)
+        return by_identity(found["rules"], callers_mesh)
     if not found and spiffe:
         return by_identity(())
     return by_tags(found.get("from") or (), mesh)

@@ -47,6 +47,7 @@ def client_of(
         redirect=_redirect(metadata.get("transparentProxy")),
         restrict_outbound=restrict_outbound,
         otel=_otel(metadata),
+        spire_socket=_text(metadata, "spireAgent.socketPath"),
     )
 
 

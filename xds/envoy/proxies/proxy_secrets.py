@@ -24,6 +24,7 @@ class ProxySecrets:
 
     def set_identities(self, proxy: ConnectedProxy, identities: tuple[Identity, ...]) -> None:
         """Give a proxy the secrets of these identities only."""
+        identities = tuple(each for each in identities if not each.by_agent)
         if identities == tuple(proxy.identities):
             return
         for identity in proxy.identities.keys() - set(identities):

@@ -19,7 +19,7 @@ from mesh.policy.metadata import Meta, with_section
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
-from xds.envoy.identity.server_identities import answering, service_certified
+from xds.envoy.identity.server_identities import answering, service_certified, service_ids
 from xds.envoy.identity.server_names import server_names
 from xds.envoy.inputs import policy_config, policy_sets
 from xds.envoy.inputs.facts import (
@@ -241,7 +241,8 @@ def _upstream_tls(
         return None
     key = (facts.kind, facts.mesh, facts.name)
     target = answering(ctx, *key, profile.zone) or facts
-    names = server_names(ctx, *key, port.number, profile.zone, profile.security.spiffe)
+    readable = profile.security.spiffe and egress_ids != _zone_egress_ids(profile.mesh)
+    names = server_names(ctx, *key, port.number, profile.zone, readable)
     if names is None:
         return None
     return tls.upstream_tls(profile.security, target, names.default, egress_ids, names.by_zone)
@@ -258,12 +259,19 @@ def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str
     if profile.security is None:
         return None
     if profile.security.spiffe:
-        return egress_ids(ctx, profile.mesh, profile.zone)
+        ids = egress_ids(ctx, profile.mesh, profile.zone)
+        if ids or not profile.security.has_mesh_ca:
+            return ids
     settings = mesh_facts(ctx, profile.mesh)
     demanded = facts.zone not in ("", profile.zone) or (settings is not None and settings.zone_egress)
     if demanded or zone_egresses(ctx, profile.zone):
-        return (f"spiffe://{profile.mesh}/{EGRESS_SERVICE}",)
+        return _zone_egress_ids(profile.mesh)
     return None
+
+
+def _zone_egress_ids(mesh: str) -> tuple[str, ...]:
+    """The identity of a ZoneEgress, which always has a certificate of `Mesh.mtls`."""
+    return (f"spiffe://{mesh}/{EGRESS_SERVICE}",)
 
 
 def _direct_items(
@@ -300,7 +308,8 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         not security.permissive or service_certified(ctx, profile.mesh, service, profile.zone)
     ):
         sni = naming.sni_of_tags(named, profile.mesh)
-        upstream = tls.service_tls(security, profile.mesh, service, sni)
+        ids = service_ids(ctx, profile.mesh, service, profile.zone) if security.trusts_spiffe_ids else ()
+        upstream = tls.service_tls(security, profile.mesh, service, sni, ids)
     protocol = service_protocol(ctx, profile.mesh, service)
     backend = Backend(
         name=name,

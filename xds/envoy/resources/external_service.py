@@ -19,7 +19,7 @@ from xds.encode import encode, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, Fields, named, serialized, socket_address, wrapped
-from xds.envoy.identity.spiffe import spiffe_of
+from xds.envoy.identity.spiffe import spiffe_ids_of
 from xds.envoy.identity.tls import SOCKET, TLS
 from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, endpoint_rest
 from xds.envoy.inputs.facts import Pairs, dataplane_facts, destination
@@ -65,8 +65,7 @@ def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], 
 def egress_ids(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
     """SPIFFE IDs that the egresses of a zone may present."""
     names = dict.fromkeys(name for name, _, _ in egresses(ctx, mesh, zone))
-    found = (spiffe_of(ctx, mesh, name, zone) for name in names)
-    return tuple(dict.fromkeys(identity.spiffe_id for identity in found if identity is not None))
+    return tuple(dict.fromkeys(each for name in names for each in spiffe_ids_of(ctx, mesh, name, zone)))
 
 
 @derivation

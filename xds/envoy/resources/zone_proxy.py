@@ -141,7 +141,7 @@ def _ingress(
     listener: ListenerFacts,
 ) -> tuple[list[Chain], list[Item]]:
     # Clients with certificates of the mesh's own CA send hashed names.
-    hashed = security is not None and not security.spiffe
+    hashed = security is not None and security.has_mesh_ca
     chains: list[Chain] = []
     items: list[Item] = []
     names = matched.of_inbound(listener.address, listener.port)

@@ -7,13 +7,14 @@ from typing import Any
 
 import pytest
 
+from tests.identity.documents import root
 from tests.xds.envoy.envoy_check import validate
 from tests.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, policy, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET
 
 ZONE = "z1"
-PEM = "-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
+PEM = root().certificate.decode()
 DOMAIN = f"default.{ZONE}.mesh.local"
 READY = {"conditions": [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]}
 EXTERNAL_KRI = f"kri_extsvc_default_{ZONE}__paypal_443"
@@ -74,11 +75,10 @@ IDENTITY = (identity(), trust())
 # --- identities ----------------------------------------------------------------------------------
 
 
-def test_an_identity_counts_once_it_is_ready() -> None:
+def test_no_plain_text_is_sent_until_an_identity_is_ready() -> None:
     service = mesh_service("web", 8080, "tcp", vip="241.0.0.1")
     found = config("web", service, identity(ready=False), trust())
-    assert SECRET not in found
-    assert "transportSocket" not in found[CLUSTER][f"default_web__{ZONE}_msvc_8080"]
+    assert "transportSocket" in found[CLUSTER][f"default_web__{ZONE}_msvc_8080"]
 
 
 def test_clients_ask_for_the_ids_that_a_service_declares() -> None:

@@ -1,0 +1,103 @@
+"""Finds the proxies of this worker that have applied the step of a transition (mesh/kinds/security/transition.py).
+
+A proxy has applied a step when its configuration is derived from a view with it, its certificate comes from the present
+authority, and Envoy has acknowledged all of that. The token of the step then goes into the status of its stream, so the
+log, and that of Global, show it for the proxies of all workers. Nothing runs while no transition is under way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+
+from cp.proxy_lifecycle.connections import Connection, Connections
+from cp.reconciliation.waiting import Wakeup
+from cp.view.live import LiveView
+from mesh.kinds.security.transition import RECORD, Transition, transition_of
+from mesh.proxies.mtls_rollout import step_of
+from mesh.view import Changes, View
+from raftstore.types import Commit
+from xds.protocol.blocking import Blocked
+from xds.protocol.ordering import SECURED
+from xds.server.stream import Stream
+from xds.types import SECRET
+
+LOOK_S = 0.2
+# Streams that are checked in one event-loop iteration.
+SLICE = 100
+
+IsCurrent = Callable[[str, str], bool]
+"""(mesh, name of a proxy) -> whether it has the certificate that it should have."""
+
+
+async def note_applied_steps(
+    live: LiveView,
+    connections: Connections,
+    when_derived: Callable[[Callable[[], object]], None],
+    is_current: IsCurrent,
+) -> None:
+    """Run until cancelled. when_derived: calls back once the newest view is derived."""
+    wakeup = Wakeup()
+
+    def follow(view: View, changes: Changes, commit: Commit | None) -> None:
+        if any(key.name == RECORD for key in changes.keys):
+            wakeup.notify()
+
+    unsubscribe = live.subscribe(follow)
+    try:
+        while True:
+            view, derived = live.view, asyncio.Event()
+            found = {
+                mesh.name: each for mesh in view.list("Mesh") if (each := transition_of(view, mesh.name))
+            }
+            if not found:
+                await wakeup.wait()
+                continue
+            # While mTLS is being switched on, clients may still send plain text.
+            found = {mesh: each for mesh, each in found.items() if step_of(view, mesh) is None}
+            when_derived(derived.set)
+            await derived.wait()
+            await asyncio.sleep(LOOK_S)
+            for number, connection in enumerate(connections, 1):
+                _note(connections, connection, found, is_current)
+                if number % SLICE == 0:
+                    await asyncio.sleep(0)
+    finally:
+        unsubscribe()
+
+
+def _note(
+    connections: Connections, connection: Connection, found: Mapping[str, Transition], is_current: IsCurrent
+) -> None:
+    node = connection.stream.node
+    if node is None or connection not in connections:
+        return
+    own, _, name = node.id.partition(".")
+    tokens = tuple(
+        each.token
+        for mesh, each in found.items()
+        if (is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
+    )
+    if not set(tokens) <= set(connection.applied_steps) and has_applied(connection.stream):
+        connection.applied_steps = tokens
+        connections.report_soon(node.id)
+
+
+def has_applied(stream: Stream) -> bool:
+    """Whether a proxy has accepted its clusters and listeners, and the secrets that they name.
+
+    Envoy acknowledges a listener before it asks for its secrets, so a quiet stream is not enough.
+    """
+    snapshot, session = stream.snapshot(), stream.session
+    if snapshot is None:
+        return False
+    secured = []
+    for type_url in SECURED:
+        accepted = session.versions(type_url)
+        for name, resource in snapshot.get(type_url, {}).items():
+            if accepted.get(name) != resource.version:
+                return False
+            secured.append(resource)
+    accepted = session.versions(SECRET)
+    missing = [name for name, each in snapshot.get(SECRET, {}).items() if accepted.get(name) != each.version]
+    return not any(any(map(Blocked({name: 0.0}), secured)) for name in missing)

@@ -1,0 +1,118 @@
+"""Never plain text by omission: the proxies that a write leaves without identity (docs/adr/0040).
+
+A plan lists them, and the answer to the write warns of them. In a mesh with a MeshIdentity, the write is refused if
+they would use plain text, unless a MeshTLS allows that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from mesh.errors import FieldError
+from mesh.formats.pem import certificates_in
+from mesh.proxies.coverage import Gap, allows_plain_text, gap_of, has_issuing_identity, has_mesh_ca
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
+
+NAMED_MAX = 5
+_FIELDS = {"Mesh": "mtls", "MeshIdentity": "spec.selector", "Dataplane": "labels"}
+_PERMISSIVE = (
+    "{{type: MeshTLS, mesh: {0}, name: permissive, spec: {{rules: [{{default: {{mode: Permissive}}}}]}}}}"
+)
+
+
+class Unidentified(NamedTuple):
+    """A proxy without identity. cause: the written resource that concerns it."""
+
+    proxy: Resource
+    gap: Gap
+    cause: ResourceKey
+
+
+def may_matter(before: Reader, key: ResourceKey) -> bool:
+    """Whether the write of a resource can decide about an identity. Cheap: every write asks."""
+    if key.kind == "Dataplane":
+        return has_issuing_identity(before, key.mesh)
+    return key.kind in _FIELDS
+
+
+def without_identity(
+    before: Reader, after: Reader, written: Iterable[ResourceKey], *, on_global: bool = False
+) -> list[Unidentified]:
+    """The proxies that the written resources concern (see `may_matter`), and that have no identity afterwards; none in
+    a mesh that neither had nor has certificates."""
+    found: dict[ResourceKey, Unidentified] = {}
+    whole: set[str] = set()
+    for key in written:
+        mesh = key.mesh or key.name
+        if mesh in whole:
+            continue
+        lost_ca = has_mesh_ca(before, mesh) and not has_mesh_ca(after, mesh)
+        if not (lost_ca or _has_identities(before, after, mesh)):
+            continue
+        if key.kind != "Dataplane":
+            whole.add(mesh)
+        for proxy in after.list("Dataplane", mesh) if mesh in whole else [after.get(*key)]:
+            if proxy is not None and (gap := gap_of(after, proxy, on_global=on_global)):
+                found[proxy.key] = Unidentified(proxy, gap, key)
+    return list(found.values())
+
+
+def plain_text_faults(
+    before: Reader, after: Reader, found: Iterable[Unidentified], *, on_global: bool = False
+) -> Iterator[FieldError]:
+    """Faults of a write that makes an encrypting proxy use plain text, or adds the first such proxy to a mesh."""
+
+    def was_encrypted(proxy: Resource) -> bool:
+        stored = before.get(*proxy.key)
+        compared = [stored] if stored is not None else before.list("Dataplane", proxy.mesh)
+        gaps = (gap_of(before, each, on_global=on_global) for each in compared)
+        return not any(gap and gap.is_plain for gap in gaps)
+
+    by_cause: dict[ResourceKey, list[str]] = {}
+    for each in found:
+        if each.gap.is_plain and was_encrypted(each.proxy):
+            by_cause.setdefault(each.cause, []).append(each.proxy.display_name)
+    for cause, names in by_cause.items():
+        mesh = cause.mesh or cause.name
+        if _has_identities(before, after, mesh) and not allows_plain_text(after, mesh):
+            yield FieldError(
+                _FIELDS[cause.kind],
+                f"{some_of(names)} would have no identity, and use plain text; select them with a MeshIdentity, "
+                f"enable mtls in the Mesh, or allow plain text with {_PERMISSIVE.format(mesh)}",
+            )
+
+
+def identity_warnings(found: Iterable[Unidentified]) -> dict[ResourceKey, list[str]]:
+    """Sentences for the author of each cause."""
+    grouped: dict[tuple[ResourceKey, Gap], list[str]] = {}
+    for each in found:
+        grouped.setdefault((each.cause, each.gap), []).append(each.proxy.display_name)
+    warnings: dict[ResourceKey, list[str]] = {}
+    for (cause, gap), names in grouped.items():
+        effect = "plain text" if gap.is_plain else "no certificate"
+        warnings.setdefault(cause, []).append(f"{effect} for {some_of(names)}: {gap.reason}")
+    return warnings
+
+
+def advice(resource: Resource, after: Reader) -> Iterator[str]:
+    """Warnings about a MeshIdentity or MeshTrust that Kuma does not give."""
+    if resource.kind == "MeshIdentity" and resource.spec.provider and has_mesh_ca(after, resource.mesh):
+        yield (
+            "requests may fail while proxies change to this identity, and those that stay with Mesh.mtls accept any "
+            "trusted server; `raftmesh mesh migrate-identity` avoids both"
+        )
+    for position, bundle in enumerate(resource.spec.ca_bundles) if resource.kind == "MeshTrust" else ():
+        if not certificates_in(bundle.pem.value.encode()):
+            yield f"spec.caBundles[{position}].pem.value: is no certificate, and has no effect"
+
+
+def some_of(names: Sequence[str]) -> str:
+    """The first names, and how many more there are."""
+    more = len(names) - NAMED_MAX
+    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def _has_identities(before: Reader, after: Reader, mesh: str) -> bool:
+    return has_issuing_identity(before, mesh) or has_issuing_identity(after, mesh)

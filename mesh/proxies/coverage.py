@@ -1,0 +1,76 @@
+"""Which proxies are without an identity, and whether their mesh allows that (docs/adr/0040).
+
+Judged by the specs alone, without statuses, so that Global and a plan come to the same result as a zone will.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from mesh.formats.go_templates import TemplateError
+from mesh.proxies.identity import selecting, spiffe_id
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+
+class Gap(NamedTuple):
+    """Why a proxy has no identity. is_plain: it uses plain text; otherwise it waits for a certificate."""
+
+    reason: str
+    is_plain: bool
+
+
+def intended_identity(reader: Reader, dataplane: Resource, *, on_global: bool = False) -> Resource | None:
+    """The MeshIdentity that gives a proxy its certificate once it is ready. on_global: the reader has the resources
+    of all zones."""
+    for identity in selecting(reader, dataplane):
+        is_elsewhere = on_global and identity.origin == "zone" and identity.zone != dataplane.zone
+        if identity.spec.provider is not None and not is_elsewhere:
+            return identity
+    return None
+
+
+def gap_of(reader: Reader, dataplane: Resource, *, on_global: bool = False) -> Gap | None:
+    """Why a proxy is without identity; None if it has one, or needs none."""
+    if not needs_identity(dataplane):
+        return None
+    identity = intended_identity(reader, dataplane, on_global=on_global)
+    if identity is None:
+        if has_mesh_ca(reader, dataplane.mesh):
+            return None
+        return Gap("no MeshIdentity selects it, and the Mesh has no mtls", is_plain=True)
+    try:
+        spiffe_id(identity, dataplane, dataplane.zone)
+    except TemplateError as error:
+        return Gap(f'MeshIdentity "{identity.display_name}" has no SPIFFE ID for it: {error}', is_plain=False)
+    return None
+
+
+def needs_identity(dataplane: Resource) -> bool:
+    """False for a mere ingress, which forwards connections without decrypting them."""
+    networking = dataplane.spec.networking
+    if networking is None or networking.inbound or networking.outbound or networking.gateway:
+        return True
+    return {listener.type for listener in networking.listeners} != {"ZoneIngress"}
+
+
+def has_mesh_ca(reader: Reader, mesh: str) -> bool:
+    """Whether `Mesh.mtls` is enabled."""
+    found = reader.get("Mesh", "", mesh)
+    return found is not None and found.spec.enabled_ca is not None
+
+
+def has_issuing_identity(reader: Reader, mesh: str) -> bool:
+    """Whether a MeshIdentity of the mesh has a provider."""
+    return any(identity.spec.provider is not None for identity in reader.list("MeshIdentity", mesh))
+
+
+def allows_plain_text(reader: Reader, mesh: str) -> bool:
+    """Whether a MeshTLS for the whole mesh has the mode Permissive."""
+    return any(
+        rule.default.mode == "Permissive"
+        for policy in reader.list("MeshTLS", mesh)
+        if policy.labels.get("kuma.io/effect") != "shadow"
+        if (ref := policy.spec.target_ref) is None or (ref.kind == "Mesh" and not ref.proxy_types)
+        for rule in (*policy.spec.rules, *policy.spec.from_)
+    )

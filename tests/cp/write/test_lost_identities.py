@@ -1,0 +1,87 @@
+"""No write leads to plain text by omission."""
+
+from __future__ import annotations
+
+import pytest
+
+from chaos.stored_resources import resource, view_of
+from cp.problems import Problem
+from cp.settings.loader import load
+from cp.write.denied_traffic import with_warnings
+from cp.write.operations import DeleteOp, Operation, PutOp
+from cp.write.planner import Plan, plan
+from cp.write.writer import allow_everything
+from tests.identity.documents import MTLS, PERMISSIVE, Document, identity, mesh, secret, sidecar, trust
+
+WEB, API = sidecar("web"), sidecar("api")
+
+
+def planned(stored: list[Document], *operations: Operation) -> Plan:
+    return plan(view_of(stored, "default"), operations, load(None, {}).config, allowed=allow_everything)
+
+
+def refusal(stored: list[Document], operation: Operation) -> str:
+    with pytest.raises(Problem) as refused:
+        planned(stored, operation)
+    return "; ".join(f"{each.field}: {each.reason}" for each in refused.value.invalid)
+
+
+def warned(made: Plan) -> str:
+    return "; ".join(text for each in with_warnings(made.results, made.view) for text in each.warnings)
+
+
+@pytest.mark.parametrize(
+    ("stored", "operation"),
+    [
+        ([mesh(), API, identity()], DeleteOp(resource(identity()).key)),
+        ([mesh(), WEB, API, identity()], PutOp(identity(only="web"))),
+        ([mesh(), API, identity()], PutOp(identity(provider=None))),
+        ([mesh(**MTLS), WEB, API, identity(only="web")], PutOp(mesh())),
+        ([mesh(), API, identity(only="api")], PutOp(sidecar("api", labelled=False))),
+        ([mesh(), WEB, identity(only="web")], PutOp(API)),
+    ],
+)
+def test_plain_text_has_to_be_allowed(stored: list[Document], operation: Operation) -> None:
+    assert ": api would have no identity, and use plain text" in refusal(stored, operation)
+    assert refusal([*stored, PERMISSIVE | {"labels": {"kuma.io/effect": "shadow"}}], operation)
+    assert "plain text for api: " in warned(planned(stored, operation, PutOp(PERMISSIVE)))
+
+
+@pytest.mark.parametrize(
+    ("stored", "document", "listed"),
+    [
+        ([mesh(**MTLS), API], mesh(), [("api", True)]),
+        ([mesh(), WEB, API], identity(only="web"), [("api", True)]),
+        ([mesh(), API, identity(only="web")], sidecar("db"), [("db", True)]),
+        ([mesh(**MTLS), WEB, sidecar("api", labelled=False)], identity(), [("api", False)]),
+        ([mesh(**MTLS), WEB, API], identity(only="web"), []),
+        ([mesh(), API], mesh(), []),
+    ],
+)
+def test_others_are_only_listed(stored: list[Document], document: Document, listed: list[object]) -> None:
+    assert [
+        (each.proxy.name, each.gap.is_plain) for each in planned(stored, PutOp(document)).unidentified
+    ] == listed
+
+
+@pytest.mark.parametrize(("before", "after"), [(mesh(), mesh(**MTLS)), (mesh(**MTLS), mesh())])
+def test_proxies_with_identities_need_no_steps_through_plain_text(before: Document, after: Document) -> None:
+    assert not planned([before, API, identity()], PutOp(after)).view.list("Config")
+
+
+def test_only_the_older_line_lets_templates_change() -> None:
+    edit = PutOp(identity(spiffeID={"path": "/other"}))
+    assert "spec.spiffeID.path: requests may fail" in warned(planned([mesh(), identity()], edit))
+    assert "spec.spiffeID.path: cannot be changed" in refusal([mesh(compatibility="3.0"), identity()], edit)
+
+
+def test_the_secrets_of_identities_are_protected() -> None:
+    key = secret("main-private-key", b"key")
+    assert "holds the authority" in refusal([mesh(), identity(), key], DeleteOp(resource(key).key))
+    assert "is reserved" in refusal([mesh()], PutOp(secret("identity-transition", b"other")))
+
+
+def test_advice() -> None:
+    assert "migrate-identity" in warned(planned([mesh(**MTLS), API], PutOp(identity())))
+    empty = b"-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
+    assert "caBundles[0].pem.value: is no certificate" in warned(planned([mesh()], PutOp(trust("a", empty))))

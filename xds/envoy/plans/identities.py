@@ -1,0 +1,58 @@
+"""The part of a plan that gets a proxy its certificate and the authorities that it trusts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesh import naming
+from mesh.formats.durations import parse_ns
+from xds.encode import encode
+from xds.engine import Context, derivation
+from xds.envoy.draft import duration, serialized
+from xds.envoy.identity.spiffe import Spiffe, trust_bundle
+from xds.envoy.identity.tls import SPIRE_CLUSTER, Security
+from xds.envoy.inputs.facts import Client, DataplaneFacts
+from xds.envoy.inputs.identity_provider import Identity
+from xds.envoy.messages import cluster
+from xds.envoy.resources.backends import Item
+from xds.types import CLUSTER, SECRET, Encoded
+
+# Where an agent listens unless it is configured otherwise.
+SPIRE_SOCKET = "/tmp/spire-agent/public/api.sock"
+
+
+def identities(
+    facts: DataplaneFacts, client: Client, security: Security | None, spiffe: Spiffe | None
+) -> tuple[Identity, ...]:
+    """The certificates of a Dataplane's proxy."""
+    if security is None:
+        return ()
+    own = facts.mesh, facts.name, security.identity_secret
+    if spiffe is not None:
+        return (Identity(*own, "", (), (), spiffe.name, spiffe.spiffe_id, bool(spiffe.spire_timeout)),)
+    # Also while the trust bundle is used in its place: the certificate stays the same then.
+    ca_secret = naming.ca_secret_name(facts.mesh, unified=client.unified)
+    return (Identity(*own, ca_secret, facts.services, facts.tags),)
+
+
+def identity_items(
+    mesh: str, client: Client, security: Security | None, spiffe: Spiffe | None
+) -> Iterator[Item]:
+    """The trust bundle, and the cluster of the SPIRE agent, if the proxy uses them."""
+    if security is not None and security.ca_secret == naming.TRUST_BUNDLE_SECRET:
+        yield Item(SECRET, security.ca_secret, trust_bundle.query(mesh, security.ca_secret))
+    if spiffe is not None and spiffe.spire_timeout:
+        query = spire_cluster.query(client.spire_socket or SPIRE_SOCKET, spiffe.spire_timeout)
+        yield Item(CLUSTER, SPIRE_CLUSTER, query)
+
+
+@derivation
+def spire_cluster(ctx: Context, socket: str, timeout: str) -> Encoded:
+    """The cluster through which Envoy asks the SPIRE agent of its host for secrets."""
+    draft = cluster.base(SPIRE_CLUSTER, "STATIC")
+    if parse_ns(timeout) > 0:
+        draft["connect_timeout"] = duration(timeout)
+    endpoint = {"endpoint": {"address": {"pipe": {"path": socket}}}}
+    draft["load_assignment"] = {"cluster_name": SPIRE_CLUSTER, "endpoints": [{"lb_endpoints": [endpoint]}]}
+    cluster.set_http_version(draft, http2=True)
+    return encode(CLUSTER, SPIRE_CLUSTER, serialized(cluster.CLUSTER, draft))
