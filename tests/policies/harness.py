@@ -188,8 +188,8 @@ class World:
 
     async def start_control_plane(self) -> None:
         environ = {**ENVIRON, **self.environ} | {"RAFTMESH_GENERAL_WORK_DIR": str(self.directory / "cp")}
-        self.store = MemoryStore(cluster_id=str(self.directory))
         config = load(None, environ).config
+        self.store = MemoryStore(node_id=config.raft.node_id, cluster_id=str(self.directory))
         self.worker = Worker(config, self.store, identities=self._identities, generate=self.generates)
         self._stack.push_async_callback(self.store.close)
         self._stack.push_async_callback(self.worker.stop)
