@@ -25,6 +25,7 @@ COMMANDS: tuple[tuple[str, str], ...] = (
     ("uninstall", "cp.cli.processes.transparent_proxy"),
     ("cert", "cp.cli.operations.cert"),
     ("cluster", "cp.cli.operations.cluster"),
+    ("mesh", "cp.cli.identity.commands"),
     ("zone", "cp.cli.operations.zone"),
     ("doctor", "cp.cli.operations.doctor"),
     ("log", "cp.cli.operations.log"),
