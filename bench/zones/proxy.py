@@ -23,7 +23,8 @@ def dataplane(name: str) -> dict[str, object]:
 class Proxy:
     """The proxy `name` of a zone. It subscribes and acknowledges as Envoy does."""
 
-    def __init__(self, zone: ControlPlane, name: str) -> None:
+    def __init__(self, zone: ControlPlane, name: str, secrets: tuple[str, ...] = ()) -> None:
+        self._secrets = secrets
         self.zone = zone
         self._name = name
         self._marker = b""
@@ -58,7 +59,7 @@ class Proxy:
             self._writer.close()
 
     async def _run(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        envoy = Envoy(f"{MESH}.{self._name}", ack_only=False, secrets=set())
+        envoy = Envoy(f"{MESH}.{self._name}", ack_only=False, secrets=set(self._secrets))
         writer.write(envoy.hello())
         tail = b""
         while data := await reader.read(READ_BYTES):
