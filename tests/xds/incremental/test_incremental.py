@@ -207,6 +207,17 @@ def test_in_slices_too_and_what_a_proxy_was_told_never_refers_to_what_it_was_not
     found.check()
 
 
+def test_a_patch_that_cannot_be_applied_takes_nothing_from_a_connected_proxy() -> None:
+    at = next(
+        at for at, (first, *_) in enumerate(POOL) if first is not None and first.kind == "MeshProxyPatch"
+    )
+    found = History(calm())
+    before = [names(follower.told or {}) for follower in found.followers]
+    found.move((at, 2))
+    assert found.source.failures
+    assert [names(follower.told or {}) for follower in found.followers] == before
+
+
 # --- one walk through the whole pool ---------------------------------------------------------------
 
 

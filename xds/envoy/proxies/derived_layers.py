@@ -12,7 +12,7 @@ from typing import Any
 from xds.engine import DerivationFailed, Engine, Query
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.resource_layers import Change, Layer, Name
-from xds.types import Delta, Encoded
+from xds.types import Delta, Encoded, Snapshot
 
 log = logging.getLogger(__name__)
 
@@ -126,8 +126,18 @@ class DerivedLayers:
             layer = self.groups[query] = Layer()
             self._engine.watch(query)
             self.regroup(query)
+        if self.failures and proxy.snapshot is not None:
+            self._keep_failed(layer, proxy.snapshot)
         layer.users[proxy] = None
         proxy.groups[query] = layer
+
+    def _keep_failed(self, layer: Layer, previous: Snapshot) -> None:
+        """Fill in what cannot be derived for a group from a proxy that moves into it, which would lose it otherwise."""
+        change = Change()
+        for (type_url, name), query in layer.queries.items():
+            if query in self.failures and name not in layer.resources.get(type_url, ()):
+                self._put(layer, (type_url, name), previous[type_url].get(name), change)
+        self.announce(layer, change)
 
     def release_group(self, proxy: ConnectedProxy, query: Query) -> bool:
         """End a proxy's use of a group. Returns whether no proxy uses it any more."""
