@@ -28,15 +28,18 @@ ORDER_WAIT_S = 5.0
 # pauses. Removals wait this long for the types that may refer to what is removed.
 RESUME_WAIT_S = 1.0
 
-# gRPC's default refuses streams beyond 1,000 that are not accepted yet (3,000 hard). When a replica
-# dies, all its proxies reconnect at once; refused ones back off and stay without a control plane.
-PENDING_STREAMS_MAX = 1_000_000
-PENDING_STREAMS_HARD_MAX = 2_000_000
-
-# gRPC cancels streams that waited 30 s to be accepted, whatever their number. Each takes one event-loop
-# iteration and a few milliseconds of work: of 5,000 proxies the last ones wait longer. The queue always
-# drains, and a client whose own timeout expires leaves it.
-ACCEPT_WAIT_MAX_S = 3600
+# A proxy has three streams; a load balancer may put those of many proxies on one connection.
+STREAMS_PER_CONNECTION_MAX = 2_000
+# What a client may send on a stream beyond what has been read: some load reports.
+STREAM_WINDOW_BYTES = 512 << 10
+# The frames that every client of HTTP/2 accepts, and the size of a record of TLS.
+FRAME_BYTES = 16 << 10
+# The text of a status: escaped, it fits the 8 KiB of trailers that clients of gRPC accept.
+STATUS_BYTES_MAX = 2_500
+# Of a connection: bytes that are unsent although its streams wait, and received bytes that have had no effect.
+CONNECTION_BUFFER_BYTES_MAX = 4 << 20
+# How long the frames of one connection are processed without a pause.
+CONNECTION_SLICE_S = 0.005
 
 # A client must send its first request within this time after it opened a stream: an idle stream costs
 # memory. The timeout is split into several checks, because an event loop that was busy runs the timer late,
@@ -48,9 +51,9 @@ FIRST_REQUEST_CHECKS = 10
 KEEPALIVE_INTERVAL_S = 30.0
 KEEPALIVE_TIMEOUT_S = 10.0
 
-# Clients may ping this often (Envoy's connection_keepalive is usually 10 to 30 s) without gRPC
-# answering with GOAWAY "too_many_pings".
-CLIENT_PING_INTERVAL_MIN_S = 1.0
+# Frames without content (pings, settings, new and reset streams) per keep-alive interval, beyond two per frame with
+# content. All streams of a connection may start and end once.
+CONTROL_FRAMES_MAX = 3 * STREAMS_PER_CONNECTION_MAX
 
 # Envoy's message about a rejected configuration, kept per resource for inspection. Envoy itself
 # truncates it at about this length.
@@ -116,9 +119,9 @@ PATCH_VALUES_WRITTEN_MAX = 20_000
 # Characters of one Envoy resource in a MeshProxyPatch, for the same reason. Scripts are the longest.
 PATCH_CHARS_MAX = 256 << 10
 
-# A load report: about 100 bytes per cluster. The first one is counted with its node, which may contain a Dataplane.
+# A load report: about 100 bytes per cluster. Its node may contain a Dataplane of 1 MiB.
 LOAD_REPORT_BYTES_MAX = 2 << 20
-# After each load report; shorter than any interval that proxies are told.
+# The least time between load reports; shorter than any interval that proxies are told.
 LOAD_REPORT_PAUSE_S = 0.25
 # For proxies whose reports are not wanted: Envoy cannot be told to stop.
 LOAD_UNWANTED_INTERVAL_S = 3600.0

@@ -1,13 +1,14 @@
 """Ports with gRPC and HTTP behind one listener, with TLS: for data-plane proxies (5678), and for zones (5685).
 
-The first bytes of a connection identify its protocol: the HTTP/2 preface means ADS, anything else is
+The first bytes of a connection identify its protocol: the HTTP/2 preface means gRPC, anything else is
 HTTP/1.1 (`/bootstrap`). TLS ends here for both, so there is one certificate and one context:
 
-    TLS ── "PRI * HTTP/2.0" ──> relayed to grpc.aio on a private Unix socket
+    TLS ── "PRI * HTTP/2.0" ──> proxies: the ADS server takes the transport over
+       │                       zones: relayed to grpc.aio on a private Unix socket
        └── otherwise ─────────> aiohttp's protocol takes the transport over
 
-gRPC opens its own sockets and cannot take over a connection, hence the relay: it adds a few microseconds
-per message and one more buffer for slow proxies, which is bounded by pausing the other side. A client that
+grpc.aio opens its own sockets and cannot take over a connection, hence the relay: it adds a few microseconds
+per message and one more buffer for slow clients, which is bounded by pausing the other side. A client that
 offers both protocols in ALPN gets HTTP/1.1, because it is an HTTP client; gRPC clients offer only h2.
 """
 
@@ -20,6 +21,7 @@ import socket
 import ssl
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Protocol, cast
 
@@ -29,7 +31,8 @@ from cp.http.address_limit import PerAddress, descriptors
 from cp.http.slow_clients import ClientTimeouts, Connection, address_of, timed
 from cp.http.tls_server import TlsServer
 from cp.limits import API_HEAD_S, API_WRITE_S
-from xds.server.relayed_address import socket_name
+from xds.server.ads_server import AdsServer
+from xds.server.relayed_address import plain_address, socket_name
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -44,7 +47,7 @@ FLUSH_TIMEOUT_S = 1.0
 # Bytes in flight between the two halves of a relay before the faster side is paused.
 RELAY_BUFFER_MAX = 1 << 20
 
-# A proxy's connection takes three file descriptors: its own, and both ends of the relay.
+# A relayed connection takes three file descriptors: its own, and both ends of the relay.
 DESCRIPTORS_PER_CONNECTION = 3
 
 
@@ -99,9 +102,13 @@ class DpServer:
 
     async def start(self, listening: socket.socket) -> None:
         """Serve on a bound socket, and close it in `stop`. Raises OSError."""
-        self._directory = tempfile.mkdtemp(prefix="raftmesh-ads-")  # mode 0700: other users have no access
-        path = str(Path(self._directory) / "ads.sock")
-        await self._grpc.start(f"unix:{path}")
+        path = ""
+        if not isinstance(self._grpc, AdsServer):
+            self._directory = tempfile.mkdtemp(
+                prefix="raftmesh-grpc-"
+            )  # mode 0700: other users have no access
+            path = str(Path(self._directory) / "grpc.sock")
+            await self._grpc.start(f"unix:{path}")
         await self._runner.setup()
         self._timeouts = ClientTimeouts(self._head_timeout, API_WRITE_S)
         self._listener = TlsServer(
@@ -134,6 +141,13 @@ class DpServer:
         server, timeouts = self._runner.server, self._timeouts
         assert server is not None and timeouts is not None, "both are set before connections are accepted"
         return _Http(server(), timeouts, self)
+
+    def grpc_protocol(self, transport: asyncio.BaseTransport) -> asyncio.Protocol | None:
+        """A new gRPC protocol for one connection; None if it has to be relayed."""
+        if not isinstance(self._grpc, AdsServer):
+            return None
+        address = self._connections.get(transport)
+        return self._grpc.protocol(plain_address(address) if address else "", partial(self.closed, transport))
 
     @property
     def first_bytes_timeout(self) -> float:
@@ -171,9 +185,9 @@ class _Http(Connection):
 class ProtocolDetector(asyncio.Protocol):
     """A new connection, until its first bytes identify the protocol."""
 
-    def __init__(self, server: DpServer, ads_path: str) -> None:
+    def __init__(self, server: DpServer, relay_path: str) -> None:
         self._server = server
-        self._ads_path = ads_path
+        self._relay_path = relay_path
         self._received = b""
         self._transport: asyncio.Transport
         self._timer: asyncio.TimerHandle
@@ -194,27 +208,29 @@ class ProtocolDetector(asyncio.Protocol):
             return  # it timed out, but TLS still delivers decrypted data
         self._received += data
         if self._received.startswith(PREFACE):
-            self._hand_to_grpc()
+            if (protocol := self._server.grpc_protocol(self._transport)) is not None:
+                self._hand_to(protocol)
+            else:
+                self._relay()
         elif not PREFACE.startswith(self._received):
-            self._hand_to_http()
+            self._hand_to(self._server.http_protocol())
 
-    def _hand_to_http(self) -> None:
+    def _hand_to(self, protocol: asyncio.Protocol) -> None:
         self._timer.cancel()
-        protocol = self._server.http_protocol()
         self._transport.set_protocol(protocol)
         protocol.connection_made(self._transport)
         protocol.data_received(self._received)
 
-    def _hand_to_grpc(self) -> None:
+    def _relay(self) -> None:
         self._timer.cancel()
         self._transport.pause_reading()
         relay = _Relay(self._server, self._transport, self._received)
         self._transport.set_protocol(relay.client)
-        relay.connect(self._ads_path)
+        relay.connect(self._relay_path)
 
 
 class _Relay:
-    """Connects a proxy's connection with one of gRPC's."""
+    """Connects a client's connection with one of gRPC's."""
 
     def __init__(self, server: DpServer, transport: asyncio.Transport, received: bytes) -> None:
         self._server = server

@@ -1,30 +1,23 @@
-"""The aggregated discovery service on grpc.aio: raw bytes in, raw bytes out.
+"""The aggregated discovery service over gRPC: raw bytes in, raw bytes out.
 
 Messages cross gRPC as bytes: responses are spliced from frames that all streams share, so letting
-gRPC serialise objects would lose the sharing. No other module of this package depends on gRPC's API, except
-grpc_wakeup.py; another transport has to provide `send` and `end`, and to call `on_message` (xds/server/stream.py).
+gRPC serialise objects would lose the sharing.
 
     server = AdsServer(source, admission, gate=Gate(rate=200, burst=100))
-    await server.start("127.0.0.1:0")        or "unix:/run/raftmesh/ads.sock"
+    await server.start("127.0.0.1:0")        or give it connections: `server.protocol(…)`
     ...
     await server.stop()
 
 Health streams (HDS) and load reports (LRS) use this port as well: see health.py and load_reports.py.
-
-The options below change defaults of gRPC that lose proxies in a reconnect storm: it refuses streams beyond 1,000
-that wait to be accepted, and cancels those that waited for 30 s; and it closes connections that ping "too often".
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
-from typing import Any, NamedTuple
-
-import grpc
-import grpc.aio
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from functools import partial
 
 from xds.config_source import (
     Admission,
@@ -36,15 +29,7 @@ from xds.config_source import (
     unwatched,
 )
 from xds.limits import (
-    ACCEPT_WAIT_MAX_S,
-    CLIENT_PING_INTERVAL_MIN_S,
-    CONNECTION_IDLE_MAX_S,
     FIRST_REQUEST_TIMEOUT_S,
-    KEEPALIVE_INTERVAL_S,
-    KEEPALIVE_TIMEOUT_S,
-    PENDING_STREAMS_HARD_MAX,
-    PENDING_STREAMS_MAX,
-    REQUEST_BYTES_MAX,
     UNVERIFIED_REQUEST_BYTES_MAX,
 )
 from xds.protocol.delta import DeltaSession
@@ -52,12 +37,12 @@ from xds.protocol.effects import Effect
 from xds.protocol.session import Session
 from xds.protocol.sotw import SotwSession
 from xds.server.doubts import Doubts
-from xds.server.grpc_wakeup import Moved, unblock
+from xds.server.grpc_call import Call
+from xds.server.grpc_connection import GrpcConnection
 from xds.server.health import HealthSource, HealthStreams
 from xds.server.load_reports import LoadSink, LoadStreams
 from xds.server.pacing import Pacer
 from xds.server.quota import Quota, too_many
-from xds.server.relayed_address import client_of
 from xds.server.stream import Observer, Stream
 from xds.server.stream_admission import Gate
 
@@ -72,56 +57,11 @@ LOAD_SERVICE = "envoy.service.load_stats.v3.LoadReportingService"
 LOAD_METHOD = "StreamLoadStats"
 STOPPING = "the control plane is stopping"
 
-OPTIONS = (
-    ("grpc.max_receive_message_length", REQUEST_BYTES_MAX),
-    ("grpc.max_send_message_length", -1),
-    ("grpc.server.max_pending_requests", PENDING_STREAMS_MAX),
-    ("grpc.server.max_pending_requests_hard_limit", PENDING_STREAMS_HARD_MAX),
-    ("grpc.server_max_unrequested_time_in_server", ACCEPT_WAIT_MAX_S),
-    ("grpc.keepalive_time_ms", int(KEEPALIVE_INTERVAL_S * 1000)),
-    ("grpc.keepalive_timeout_ms", int(KEEPALIVE_TIMEOUT_S * 1000)),
-    ("grpc.http2.min_recv_ping_interval_without_data_ms", int(CLIENT_PING_INTERVAL_MIN_S * 1000)),
-    ("grpc.http2.min_ping_interval_without_data_ms", int(CLIENT_PING_INTERVAL_MIN_S * 1000)),
-    ("grpc.keepalive_permit_without_calls", 1),
-    ("grpc.max_connection_idle_ms", int(CONNECTION_IDLE_MAX_S * 1000)),
-    ("grpc.so_reuseport", 0),
-)
-
-
 HasValidToken = Callable[[Mapping[str, str]], bool]
 
 
 def _always(headers: Mapping[str, str]) -> bool:
     return True
-
-
-class _End(NamedTuple):
-    code: grpc.StatusCode
-    detail: str
-
-
-class _GrpcTransport:
-    """Queues messages until the handler writes them. Bounded by one response per type."""
-
-    def __init__(self) -> None:
-        self._out: asyncio.Queue[bytes | _End] = asyncio.Queue()
-        self._ended = False
-
-    def send(self, data: bytes) -> None:
-        self._out.put_nowait(data)
-
-    def end(self, code: str, detail: str) -> None:
-        """End the call; only the first status counts. An error discards the messages that are still queued for a
-        slow client: they may contain the certificate of a proxy whose token was revoked."""
-        if self._ended:
-            return
-        self._ended = True
-        while code != grpc.StatusCode.OK.name and not self._out.empty():
-            self._out.get_nowait()
-        self._out.put_nowait(_End(grpc.StatusCode[code], detail))
-
-    async def next(self) -> bytes | _End:
-        return await self._out.get()
 
 
 class AdsServer:
@@ -170,10 +110,18 @@ class AdsServer:
         self._control_plane = control_plane
         self._first_request_timeout = first_request_timeout
         self._streams: dict[int, Stream] = {}
-        self._idle = asyncio.Event()
-        self._idle.set()
         self._stopping = asyncio.Event()
-        self._server: grpc.aio.Server | None = None
+        self._server: asyncio.Server | None = None
+        self._connections: dict[GrpcConnection, Callable[[], None]] = {}
+        self._calls: set[asyncio.Task[None]] = set()
+        self._methods: Mapping[str, Callable[[Call], Awaitable[None]]] = {
+            f"/{SERVICE}/{DELTA_METHOD}": partial(self._discover, DeltaSession),
+            f"/{SERVICE}/{SOTW_METHOD}": partial(self._discover, SotwSession),
+            f"/{HEALTH_SERVICE}/{HEALTH_METHOD}": lambda call: self._health.serve(
+                call, call.headers, call.address, call.write
+            ),
+            f"/{LOAD_SERVICE}/{LOAD_METHOD}": self._loads.serve,
+        }
         self._pacer = Pacer(lambda job: asyncio.get_running_loop().call_soon(job))
 
     def streams(self) -> Iterator[Stream]:
@@ -181,34 +129,24 @@ class AdsServer:
         return iter([stream for stream in self._streams.values() if stream.admitted])
 
     async def start(self, address: str) -> int:
-        """Listen on "host:port" (0: any free port) or "unix:<path>". Returns the port.
+        """Listen on "host:port" (0: any free port), without TLS and limits per address. Returns the port.
 
         Raises OSError when the address cannot be bound.
         """
-        self._server = grpc.aio.server(options=OPTIONS)
+        host, _, port = address.rpartition(":")
         try:
-            unblock()
-        except Moved as error:
-            log.error("xDS server: proxies may wait a long time while this replica is busy: %s", error)
-        handlers = {
-            DELTA_METHOD: grpc.stream_stream_rpc_method_handler(self._handler(DeltaSession)),
-            SOTW_METHOD: grpc.stream_stream_rpc_method_handler(self._handler(SotwSession)),
-        }
-        health = {HEALTH_METHOD: grpc.stream_stream_rpc_method_handler(self._serve_health)}
-        loads = {LOAD_METHOD: grpc.stream_stream_rpc_method_handler(self._serve_loads)}
-        self._server.add_generic_rpc_handlers(
-            (
-                grpc.method_handlers_generic_handler(SERVICE, handlers),
-                grpc.method_handlers_generic_handler(HEALTH_SERVICE, health),
-                grpc.method_handlers_generic_handler(LOAD_SERVICE, loads),
+            self._server = await asyncio.get_running_loop().create_server(
+                self.protocol, host, int(port), backlog=socket.SOMAXCONN
             )
-        )
-        try:
-            port = self._server.add_insecure_port(address)
-        except RuntimeError as error:
+        except OSError as error:
             raise OSError(f"{address}: cannot listen: {error}") from None
-        await self._server.start()
-        return port
+        return int(self._server.sockets[0].getsockname()[1])
+
+    def protocol(self, address: str = "", on_lost: Callable[[], None] = lambda: None) -> asyncio.Protocol:
+        """The protocol for one connection of the client at an IP address. on_lost: called when it has closed."""
+        connection = GrpcConnection(self._accept, lambda lost: self._connections.pop(lost)(), address)
+        self._connections[connection] = on_lost
+        return connection
 
     async def stop(self, grace: float = 1.0) -> None:
         """End all streams, so that proxies connect to another replica, and stop listening.
@@ -220,12 +158,16 @@ class AdsServer:
         self._health.end("UNAVAILABLE", STOPPING)
         self._loads.end("UNAVAILABLE", STOPPING)
         await self._drain(grace / 2)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(grace / 2):
-                await self._idle.wait()  # so that each proxy receives the status of its stream
+        if self._calls:
+            await asyncio.wait(self._calls, timeout=grace / 2)  # so that each proxy receives its status
         if self._server is not None:
-            await self._server.stop(grace)
+            self._server.close()
             self._server = None
+        for connection in list(self._connections):
+            connection.close()
+        for task in self._calls:
+            task.cancel()
+        await asyncio.gather(*self._calls, return_exceptions=True)
 
     async def _drain(self, grace: float) -> None:
         """End the streams one after the other, faster than the drain rate if `grace` is too short for it."""
@@ -237,57 +179,47 @@ class AdsServer:
                 await asyncio.sleep(ahead)
             stream.end("UNAVAILABLE", STOPPING)
 
-    def _handler(self, session: type[Session]) -> Callable[[Any, Any], AsyncIterator[bytes]]:
-        async def handle(requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
+    def _accept(self, path: str, call: Call) -> None:
+        task = asyncio.get_running_loop().create_task(self._serve(path, call))
+        self._calls.add(task)
+        task.add_done_callback(self._calls.discard)
+
+    async def _serve(self, path: str, call: Call) -> None:
+        try:
             if self._stopping.is_set():
-                await context.abort(grpc.StatusCode.UNAVAILABLE, STOPPING)
-            if self._quota.full(address := client_of(context.peer())):
-                await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, too_many(address))
-            transport = _GrpcTransport()
-            stream = self._open(session, transport, context)
-            reader = asyncio.get_running_loop().create_task(
-                _read(requests, stream, transport, self._has_valid_token)
-            )
-            try:
-                while not isinstance(message := await transport.next(), _End):
-                    yield message
-                if message.code is not grpc.StatusCode.OK:
-                    await context.abort(message.code, message.detail)
-            finally:
-                reader.cancel()
-                stream.on_close()
-                self._quota.end(stream)
-                del self._streams[stream.id]
-                if not self._streams:
-                    self._idle.set()
-
-        return handle
-
-    async def _serve_health(self, requests: AsyncIterator[bytes], context: Any) -> None:
-        if self._stopping.is_set():
-            await context.abort(grpc.StatusCode.UNAVAILABLE, STOPPING)
-        try:
-            await self._health.serve(requests, _headers(context), client_of(context.peer()), context.write)
+                raise StreamRefused("UNAVAILABLE", STOPPING)
+            if path not in self._methods:
+                raise StreamRefused("UNIMPLEMENTED", f"{path:.200}: this port has no such method")
+            await self._methods[path](call)
+            call.end("OK", "")
         except StreamRefused as refused:
-            await context.abort(grpc.StatusCode[refused.code], refused.detail)
+            call.end(refused.code, refused.detail)
+        except Exception:
+            log.exception("stream from %s: %s failed", call.address, path)
+            call.end("INTERNAL", "internal error; search the control plane's log")
 
-    async def _serve_loads(self, requests: AsyncIterator[bytes], context: Any) -> None:
-        if self._stopping.is_set():
-            await context.abort(grpc.StatusCode.UNAVAILABLE, STOPPING)
+    async def _discover(self, session: type[Session], call: Call) -> None:
+        """Pass requests to a stream until one side ends it."""
+        if self._quota.full(call.address):
+            raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
+        stream = self._open(session, call)
         try:
-            # Not by `requests`, which keeps the last message while it waits for the next.
-            await self._loads.serve(context.read, _headers(context), client_of(context.peer()), context.write)
-        except StreamRefused as refused:
-            await context.abort(grpc.StatusCode[refused.code], refused.detail)
+            while _take(stream, await call.read(), self._has_valid_token):
+                pass
+            await call.drain()
+        finally:
+            stream.on_close()
+            self._quota.end(stream)
+            del self._streams[stream.id]
 
-    def _open(self, session: type[Session], transport: _GrpcTransport, context: Any) -> Stream:
-        address = client_of(context.peer())
+    def _open(self, session: type[Session], call: Call) -> Stream:
+        address = call.address
         stream = Stream(
             session(self._control_plane),
-            transport,
+            call,
             self._source,
             self._admission,
-            _headers(context),
+            call.headers,
             self._observers,
             self._first_request_timeout,
             self._gate,
@@ -299,7 +231,6 @@ class AdsServer:
         )
         self._quota.begin(stream, address)
         self._streams[stream.id] = stream
-        self._idle.clear()
         return stream
 
 
@@ -320,34 +251,17 @@ class _QuotaObserver:
         return  # counted until its handler ends, which may wait for a client that does not read
 
 
-def _headers(context: Any) -> dict[str, str]:
-    metadata = context.invocation_metadata() or ()
-    return {key: value for key, value in metadata if isinstance(value, str)}
-
-
-async def _read(
-    requests: AsyncIterator[bytes],
-    stream: Stream,
-    transport: _GrpcTransport,
-    has_valid_token: HasValidToken,
-) -> None:
-    """Pass requests to the stream until the client half-closes; a broken connection cancels the handler."""
-    try:
-        async for message in requests:
-            is_long = len(message) > UNVERIFIED_REQUEST_BYTES_MAX
-            if is_long and not stream.admitted and not has_valid_token(stream.headers):
-                stream.end("UNAUTHENTICATED", "request: too long for a stream without a valid token")
-                return
-            if not _take(stream, message):
-                return
-    except grpc.aio.AbortError:
-        return  # the stream was ended from our side
-    finally:
-        transport.end("OK", "")
-
-
-def _take(stream: Stream, message: bytes) -> bool:
-    """Pass a request to the stream. Returns False if that failed and the stream was ended."""
+def _take(stream: Stream, message: bytes | None, has_valid_token: HasValidToken) -> bool:
+    """Pass a request to the stream. Returns False if there is none, or that failed and the stream was ended."""
+    if message is None:
+        return False
+    if (
+        len(message) > UNVERIFIED_REQUEST_BYTES_MAX
+        and not stream.admitted
+        and not has_valid_token(stream.headers)
+    ):
+        stream.end("UNAUTHENTICATED", "request: too long for a stream without a valid token")
+        return False
     try:
         stream.on_message(message)
     except Exception:

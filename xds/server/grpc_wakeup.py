@@ -3,7 +3,7 @@
 grpc.aio has one thread that polls the network. For each event it writes a byte to a socket pair, to wake the
 event loop, which reads one byte in each iteration and then processes all queued events. A loop whose iterations are
 long therefore reads fewer bytes than are written; after some 280 of them the socket is full, and because it
-blocks, the thread that reads the network stops: new proxies are not accepted, requests are not read, at one event
+blocks, the thread that reads the network stops: new clients are not accepted, requests are not read, at one event
 an iteration. With that socket non-blocking, a byte that does not fit is dropped. Nothing is lost: the
 event is queued before the byte is written, and a full socket wakes the loop anyway.
 

@@ -2,20 +2,20 @@
 
 Envoy opens one stream, possibly to another replica than that of its configuration. What the numbers mean is up to a
 LoadSink. A stream ends with its token. Thousands of these streams are idle most of the time, so one
-keeps neither a task of its own nor its last message.
+does not keep its last message.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from xds.config_source import Admission, NodeInfo, StreamRefused, WatchToken
 from xds.limits import LOAD_REPORT_BYTES_MAX, LOAD_REPORT_PAUSE_S, LOAD_UNWANTED_INTERVAL_S
 from xds.proto import duration, msg, parse, serialize
-from xds.server.health import NO_REQUEST, Send
+from xds.server.grpc_call import Call
+from xds.server.health import NO_REQUEST
 from xds.server.quota import Quota, too_many
 from xds.types import LATENCY_METRIC
 
@@ -26,8 +26,6 @@ _NODE_TAG = b"\x0a"  # field 1, with a length
 Load = tuple[str, str, int, int, int, int, float, int]
 """Of one cluster in one locality, since the last report: cluster, zone, requests or connections that were issued, that
 succeeded, that failed, that are open now, the sum of latencies in microseconds, and their number."""
-Read = Callable[[], Awaitable[object]]
-"""Returns the next message; anything but bytes at the end of the stream."""
 
 
 class LoadHandle(Protocol):
@@ -56,45 +54,20 @@ class LoadSink(Protocol):
 class _Stream:
     """One stream. Without a handle, the proxy is told to report nothing: refused, it would retry every 5 s."""
 
-    __slots__ = ("_send", "_sending", "_sent_s", "_task", "handle", "refusal")
-
-    def __init__(self, send: Send) -> None:
+    def __init__(self, call: Call) -> None:
+        self.call = call
         self.handle: LoadHandle | None = None
-        self.refusal: StreamRefused | None = None
-        self._send = send
-        self._task = asyncio.current_task()
-        self._sending: asyncio.Task[None] | None = None
         self._sent_s = 0.0
-
-    def end(self, code: str, detail: str) -> None:
-        if self.refusal is None and self._task is not None:
-            self.refusal = StreamRefused(code, detail)
-            self._task.cancel()
 
     def update(self) -> None:
         """Send the interval if it has changed."""
-        if self._sending is None and self._interval_s() != self._sent_s:
-            self._sending = asyncio.ensure_future(self._send_interval())
-
-    def close(self) -> None:
-        if self._sending is not None:
-            self._sending.cancel()
-        if self.handle is not None:
-            self.handle.close()
-        self.handle = self._task = None
-
-    def _interval_s(self) -> float:
-        return LOAD_UNWANTED_INTERVAL_S if self.handle is None else self.handle.interval_s()
-
-    async def _send_interval(self) -> None:
-        with contextlib.suppress(Exception):  # the stream is broken, which also ends its reader
-            while (wanted_s := self._interval_s()) != self._sent_s:
-                self._sent_s = wanted_s
-                response = msg(RESPONSE)(
-                    send_all_clusters=self.handle is not None, load_reporting_interval=duration(wanted_s)
-                )
-                await self._send(serialize(response))
-        self._sending = None
+        wanted_s = LOAD_UNWANTED_INTERVAL_S if self.handle is None else self.handle.interval_s()
+        if wanted_s != self._sent_s:
+            self._sent_s = wanted_s
+            response = msg(RESPONSE)(
+                send_all_clusters=self.handle is not None, load_reporting_interval=duration(wanted_s)
+            )
+            self.call.send(serialize(response))
 
 
 class LoadStreams:
@@ -112,60 +85,59 @@ class LoadStreams:
         self._sink = sink
         self._watch_token = watch_token
         self._quota = Quota()
-        self._open: set[_Stream] = set()
+        self._open: set[Call] = set()
 
-    async def serve(self, read: Read, headers: Mapping[str, str], address: str, send: Send) -> None:
-        """Serve one stream until the client ends it. Raises StreamRefused if it has to end with an error."""
-        if self._quota.full(address):
-            raise StreamRefused("RESOURCE_EXHAUSTED", too_many(address))
-        stream = _Stream(send)
-        self._open.add(stream)
-        self._quota.begin(stream, address)
+    async def serve(self, call: Call) -> None:
+        """Serve one stream until it ends. Raises StreamRefused if it has to end with an error."""
+        if self._quota.full(call.address):
+            raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
+        stream, clock = _Stream(call), asyncio.get_running_loop().time
+        self._open.add(call)
+        self._quota.begin(call, call.address)
         try:
-            node = await self._start(stream, read, headers)
-            with self._watch_token(node, headers, stream.end):
-                while await self._receive(stream, read, node, headers):
-                    # A client that reports without a pause is slowed down, and gRPC's flow control with it.
-                    await asyncio.sleep(LOAD_REPORT_PAUSE_S)
-        except asyncio.CancelledError:
-            task = asyncio.current_task()
-            if stream.refusal is None or task is None or task.uncancel():
-                raise
-            raise stream.refusal from None
+            node = await self._start(stream)
+            with self._watch_token(node, call.headers, call.end):
+                last = clock()
+                while await self._receive(stream, node):
+                    if clock() - last < LOAD_REPORT_PAUSE_S:  # flow control then slows the client down
+                        await asyncio.sleep(LOAD_REPORT_PAUSE_S)
+                    last = clock()
         finally:
-            stream.close()
-            self._quota.end(stream)
-            self._open.remove(stream)
+            if stream.handle is not None:
+                stream.handle.close()
+                stream.handle = None
+            self._quota.end(call)
+            self._open.remove(call)
 
     def end(self, code: str, detail: str) -> None:
         """End all streams."""
-        for stream in self._open:
-            stream.end(code, detail)
+        for call in self._open:
+            call.end(code, detail)
 
-    async def _start(self, stream: _Stream, read: Read, headers: Mapping[str, str]) -> NodeInfo:
+    async def _start(self, stream: _Stream) -> NodeInfo:
         """Admit the stream by its first request, which has counts, too, if Envoy had a stream before."""
         try:
             async with asyncio.timeout(self._timeout_s):
-                data = await read()
+                data = await stream.call.read(LOAD_REPORT_BYTES_MAX)
         except TimeoutError:
             raise StreamRefused("DEADLINE_EXCEEDED", NO_REQUEST) from None
-        request = _decoded(data if isinstance(data, bytes) else b"")
+        request = _decoded(data or b"")
         node = NodeInfo(request.node.id)
         if not node.id:
             raise StreamRefused("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
-        await self._admission.admit(node, headers)
-        self._quota.admit(stream, node.id)
+        await self._admission.admit(node, stream.call.headers)
+        self._quota.admit(stream.call, node.id)
         if self._sink is not None:
             stream.handle = self._sink.connect(node.id, stream.update)
         _deliver(stream, request)
         return node
 
-    async def _receive(self, stream: _Stream, read: Read, node: NodeInfo, headers: Mapping[str, str]) -> bool:
-        data = await read()
-        if not isinstance(data, bytes):
+    async def _receive(self, stream: _Stream, node: NodeInfo) -> bool:
+        data = await stream.call.read(LOAD_REPORT_BYTES_MAX)
+        if data is None:
             return False
         if stream.handle is not None and stream.handle.has_changed():
-            await self._admission.admit(node, headers)
+            await self._admission.admit(node, stream.call.headers)
         _deliver(stream, _decoded(without_node(data)))
         return True
 
@@ -190,8 +162,6 @@ def without_node(data: bytes) -> bytes:
 
 
 def _decoded(data: bytes) -> Any:
-    if len(data) > LOAD_REPORT_BYTES_MAX:
-        raise StreamRefused("RESOURCE_EXHAUSTED", f"request: exceeds {LOAD_REPORT_BYTES_MAX} bytes")
     try:
         return parse(msg(REQUEST), data)
     except ValueError as error:

@@ -26,7 +26,12 @@ def client_of(peer: str) -> str:
     parts = unquote(name).split("|")
     if scheme != "unix-abstract" or parts[0] != _PREFIX:
         return ""
-    address = ipaddress.ip_address(parts[1].partition("%")[0])
+    return plain_address(parts[1])
+
+
+def plain_address(client: str) -> str:
+    """An IP address without its scope; IPv4 as such, also if it comes from a socket for both versions."""
+    address = ipaddress.ip_address(client.partition("%")[0])
     mapped = address.ipv4_mapped if address.version == 6 else None
     return str(mapped or address)
 

@@ -114,7 +114,7 @@ async def test_grpc_and_http_share_the_port(certificate: Certificate) -> None:
         await connection.close()
 
 
-async def test_the_address_that_a_stream_comes_from_is_known_behind_the_relay(
+async def test_the_address_that_a_stream_comes_from_is_known(
     certificate: Certificate,
 ) -> None:
     source = mesh()
@@ -248,7 +248,7 @@ class Decrypted(asyncio.Transport):
     def is_closing(self) -> bool:
         return bool(self.closes)
 
-    def pause_reading(self) -> None:
+    def write(self, data: object) -> None:
         return
 
     def close(self) -> None:
@@ -290,7 +290,7 @@ async def test_a_plain_text_client_gets_nothing(certificate: Certificate) -> Non
         writer.close()
 
 
-async def test_a_large_configuration_passes_the_relay_whole(certificate: Certificate) -> None:
+async def test_a_large_configuration_arrives_whole(certificate: Certificate) -> None:
     async with serving(certificate, mesh(5000)) as rig, rig.channel() as channel:
         connection = Connection(FakeEnvoy("default.dp-1"), channel, {})
         await connection.until(lambda envoy: len(envoy.resources.get(ENDPOINT, ())) == 5000, 20)
@@ -398,7 +398,7 @@ SCENARIOS = (
     test_grpc_and_http_share_the_port,
     test_several_http_requests_use_one_connection,
     test_a_preface_that_arrives_byte_by_byte_is_recognised,
-    test_a_large_configuration_passes_the_relay_whole,
+    test_a_large_configuration_arrives_whole,
 )
 
 

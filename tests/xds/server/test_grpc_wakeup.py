@@ -6,14 +6,16 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable
+from typing import Any
 
+import grpc
 import pytest
 
 from bench import wire
+from bench.xds.bare_server import OPTIONS
 from bench.xds.envoys import HEADERS, SETTINGS
-from tests.xds.fixtures import StaticSource
 from xds.proto import msg, serialize
-from xds.server.ads_server import AdsServer
+from xds.server.ads_server import DELTA_METHOD, SERVICE
 from xds.server.grpc_wakeup import Moved, poller, sockets_of, unblock
 from xds.types import CLUSTER
 
@@ -24,11 +26,22 @@ ITERATION_S = 0.002
 
 
 async def test_the_network_is_read_while_the_loop_is_busy() -> None:
-    server = AdsServer(StaticSource(known=False), first_request_timeout=300)
-    port = await server.start("127.0.0.1:0")
+    opened, received = [], []
+
+    async def handle(requests: Any, context: Any) -> None:
+        opened.append(context)
+        received.append(await context.read())
+        await context.read()
+
+    server = grpc.aio.server(options=OPTIONS)
+    unblock()
+    handlers = {DELTA_METHOD: grpc.stream_stream_rpc_method_handler(handle)}
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, handlers),))
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
     client = await asyncio.to_thread(_open_streams, port)
     try:
-        await _count(lambda: len(server._streams) == STREAMS, iteration_s=0)
+        await _count(lambda: len(opened) == STREAMS, iteration_s=0)
         hello = serialize(
             msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(
                 type_url=CLUSTER, node={"id": "default.dp"}
@@ -38,7 +51,7 @@ async def test_the_network_is_read_while_the_loop_is_busy() -> None:
         await asyncio.to_thread(
             client.sendall, b"".join(wire.frame(wire.DATA, 0, stream, data) for stream in _ids())
         )
-        iterations = await _count(lambda: all(each.node is not None for each in server._streams.values()))
+        iterations = await _count(lambda: len(received) == STREAMS)
         assert iterations < ITERATIONS_MAX
     finally:
         client.close()
@@ -70,8 +83,9 @@ def _open_streams(port: int) -> socket.socket:
 
 
 async def test_grpcio_is_built_as_we_expect() -> None:
-    server = AdsServer(StaticSource())
-    await server.start("127.0.0.1:0")
+    server = grpc.aio.server()
+    unblock()
+    await server.start()
     try:
         assert [each.getblocking() for each in sockets_of(poller())] == [False, False]
         unblock()

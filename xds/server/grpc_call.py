@@ -1,0 +1,184 @@
+"""One gRPC call with streams of raw messages in both directions, on a stream of HTTP/2 (grpc_connection.py).
+
+https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md: a message is a flag for compression, its length and
+its bytes; the status is in the trailers. Envoy does not compress, and clients enforce their own deadlines.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import struct
+from collections.abc import Mapping
+from typing import Protocol
+from urllib.parse import quote
+
+from grpclib.const import Status
+from h2.connection import H2Connection
+from h2.exceptions import ProtocolError
+
+from xds.limits import FRAME_BYTES, REQUEST_BYTES_MAX, STATUS_BYTES_MAX, STREAM_WINDOW_BYTES
+
+_PREFIX = struct.Struct(">BI")
+_HEADERS = ((":status", "200"), ("content-type", "application/grpc"))
+_UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
+
+
+class Connection(Protocol):
+    """What a call uses of its connection. calls: the open ones. blocked: those with unsent bytes."""
+
+    h2: H2Connection
+    calls: dict[int, Call]
+    blocked: dict[Call, None]
+    is_writable: bool
+
+    def flush(self) -> None: ...
+
+
+class Call:
+    """A Transport (stream.py), and an asynchronous iterator of the requests. address: of the client, "" if unknown.
+
+    It keeps no message that was read or sent. The client may send one window more than has been read.
+    """
+
+    def __init__(self, connection: Connection, number: int, headers: Mapping[str, str], address: str) -> None:
+        self.headers = headers
+        self.address = address
+        self._connection = connection
+        self._number = number
+        self._received = bytearray()
+        self._unacknowledged = 0
+        self._unsent: list[memoryview] = []
+        self._readable: asyncio.Future[None] | None = None
+        self._drained: asyncio.Future[None] | None = None
+        self._has_responded = self._is_half_closed = self._is_closed = False
+
+    # --- for the handler -----------------------------------------------------------------------
+
+    async def read(self, bytes_max: int = REQUEST_BYTES_MAX) -> bytes | None:
+        """The next request; None if there are no more, or the call has ended. A longer one ends the call."""
+        if self._received:
+            await asyncio.sleep(0)  # a client with many small requests must not block the event loop
+        while not self._is_closed:
+            if len(self._received) >= _PREFIX.size:
+                is_compressed, length = _PREFIX.unpack_from(self._received)
+                if is_compressed:
+                    self.end("UNIMPLEMENTED", "request: compression is not supported; switch it off")
+                elif length > bytes_max:
+                    self.end("RESOURCE_EXHAUSTED", f"request: exceeds {bytes_max} bytes")
+                elif len(self._received) >= (end := _PREFIX.size + length):
+                    message = bytes(memoryview(self._received)[_PREFIX.size : end])
+                    del self._received[:end]
+                    return message
+            if self._is_half_closed or self._is_closed:
+                break
+            self._readable = asyncio.get_running_loop().create_future()
+            self._open_window()
+            await self._readable
+        return None
+
+    def __aiter__(self) -> Call:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if (message := await self.read()) is None:
+            raise StopAsyncIteration
+        return message
+
+    def send(self, data: bytes) -> None:
+        """Write a response, or queue it while the client does not read. The caller limits how many are queued."""
+        if not self._is_closed:
+            # Only the first frame is copied: many calls may share a long message.
+            first, whole = FRAME_BYTES - _PREFIX.size, memoryview(data)
+            self._unsent.append(memoryview(_PREFIX.pack(0, len(data)) + whole[:first]))
+            if len(data) > first:
+                self._unsent.append(whole[first:])
+            self.resume()
+
+    async def write(self, data: bytes) -> None:
+        """`send`, then `drain`."""
+        self.send(data)
+        await self.drain()
+
+    async def drain(self) -> None:
+        """Wait until no response is queued, or the call has ended."""
+        while self._unsent:
+            self._drained = asyncio.get_running_loop().create_future()
+            await self._drained
+
+    def end(self, code: str, detail: str) -> None:
+        """End the call; only the first status counts. Responses that are still queued are discarded: they may contain
+        the certificate of a proxy whose token was revoked."""
+        if self._is_closed:
+            return
+        self.closed()
+        text = quote(detail.strip().encode(errors="replace")[:STATUS_BYTES_MAX], _UNESCAPED)
+        status = (("grpc-status", str(Status[code].value)), ("grpc-message", text))
+        h2 = self._connection.h2
+        with contextlib.suppress(ProtocolError):  # the client has closed the stream, too
+            h2.send_headers(
+                self._number, status if self._has_responded else _HEADERS + status, end_stream=True
+            )
+            if not self._is_half_closed:
+                h2.reset_stream(self._number)
+        self._connection.flush()
+
+    # --- for the connection --------------------------------------------------------------------
+
+    def receive(self, data: bytes, window_bytes: int) -> None:
+        """Accept the content of a frame."""
+        self._received += data
+        self._unacknowledged += window_bytes
+        _wake(self._readable)
+
+    def half_closed(self) -> None:
+        """The client sends nothing more."""
+        self._is_half_closed = True
+        _wake(self._readable)
+
+    def closed(self) -> None:
+        """Nothing can be sent or read any more. Idempotent."""
+        self._is_closed = True
+        self._received.clear()
+        self._unsent.clear()
+        self._connection.calls.pop(self._number, None)
+        self._connection.blocked.pop(self, None)
+        _wake(self._readable)
+        _wake(self._drained)
+
+    def resume(self) -> None:
+        """Write as much of the queue as the client's windows and the socket accept."""
+        try:
+            while self._unsent and self._connection.is_writable and self._send_frame():
+                self._connection.flush()  # each frame, because the buffer of TLS keeps its largest size
+        except ProtocolError:
+            self.closed()
+        if self._unsent:
+            self._connection.blocked[self] = None
+        else:
+            self._connection.blocked.pop(self, None)
+            _wake(self._drained)
+
+    def _send_frame(self) -> bool:
+        h2, data = self._connection.h2, self._unsent[0]
+        size = min(h2.local_flow_control_window(self._number), FRAME_BYTES)
+        if size <= 0:
+            return False
+        if not self._has_responded:
+            self._has_responded = True
+            h2.send_headers(self._number, _HEADERS)
+        h2.send_data(self._number, bytes(data[:size]))
+        self._unsent[:1] = [data[size:]] if len(data) > size else []
+        return True
+
+    def _open_window(self) -> None:
+        if self._unacknowledged >= STREAM_WINDOW_BYTES // 2:
+            with contextlib.suppress(ProtocolError):  # the connection is closing
+                self._connection.h2.increment_flow_control_window(self._unacknowledged, self._number)
+            self._unacknowledged = 0
+            self._connection.flush()
+
+
+def _wake(waiting: asyncio.Future[None] | None) -> None:
+    if waiting is not None and not waiting.done():
+        waiting.set_result(None)

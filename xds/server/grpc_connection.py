@@ -1,0 +1,215 @@
+"""The server's side of a gRPC connection: the library h2 on any asyncio transport (ADR 6).
+
+h2 parses and validates HTTP/2. This module adds what it leaves to servers: keep-alive, back-pressure, and limits for
+clients that keep the event loop busy or do not read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import Callable
+from typing import cast
+
+from h2 import events
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.errors import ErrorCodes
+from h2.exceptions import ProtocolError
+from h2.settings import SettingCodes, Settings
+
+from xds import limits
+from xds.server.grpc_call import Call
+
+log = logging.getLogger(__name__)
+logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain headers, and so tokens
+
+_CONFIG = H2Configuration(client_side=False)
+_SETTINGS = {
+    SettingCodes.INITIAL_WINDOW_SIZE: limits.STREAM_WINDOW_BYTES,
+    SettingCodes.MAX_CONCURRENT_STREAMS: limits.STREAMS_PER_CONNECTION_MAX,
+    SettingCodes.MAX_HEADER_LIST_SIZE: H2Connection.DEFAULT_MAX_HEADER_LIST_SIZE,
+}
+# The windows of streams limit what is buffered; that of the connection must not let one stream block the others.
+_WINDOW_BYTES = 1 << 30
+# A loop that was busy runs a timer before it reads the answer to a ping, so it checks more than once.
+_PING_CHECKS = 2
+
+
+class _H2(H2Connection):
+    MAX_CLOSED_STREAMS = limits.STREAMS_PER_CONNECTION_MAX  # that are remembered; the default takes megabytes
+
+
+class GrpcConnection(asyncio.Protocol):
+    """on_call: gets each new call with its path. on_lost: called once, at the end. address: of the client."""
+
+    def __init__(
+        self,
+        on_call: Callable[[str, Call], None],
+        on_lost: Callable[[GrpcConnection], None],
+        address: str = "",
+    ) -> None:
+        self.h2: H2Connection = _H2(_CONFIG)
+        self.calls: dict[int, Call] = {}
+        self.blocked: dict[Call, None] = {}
+        self.is_writable = True
+        self._on_call, self._on_lost, self._address = on_call, on_lost, address
+        self._loop = asyncio.get_running_loop()
+        self._transport: asyncio.Transport | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._postponed = b""
+        self._received_at = self._used_at = self._loop.time()
+        self._unacknowledged = self._unanswered_checks = self._control_frames = self._unframed_bytes = 0
+
+    # --- asyncio.Protocol ----------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self.h2.local_settings = Settings(client=False, initial_values=_SETTINGS)
+        self.h2.initiate_connection()
+        self.h2.increment_flow_control_window(_WINDOW_BYTES)
+        self.flush()
+        self._timer = self._loop.call_later(limits.KEEPALIVE_INTERVAL_S, self._keep_alive)
+
+    def data_received(self, data: bytes) -> None:
+        self._received_at, self._unanswered_checks = self._loop.time(), 0
+        if self._postponed:  # TLS delivers what it has decrypted, although reading is paused
+            self._postponed += data
+        else:
+            self._process(data)
+
+    def pause_writing(self) -> None:
+        self.is_writable = False
+
+    def resume_writing(self) -> None:
+        self.is_writable = True
+        self._loop.call_soon(self._resume_calls)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._detach()
+        self._on_lost(self)
+
+    # --- for the server and the calls ----------------------------------------------------------
+
+    def flush(self) -> None:
+        """Write the frames that h2 has made."""
+        if (
+            (data := self.h2.data_to_send())
+            and self._transport is not None
+            and not self._transport.is_closing()
+        ):
+            self._transport.write(data)
+
+    def close(self, code: ErrorCodes = ErrorCodes.NO_ERROR) -> None:
+        """Send GOAWAY and close, without waiting for a client that does not read. Idempotent."""
+        if (transport := self._transport) is not None:
+            with contextlib.suppress(ProtocolError):
+                self.h2.close_connection(code)
+            self.flush()
+            self._detach()
+            (transport.close if self.is_writable else transport.abort)()
+
+    # --- inside --------------------------------------------------------------------------------
+
+    def _process(self, data: bytes) -> None:
+        """Process frames for a few milliseconds; the rest waits for as long, in which other clients are served."""
+        deadline = time.perf_counter() + limits.CONNECTION_SLICE_S
+        for start in range(0, len(data), limits.FRAME_BYTES):
+            if self._transport is None or self._transport.is_closing():
+                return
+            if start and time.perf_counter() > deadline:
+                self._postponed = data[start:]
+                self._transport.pause_reading()
+                self._loop.call_later(limits.CONNECTION_SLICE_S, self._continue)
+                break
+            self._receive(data[start : start + limits.FRAME_BYTES], self._transport)
+        self._resume_calls()
+        self.flush()
+
+    def _continue(self) -> None:
+        data, self._postponed = self._postponed, b""
+        self._process(data)
+        if not self._postponed and self._transport is not None and not self._transport.is_closing():
+            self._transport.resume_reading()
+
+    def _receive(self, data: bytes, transport: asyncio.Transport) -> None:
+        try:
+            found = self.h2.receive_data(data)
+            for event in found:
+                self._dispatch(event)
+        except ProtocolError as error:  # its text may quote a header
+            log.debug("closing the connection of %s: %s", self._address, type(error).__name__)
+            self.close(ErrorCodes.PROTOCOL_ERROR)
+            return
+        self._unframed_bytes = 0 if found else self._unframed_bytes + len(data)
+        if self._transport is not None and (
+            self._control_frames > limits.CONTROL_FRAMES_MAX
+            or self._unframed_bytes > limits.CONNECTION_BUFFER_BYTES_MAX
+            or (
+                not self.is_writable
+                and transport.get_write_buffer_size() > limits.CONNECTION_BUFFER_BYTES_MAX
+            )
+        ):
+            log.debug("closing the connection of %s: too many frames without content", self._address)
+            self.close(ErrorCodes.ENHANCE_YOUR_CALM)
+
+    def _dispatch(self, event: events.Event) -> None:
+        call = self.calls.get(getattr(event, "stream_id", 0))
+        if isinstance(event, events.DataReceived):
+            # Clients of gRPC ping when they get a response, and each response is acknowledged by a request.
+            self._control_frames = max(self._control_frames + (-2 if event.data else 1), 0)
+            self._unacknowledged += event.flow_controlled_length
+            if self._unacknowledged >= _WINDOW_BYTES // 4:
+                self.h2.increment_flow_control_window(self._unacknowledged)
+                self._unacknowledged = 0
+            if call is not None:
+                call.receive(event.data, event.flow_controlled_length)
+            return
+        self._control_frames += not (
+            isinstance(event, events.WindowUpdated) and event.delta >= limits.FRAME_BYTES
+        )
+        if isinstance(event, events.RequestReceived):
+            self._start(event)
+        elif isinstance(event, events.StreamEnded) and call is not None:
+            call.half_closed()
+        elif isinstance(event, events.StreamReset) and call is not None:
+            call.closed()
+        elif isinstance(event, events.ConnectionTerminated):
+            self.close()
+
+    def _start(self, event: events.RequestReceived) -> None:
+        headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in event.headers}
+        metadata = {name: value for name, value in headers.items() if not name.startswith(":")}
+        call = self.calls[event.stream_id] = Call(self, event.stream_id, metadata, self._address)
+        self._used_at = self._loop.time()
+        self._on_call(headers.get(":path", ""), call)
+
+    def _resume_calls(self) -> None:
+        for call in list(self.blocked):
+            call.resume()
+
+    def _keep_alive(self) -> None:
+        """Ping a silent client; close the connection if it does not answer, or has had no call for long."""
+        now, self._control_frames = self._loop.time(), 0
+        if self.calls:
+            self._used_at = now
+        if self._unanswered_checks >= _PING_CHECKS or now - self._used_at >= limits.CONNECTION_IDLE_MAX_S:
+            self.close()
+            return
+        wait_s = self._received_at + limits.KEEPALIVE_INTERVAL_S - now
+        if wait_s < 1:
+            if not self._unanswered_checks:
+                self.h2.ping(bytes(8))
+                self.flush()
+            self._unanswered_checks += 1
+            wait_s = limits.KEEPALIVE_TIMEOUT_S / _PING_CHECKS
+        self._timer = self._loop.call_later(wait_s, self._keep_alive)
+
+    def _detach(self) -> None:
+        self._transport, self._postponed = None, b""
+        if self._timer is not None:
+            self._timer.cancel()
+        for call in list(self.calls.values()):
+            call.closed()
