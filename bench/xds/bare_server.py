@@ -16,6 +16,7 @@ import grpc
 import grpc.aio
 
 from xds.server.ads_server import DELTA_METHOD, SERVICE
+from xds.server.grpc_wakeup import unblock
 
 # By default gRPC refuses or cancels streams when thousands wait to be accepted.
 OPTIONS = (
@@ -31,6 +32,7 @@ class BareServer:
 
     def __init__(self) -> None:
         self._server = grpc.aio.server(options=OPTIONS)
+        unblock()
         self._queues: list[asyncio.Queue[bytes]] = []
         self._received = 0
         self._wanted = 0

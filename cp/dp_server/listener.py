@@ -118,6 +118,7 @@ class DpServer:
             self._per_address.alike(),
             handshake_timeout_s=HANDSHAKE_TIMEOUT_S,
             shutdown_timeout_s=FLUSH_TIMEOUT_S,
+            unbuffered=not path,
         )
 
     async def stop(self, grace: float = 10.0) -> None:
@@ -131,7 +132,7 @@ class DpServer:
             async with asyncio.timeout(min(grace, FLUSH_TIMEOUT_S)):
                 await self._empty.wait()  # gRPC has ended the streams; the last bytes are still in flight
         for connection in list(self._connections):
-            connection.close()
+            cast("asyncio.Transport", connection).abort()
         if self._directory:
             shutil.rmtree(self._directory, ignore_errors=True)
             self._directory = ""

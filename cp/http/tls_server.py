@@ -16,6 +16,7 @@ from collections.abc import Callable
 from cp.background_tasks import BackgroundTasks
 from cp.http.address_limit import PerAddress
 from cp.http.tls_alerts import CONNECTION
+from cp.http.tls_socket import TlsTransport, handshake
 from raftstore.net.throttled_log import ThrottledLog
 
 log = logging.getLogger(__name__)
@@ -30,7 +31,8 @@ class TlsServer:
     """Serves a bound socket, which it owns, until `close`. Made on a running event loop.
 
     tls: None for a port without TLS. handshakes: limits the connections of each address that are in their handshake.
-    make_protocol: called for each connection whose handshake is done.
+    make_protocol: called for each connection whose handshake is done. unbuffered: for thousands of connections that
+    are mostly idle (tls_socket.py).
     """
 
     def __init__(
@@ -42,9 +44,11 @@ class TlsServer:
         *,
         handshake_timeout_s: float,
         shutdown_timeout_s: float | None = None,
+        unbuffered: bool = False,
     ) -> None:
         self._listening = listening
         self._tls = tls
+        self._unbuffered = unbuffered
         self._make_protocol = make_protocol
         self._handshakes = handshakes
         self._handshake_timeout_s = handshake_timeout_s
@@ -88,8 +92,13 @@ class TlsServer:
         """Give a connection its protocol, or close it."""
         try:
             connection.setblocking(False)
-            CONNECTION.set(connection)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if self._unbuffered and self._tls is not None:
+                peer = connection.getpeername()
+                secured = await handshake(connection, self._tls, self._handshake_timeout_s)
+                TlsTransport(secured, peer, self._make_protocol(), self._shutdown_timeout_s or 0.0)
+                return
+            CONNECTION.set(connection)
             await self._loop.connect_accepted_socket(
                 self._make_protocol,
                 connection,

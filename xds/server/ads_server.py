@@ -129,15 +129,17 @@ class AdsServer:
         return iter([stream for stream in self._streams.values() if stream.admitted])
 
     async def start(self, address: str) -> int:
-        """Listen on "host:port" (0: any free port), without TLS and limits per address. Returns the port.
+        """Listen on "host:port" (0: any free port) or "unix:<path>", without TLS. Returns the port.
 
         Raises OSError when the address cannot be bound.
         """
         host, _, port = address.rpartition(":")
+        loop = asyncio.get_running_loop()
         try:
-            self._server = await asyncio.get_running_loop().create_server(
-                self.protocol, host, int(port), backlog=socket.SOMAXCONN
-            )
+            if host == "unix":
+                self._server = await loop.create_unix_server(self.protocol, port)
+                return 0
+            self._server = await loop.create_server(self.protocol, host, int(port), backlog=socket.SOMAXCONN)
         except OSError as error:
             raise OSError(f"{address}: cannot listen: {error}") from None
         return int(self._server.sockets[0].getsockname()[1])

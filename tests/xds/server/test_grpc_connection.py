@@ -1,0 +1,164 @@
+"""The limits of a connection, with a client of h2 under virtual time. Real gRPC clients: test_ads_server.py."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+from functools import wraps
+from typing import Any
+
+import pytest
+from h2 import events
+from h2.connection import H2Connection
+from h2.errors import ErrorCodes
+
+from bench.wire import grpc_message
+from tests.virtualtime import run
+from xds import limits
+from xds.server.grpc_call import Call
+from xds.server.grpc_connection import GrpcConnection
+
+HEADERS = [(":method", "POST"), (":scheme", "http"), (":authority", "cp"), (":path", "/a/b")]
+
+
+def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    return wraps(test)(lambda **fixtures: run(test(**fixtures)))
+
+
+class Client(asyncio.Transport):
+    """The server's transport, and the client behind it, with one call."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.h2, self.closed, self.is_paused, self.unread = H2Connection(), False, False, 0
+        self.events: list[Any] = []
+        self.calls: list[Call] = []
+        self.server = GrpcConnection(lambda _, call: self.calls.append(call), lambda _: None)
+        self.h2.initiate_connection()
+        self.h2.send_headers(1, [*HEADERS, ("authorization", "the-token")])
+        self.server.connection_made(self)
+        self.flush()
+        self.call = self.calls[0]
+
+    def flush(self) -> None:
+        if data := self.h2.data_to_send():
+            self.server.data_received(data)
+
+    def got(self, kind: type) -> list[Any]:
+        return [each for each in self.events if isinstance(each, kind)]
+
+    def write(self, data: Any) -> None:
+        self.events += self.h2.receive_data(data)
+
+    def close(self) -> None:
+        self.closed = True
+
+    abort = close
+
+    def is_closing(self) -> bool:
+        return self.closed
+
+    def pause_reading(self) -> None:
+        self.is_paused = True
+
+    def resume_reading(self) -> None:
+        self.is_paused = False
+
+    def get_write_buffer_size(self) -> int:
+        return self.unread
+
+
+@virtual
+async def test_a_client_stays_as_long_as_it_answers_pings() -> None:
+    client = Client()
+    for _ in range(1000):
+        await asyncio.sleep(1)
+        client.flush()
+    assert not client.closed
+    async with asyncio.timeout(limits.KEEPALIVE_INTERVAL_S + limits.KEEPALIVE_TIMEOUT_S + 1):
+        assert await client.call.read() is None
+    assert client.closed
+
+
+@virtual
+async def test_a_connection_without_a_call_is_sent_away() -> None:
+    client = Client()
+    client.call.end("OK", "")
+    for _ in range(int(limits.CONNECTION_IDLE_MAX_S + limits.KEEPALIVE_INTERVAL_S) + 5):
+        await asyncio.sleep(1)
+        client.flush()
+    assert client.got(events.ConnectionTerminated) and client.closed
+
+
+@pytest.mark.parametrize("what", ["pings", "resets", "unread"])
+@virtual
+async def test_limits_end_the_connection(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CONTROL_FRAMES_MAX", 100 if what == "unread" else 7)
+    client = Client()
+    if what == "unread":
+        client.unread = limits.CONNECTION_BUFFER_BYTES_MAX + 1
+        client.server.pause_writing()
+    for number in range(3, 15, 2):
+        if what == "resets":
+            client.h2.send_headers(number, HEADERS)
+            client.h2.reset_stream(number)
+        else:
+            client.h2.ping(bytes(8))
+    client.flush()
+    assert client.got(events.ConnectionTerminated)[0].error_code == ErrorCodes.ENHANCE_YOUR_CALM
+
+
+@virtual
+async def test_the_window_opens_only_while_the_handler_reads() -> None:
+    client, message = Client(), grpc_message(bytes(limits.FRAME_BYTES - 5))
+    assert client.h2.remote_settings.max_concurrent_streams == limits.STREAMS_PER_CONNECTION_MAX
+    for _ in range(limits.STREAM_WINDOW_BYTES // len(message)):
+        client.h2.send_data(1, message)
+        client.flush()
+    assert await client.call.read() and client.h2.local_flow_control_window(1) == 0
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(1):
+            while await client.call.read():
+                pass
+    assert client.h2.local_flow_control_window(1) == limits.STREAM_WINDOW_BYTES
+
+
+@virtual
+async def test_a_long_request_is_refused_by_its_length() -> None:
+    client = Client()
+    client.h2.send_data(1, grpc_message(bytes(11))[:5])
+    client.flush()
+    assert await client.call.read(10) is None
+    assert (b"grpc-status", b"8") in client.got(events.ResponseReceived)[0].headers
+
+
+@virtual
+async def test_responses_wait_for_the_window_and_an_error_discards_them() -> None:
+    client = Client()
+    client.call.send(bytes(200_000))
+    client.h2.acknowledge_received_data(65_535, 1)
+    client.flush()
+    client.call.end("UNAUTHENTICATED", "100% revoked")
+    await client.call.drain()
+    assert sum(len(each.data) for each in client.got(events.DataReceived)) == 2 * 65_535
+    assert (b"grpc-message", b"100%25 revoked") in client.got(events.TrailersReceived)[0].headers
+
+
+@virtual
+async def test_a_busy_connection_pauses_and_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CONNECTION_SLICE_S", 0)
+    client, messages = Client(), [bytes([number]) * 10_000 for number in range(8)]
+    for number, message in enumerate(messages):
+        client.h2.send_data(1, grpc_message(message))
+        if number % 4 == 3:
+            client.flush()
+    paused = [client.is_paused]
+    assert [await client.call.read() for _ in messages] == messages
+    assert [*paused, client.is_paused] == [True, False]
+
+
+@virtual
+async def test_no_token_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG)
+    assert Client().call.headers["authorization"] not in caplog.text
