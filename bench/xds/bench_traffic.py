@@ -2,6 +2,7 @@
 
 The replicas are real, with TLS and tokens. The proxies are gRPC clients, each with its own connection, that report when
 they are told to: 50 busy clusters, and a node as large as Envoy's. Before that, each only has a health stream.
+A proxy that knows one address of the control plane reports on that connection; one that knows several opens another.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from cp.up.client import Api
 from cp.up.cluster import Cluster, Replica
 from cp.up.scenario import until
 from dp.ports import free_ports
+from xds.limits import KEEPALIVE_INTERVAL_S
 from xds.proto import msg, parse, serialize
 from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, LOAD_METHOD, LOAD_SERVICE
 from xds.server.load_reports import REQUEST, RESPONSE
@@ -39,26 +41,33 @@ HEALTH_REQUEST = "envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResp
 
 
 class Proxy:
-    """One connection to a replica."""
+    """channels: that of the health stream, and the one for reports if that is another."""
 
-    def __init__(self, number: int, services: int, cluster: Cluster, token: str) -> None:
+    def __init__(self, number: int, services: int, cluster: Cluster, token: str, connections: int) -> None:
         self.reports = 0
         self._number, self._services = number, services
         self._node = {"id": f"default.p{number}", "extensions": EXTENSIONS}
         self._headers = (("authorization", token),)
-        self.channel = grpc.aio.secure_channel(
-            cluster.replicas[number % 3].cp.removeprefix("https://"),
-            grpc.ssl_channel_credentials(cluster.ca_path.read_bytes()),
-            (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_retries", 0), ("grpc.http2.bdp_probe", 0)),
-        )
-        self._health = self._call(HEALTH_SERVICE, HEALTH_METHOD)
+        self.channels = [
+            grpc.aio.secure_channel(
+                cluster.replicas[number % 3].cp.removeprefix("https://"),
+                grpc.ssl_channel_credentials(cluster.ca_path.read_bytes()),
+                (
+                    ("grpc.use_local_subchannel_pool", 1),
+                    ("grpc.enable_retries", 0),
+                    ("grpc.http2.bdp_probe", 0),
+                ),
+            )
+            for _ in range(connections)
+        ]
+        self._health = self._call(0, HEALTH_SERVICE, HEALTH_METHOD)
 
     async def connect(self) -> None:
         await self._health.write(serialize(msg(HEALTH_REQUEST)(health_check_request={"node": self._node})))
 
     async def report(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
-        call = self._call(LOAD_SERVICE, LOAD_METHOD)
+        call = self._call(-1, LOAD_SERVICE, LOAD_METHOD)
         node = serialize(msg(REQUEST)(node=self._node))
         await call.write(node)
         response = await call.read()
@@ -82,8 +91,8 @@ class Proxy:
             msg(REQUEST)(cluster_stats=[{"cluster_name": f"s{each}", **stats} for each in called])
         )
 
-    def _call(self, service: str, method: str) -> Any:
-        return self.channel.stream_stream(f"/{service}/{method}")(metadata=self._headers)
+    def _call(self, channel: int, service: str, method: str) -> Any:
+        return self.channels[channel].stream_stream(f"/{service}/{method}")(metadata=self._headers)
 
 
 def _put(number: int) -> dict[str, Any]:
@@ -137,12 +146,14 @@ async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence
     async def have_settled() -> bool:
         return all(each.reports >= 2 for each in proxies)
 
-    seconds = 3 if report.quick else 30
-    idle = await _core_percent(cluster, seconds)
+    seconds = 3 if report.quick else 33  # half the interval of 2,000 proxies
+    await asyncio.sleep(seconds / 2)  # for the work that follows the new Dataplanes
+    idle = await _core_percent(cluster, min(seconds, KEEPALIVE_INTERVAL_S))
     without_mb = _memory_mb(cluster)
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(each.report(random.uniform(0, seconds))) for each in proxies]
+        tasks = [group.create_task(each.report(random.uniform(0, 2 * seconds))) for each in proxies]
         await until("all proxies report at their final interval", have_settled, 300)
+        await asyncio.sleep(seconds)
         sent = sum(each.reports for each in proxies)
         busy = await _core_percent(cluster, 2 * seconds)
         sent = sum(each.reports for each in proxies) - sent
@@ -168,7 +179,7 @@ async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence
     report.figure("CPU of all replicas for GET /traffic", query_s * 1000, "ms")
 
 
-async def _run(report: Report, directory: Path) -> None:
+async def _run(report: Report, directory: Path, connections: int) -> None:
     count = BATCH if report.quick else PROXIES
     cluster = Cluster(directory, ["n1", "n2", "n3"], iter(free_ports(15)))
     address = cluster.replicas[0].api
@@ -186,8 +197,9 @@ async def _run(report: Report, directory: Path) -> None:
             await api.transact(address, [_put(first + each) for each in range(BATCH)], f"proxies-{first}")
         proxies, before_mb = [], _memory_mb(cluster)
         for number in range(count):
-            proxies.append(Proxy(number, count // PER_SERVICE, cluster, token))
-            stack.push_async_callback(proxies[-1].channel.close)
+            proxies.append(Proxy(number, count // PER_SERVICE, cluster, token, connections))
+            for channel in proxies[-1].channels:
+                stack.push_async_callback(channel.close)
             await proxies[-1].connect()
         report.figure(
             "memory of a replica for the connections, before any report",
@@ -197,8 +209,14 @@ async def _run(report: Report, directory: Path) -> None:
         await _measure(report, cluster, api, proxies)
 
 
+async def _run_both(report: Report) -> None:
+    for connections, how in ((1, "an existing connection"), (2, "a connection of their own")):
+        report.note(f"reports on {how}")
+        with scratch_directory() as directory:
+            await _run(report, Path(directory), connections)
+
+
 def run(report: Report) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with scratch_directory() as directory:
-        uvloop.run(_run(report, Path(directory)))
+    uvloop.run(_run_both(report))

@@ -20,6 +20,7 @@ TYPE = "type.googleapis.com/envoy."
 DELTA_FEATURE = "feature-delta-grpc"
 NAMING_FEATURE = "feature-unified-resource-naming"
 DNS_FEATURE = "feature-embedded-dns"
+LOAD_CLUSTER = "system_load_reports"
 ADMIN_SOCKET = "kuma-envoy-admin.sock"
 
 # A Unix socket's path has at most 107 bytes; Kuma cuts the part before ".sock" at 98.
@@ -94,6 +95,12 @@ class Parameters:
         return "system_ads" if NAMING_FEATURE in self.features else "ads_cluster"
 
     @property
+    def load_cluster(self) -> str:
+        """With several control planes, a third stream gets a connection of its own anyway. In the ADS cluster, that
+        would be pinged every 5 s, which costs more than the reports."""
+        return LOAD_CLUSTER if self.load_reports and len(self.addresses) > 1 else self.ads_cluster
+
+    @property
     def access_log_cluster(self) -> str:
         return "system_access_log_sink" if NAMING_FEATURE in self.features else "access_log_sink"
 
@@ -123,7 +130,7 @@ def build(p: Parameters) -> dict[str, Any]:
     if p.hds:
         config["hdsConfig"] = _api_config(p, "GRPC")
     if p.load_reports:
-        config["clusterManager"] = {"loadStatsConfig": _api_config(p, "GRPC")}
+        config["clusterManager"] = {"loadStatsConfig": _api_config(p, "GRPC", p.load_cluster)}
     if p.admin is not None:
         config["admin"] = _admin(p.admin)
     overload = _overload(p)
@@ -141,17 +148,17 @@ def _from_ads() -> dict[str, Any]:
     return {"ads": {}, "initialFetchTimeout": "0s", "resourceApiVersion": "V3"}
 
 
-def _api_config(p: Parameters, api_type: str) -> dict[str, Any]:
+def _api_config(p: Parameters, api_type: str, cluster: str = "") -> dict[str, Any]:
     return {
         "apiType": api_type,
-        "grpcServices": [_google_grpc(p) if p.token_path else _envoy_grpc(p)],
+        "grpcServices": [_google_grpc(p) if p.token_path else _envoy_grpc(p, cluster or p.ads_cluster)],
         "setNodeOnFirstMessageOnly": True,
         "transportApiVersion": "V3",
     }
 
 
-def _envoy_grpc(p: Parameters) -> dict[str, Any]:
-    service: dict[str, Any] = {"envoyGrpc": {"clusterName": p.ads_cluster}}
+def _envoy_grpc(p: Parameters, cluster: str) -> dict[str, Any]:
+    service: dict[str, Any] = {"envoyGrpc": {"clusterName": cluster}}
     if p.token:
         service["initialMetadata"] = [{"key": "authorization", "value": p.token}]
     return service
@@ -252,7 +259,7 @@ def _clusters(p: Parameters) -> list[dict[str, Any]]:
     pipe = {"pipe": {"path": socket_path(p.workdir, "kuma-al", p.name, p.mesh)}}
     clusters = [_cluster(p, p.access_log_cluster, "STATIC", [pipe])]
     if not p.token_path:
-        clusters.append(_ads_cluster(p))
+        clusters += [_control_planes(p, name) for name in dict.fromkeys((p.load_cluster, p.ads_cluster))]
     return clusters
 
 
@@ -282,12 +289,16 @@ def _cluster(
     }
 
 
-def _ads_cluster(p: Parameters) -> dict[str, Any]:
+def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     addresses = [{"socketAddress": {"address": host, "portValue": port}} for host, port in p.addresses]
     numeric = all(_is_ip(host) for host, _ in p.addresses)
     # A control plane that lost power does not close its connections: pings detect that.
-    http2 = {"connectionKeepalive": {"interval": "5s", "timeout": "3s"}} if p.fail_over else {}
-    cluster = _cluster(p, p.ads_cluster, "STATIC" if numeric else "STRICT_DNS", addresses, http2)
+    http2 = (
+        {"connectionKeepalive": {"interval": "5s", "timeout": "3s"}}
+        if p.fail_over and name == p.ads_cluster
+        else {}
+    )
+    cluster = _cluster(p, name, "STATIC" if numeric else "STRICT_DNS", addresses, http2)
     if p.fail_over and not numeric:
         # Envoy prefers IPv6, and would resolve "localhost" to ::1 even if nothing listens there.
         cluster["dnsLookupFamily"] = "V4_PREFERRED"

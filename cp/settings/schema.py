@@ -307,13 +307,15 @@ class Traffic(Section, frozen=True):
     """Load reports of proxies, from which `GET /traffic`, `top`, `suggest` and `plan` know who calls whom.
 
     enabled, latency: are part of the bootstrap, so they reach a proxy when its Envoy starts. latency: also report the
-    mean time to the response. report_interval: while no user watches. metrics_edges: how many pairs of caller and
+    mean time to the response. report_interval: while no user watches; it grows, up to 5m, so that a replica gets
+    at most reports_per_second. metrics_edges: how many pairs of caller and
     destination each worker publishes to Prometheus.
     """
 
     enabled: bool = True
     latency: bool = False
     report_interval: Annotated[float, Meta(ge=1, le=300, extra={"duration": True})] = 30.0
+    reports_per_second: Count = 10
     metrics_edges: Annotated[int, Meta(ge=0, le=20_000)] = 1_000
 
 

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
+from cp.settings.schema import Config
 from cp.traffic import limits
 from cp.traffic.counts import Sample
 from cp.traffic.edges import Part, Query, Source, Target
@@ -51,16 +52,15 @@ class Reporter:
 class Collector:
     """An xds.server.load_reports.LoadSink. view: returns the newest one. clock: Unix seconds."""
 
-    def __init__(
-        self, view: Callable[[], View], zone: str, interval_s: float, clock: Callable[[], float]
-    ) -> None:
+    def __init__(self, config: Config, view: Callable[[], View], clock: Callable[[], float]) -> None:
         self.table = Table()
         self.reporters: set[Reporter] = set()
         self.reports = 0
         self.clock = clock
         self._view = view
-        self._zone = zone
-        self._interval_s = self._live_interval_s = interval_s
+        self._zone = config.multizone.zone.name
+        self._interval_s = self._live_interval_s = config.traffic.report_interval
+        self._reports_per_s = config.traffic.reports_per_second / config.workers
         self._live_until = 0.0
         self._started = self._cached_at = clock()
         # By (mesh, cluster, locality). Names without a destination are only cached while the view stays the same.
@@ -75,7 +75,10 @@ class Collector:
 
     def interval_s(self) -> float:
         """How often proxies should report now."""
-        return self._live_interval_s if self.clock() < self._live_until else self._interval_s
+        return self._live_interval_s if self.clock() < self._live_until else self._usual_interval_s()
+
+    def _usual_interval_s(self) -> float:
+        return min(max(self._interval_s, len(self.reporters) // self._reports_per_s), limits.INTERVAL_S_MAX)
 
     def identify(self, node_id: str) -> tuple[Resource | None, Source | None]:
         """The stored Dataplane of a proxy, and the service as which it calls."""
@@ -116,8 +119,8 @@ class Collector:
         """Shorten the interval. Streams are woken once only: each new interval restarts Envoy's timer."""
         was_live, self._live_until = now < self._live_until, now + limits.LIVE_S
         shortest_s = max(limits.LIVE_INTERVAL_S, len(self.reporters) // limits.LIVE_REPORTS_PER_S)
-        self._live_interval_s = min(self._interval_s, shortest_s)
-        if not was_live and self._live_interval_s < self._interval_s:
+        self._live_interval_s = min(self._usual_interval_s(), shortest_s)
+        if not was_live and self._live_interval_s < self._usual_interval_s():
             for reporter in self.reporters:
                 reporter.due += self._live_interval_s
                 reporter.on_change()

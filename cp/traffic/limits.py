@@ -28,8 +28,9 @@ LIVE_REPORTS_PER_S = 50
 LIVE_S = 60.0
 # The newest report of a proxy stands for the time after it, until this long after the next one was due.
 REPORT_LATE_S = 10.0
-# Twice the longest `traffic.reportInterval`.
-REPORT_COVERS_S_MAX = 600.0
+# The longest interval, however many proxies there are.
+INTERVAL_S_MAX = 300.0
+REPORT_COVERS_S_MAX = 2 * INTERVAL_S_MAX
 
 # For how long the destination of a cluster's name is cached, and for how many names of which length.
 NAMES_CACHED_S = 60.0

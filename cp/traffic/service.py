@@ -49,7 +49,7 @@ class Traffic:
         *,
         saves: bool = True,
     ) -> None:
-        self.collector = Collector(view, config.multizone.zone.name, config.traffic.report_interval, clock)
+        self.collector = Collector(config, view, clock)
         self.unavailable = (
             ON_GLOBAL if config.mode == "global" else "" if config.traffic.enabled else DISABLED
         )

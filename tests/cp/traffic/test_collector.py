@@ -59,8 +59,8 @@ def test_impossible_reports_are_left_out() -> None:
     assert (only(zone).latency_us, only(zone).timed) == (0, 0)
 
 
-@pytest.mark.parametrize(("proxies", "live_s"), [(3, 2), (500, 10)])
-def test_watching_shortens_the_interval_for_a_minute(proxies: int, live_s: float) -> None:
+@pytest.mark.parametrize(("proxies", "live_s", "usual_s"), [(3, 2, 30), (500, 10, 50)])
+def test_watching_shortens_the_interval_for_a_minute(proxies: int, live_s: float, usual_s: float) -> None:
     zone, woken = Zone(), list[int]()
     for number in range(proxies):
         zone.collector.connect("default.web", partial(woken.append, number))
@@ -68,7 +68,7 @@ def test_watching_shortens_the_interval_for_a_minute(proxies: int, live_s: float
     zone.summary(live=True)
     assert (len(woken), zone.collector.interval_s()) == (proxies, live_s)
     zone.now += 61
-    assert zone.collector.interval_s() == 30
+    assert zone.collector.interval_s() == usual_s
 
 
 def test_published_edges_are_limited_and_stay_the_same() -> None:

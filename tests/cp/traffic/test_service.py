@@ -16,7 +16,7 @@ from cp.traffic.service import Traffic
 from raftstore.service.client import SocketStore
 from raftstore.service.server import Service
 from tests.cp.traffic.zone import API, START, Zone, load
-from tests.raftstore.replicas import Replicas, until
+from tests.raftstore.replicas import Replicas, put, until
 
 Cluster = tuple[Replicas, list[Traffic]]
 NOW = Query(window_s=0)
@@ -74,6 +74,11 @@ async def test_each_worker_answers_for_all_and_names_who_is_missing(cluster: Clu
         assert ([values.rate for values in found.edges.values()], found.warnings) == ([4], [])
     replicas.running["n2"].queries.workers.pop()
     assert "1 of 2 workers of replica n2 did not" in (await workers[0].summary(NOW)).warnings[0]
+
+
+async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Cluster) -> None:
+    (follower,) = await cluster[0].followers()
+    assert (await follower.submit(put("a"), timeout_s=30)).index
 
 
 async def test_a_replica_of_an_older_release_is_not_asked(cluster: Cluster) -> None:

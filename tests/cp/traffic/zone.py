@@ -65,7 +65,7 @@ class Zone:
     def __init__(self, *more: Json) -> None:
         self.view = view_of({(each["type"], each["name"]): each for each in (*DOCUMENTS, *more)}.values())
         self.now = START
-        self.collector = Collector(lambda: self.view, "default", 30.0, lambda: self.now)
+        self.collector = Collector(Config(), lambda: self.view, lambda: self.now)
         self.reporters: dict[str, Reporter] = {}
 
     def report(self, seconds: float = 30, **loads: list[Load]) -> None:
