@@ -48,7 +48,7 @@ class Proxy:
         self._number, self._services = number, services
         self._node = {"id": f"default.p{number}", "extensions": EXTENSIONS}
         self._headers = (("authorization", token),)
-        self.channels = [
+        self.channels: list[Any] = [
             grpc.aio.secure_channel(
                 cluster.replicas[number % 3].cp.removeprefix("https://"),
                 grpc.ssl_channel_credentials(cluster.ca_path.read_bytes()),

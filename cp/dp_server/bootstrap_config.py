@@ -299,6 +299,8 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
         else {}
     )
     cluster = _cluster(p, name, "STATIC" if numeric else "STRICT_DNS", addresses, http2)
+    if name == LOAD_CLUSTER:
+        cluster["waitForWarmOnInit"] = False  # reports must not delay the start
     if p.fail_over and not numeric:
         # Envoy prefers IPv6, and would resolve "localhost" to ::1 even if nothing listens there.
         cluster["dnsLookupFamily"] = "V4_PREFERRED"

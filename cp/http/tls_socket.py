@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import socket
 import ssl
 from collections.abc import Callable
@@ -36,6 +37,8 @@ async def handshake(connection: socket.socket, tls: ssl.SSLContext, timeout_s: f
                 else:
                     return secured
     except BaseException:
+        with contextlib.suppress(OSError):  # unread input would reset the connection, and hide TLS's alert
+            os.read(secured.fileno(), RECORD_BYTES)
         secured.close()
         raise
 
