@@ -16,7 +16,7 @@ from cp.api.context import Context
 from cp.api.encoding.events import event_body
 from cp.api.requests.consistency import moment, view_at, view_for
 from cp.api.requests.kinds import may_see
-from cp.api.resources.dry_run import flag
+from cp.api.requests.parameters import flag
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
 from cp.http.answers import json_answer

@@ -188,6 +188,7 @@ async def test_a_request_that_stops_half_way_is_closed(
             writer.write(sent)
             assert (await reader.read(13)) == answer
             writer.close()
+            await writer.wait_closed()
 
 
 async def test_connections_count_before_they_speak_tls(certificate: Certificate) -> None:
