@@ -95,6 +95,20 @@ groups:
     annotations:
       summary: Certificate {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
       description: Renew it, and restart the replica.
+  - alert: RaftmeshExternalAuthorityFailing
+    expr: max by (control_plane, authority, mesh) (external_authority_failing{job="raftmesh"}) == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Authority {{ $labels.authority }} does not sign for mesh {{ $labels.mesh }}
+      description: The log has the reason. Proxies keep their certificates; new ones get none.
+  - alert: RaftmeshReplicaLocked
+    expr: max by (control_plane, instance) (encryption_locked{job="raftmesh"}) == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Replica {{ $labels.instance }} cannot decrypt secrets, and serves nothing
+      description: Give it the master key that its log names.
 - name: raftmesh-disk
   rules:
   - alert: RaftmeshDiskAlmostFull

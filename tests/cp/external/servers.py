@@ -51,7 +51,7 @@ class RealVault:
 
     def __init__(self, directory: Path, client: ApiClient) -> None:
         self.client = client
-        (port,) = free_ports(1)
+        port, _ = free_ports(2)  # it also listens on the next one
         self.address = f"http://127.0.0.1:{port}"
         flags = [
             "-dev-no-store-token",

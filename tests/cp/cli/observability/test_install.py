@@ -28,9 +28,13 @@ HEALTHY = {
     "raft_disk_free_bytes": "50000000000+0",
     "raft_disk_size_bytes": "1000000000000+0",
     "raft_read_only": "0+0",
+    "encryption_locked": "0+0",
+    "external_authority_failing": "0+0",
 }
 # The only alert that fires: (on which replicas, which series differs, how).
 FAULTS = {
+    "ReplicaLocked": ("a", "encryption_locked", "1+0"),
+    "ExternalAuthorityFailing": ("a", "external_authority_failing", "1+0"),
     "NoQuorum": ("ab", "raft_has_quorum", "0+0"),
     "ReplicaDown": ("a", "up", "0+0"),
     "ReplicaCutOff": ("a", "raft_has_quorum", "0+0"),

@@ -27,6 +27,7 @@ from cp.up.proxies import make_service
 from cp.up.scenario import ScenarioFailed, until
 from dp.ports import free_ports
 from tests.cp.conftest import ApiFactory
+from tests.cp.external.servers import environ_with, mesh_with
 from tests.policies.test_refusals import BROKEN
 from tests.zones.peers import path_of
 
@@ -116,7 +117,8 @@ def install(directory: Path, cluster: Cluster, global_port: int) -> None:
 @pytest.fixture
 async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
     """The authority of the mesh ends in ten days, and a global control plane has a zone that never connects."""
-    top = await make_api(RAFTMESH_MODE="global")
+    top = await make_api(RAFTMESH_MODE="global", **environ_with(corp={"command": ["/bin/false"]}))
+    await top.put("/meshes/default", mesh_with("command"))
     await top.put("/zones/east", {"type": "Zone", "name": "east"})
     ports = iter(free_ports(23))
     cluster = Cluster(tmp_path, ["a", "b", "c"], ports, {"traffic": {"reportInterval": "1s"}})
