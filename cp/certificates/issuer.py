@@ -65,11 +65,12 @@ class Handle:
         rotating: the authorities to trust instead of that of the certificate, while it is being replaced.
         """
         identity, leaf, signer = self.entry.identity, self.entry.leaf, self.entry.signer
-        if leaf is None or signer is None:
-            return False
-        found = [certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key)]
-        if identity.ca_secret:
-            found.append(authority_secret(identity.ca_secret, rotating or signer.authority.roots))
+        found = []
+        if leaf is not None:  # else the proxy may still have one of another worker
+            found.append(certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key))
+        roots = rotating or (signer.authority.roots if signer is not None else b"")
+        if identity.ca_secret and roots:
+            found.append(authority_secret(identity.ca_secret, roots))
         before, self._secrets = self._secrets, {secret.name: secret for secret in found}
         return before != self._secrets
 
@@ -138,6 +139,7 @@ class Issuer:
             self._look(self._live.view, identity.issuer)
         entry = self._schedule.open(identity)
         handle = self._handles[entry] = Handle(self.forget, entry, on_change)
+        handle.update(self._rotating.get(identity.issuer, b""))
         if identity.uris:  # a mere ingress may have no name
             self._of_proxy.setdefault(_proxy_of(entry), []).append(handle)
         self._arm()

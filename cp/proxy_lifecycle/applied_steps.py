@@ -76,11 +76,16 @@ def _note(
     tokens = tuple(
         each.token
         for mesh, each in found.items()
-        if (is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
+        if (_only_adds_trust(each) or is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
     )
     if not set(tokens) <= set(connection.applied_steps) and has_applied(connection.stream):
         connection.applied_steps = tokens
         connections.report_soon(node.id)
+
+
+def _only_adds_trust(transition: Transition) -> bool:
+    """Whether the step needs no new certificate: the old authority may be replaced because it signs no more."""
+    return transition.step == "trust" and bool(transition.roots)
 
 
 def has_applied(stream: Stream) -> bool:

@@ -12,7 +12,7 @@ from xds.limits import FIRST_SECRET_WAIT_S, ORDER_WAIT_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.ordering import ROUTING, SECURED, removal_wait, unusable_clusters
 from xds.protocol.subscription import Subscription
-from xds.types import CLUSTER, Encoded, Snapshot
+from xds.types import CLUSTER, SECRET, Encoded, Snapshot
 
 _NOTHING: Mapping[str, Encoded] = {}
 
@@ -60,7 +60,7 @@ class Waits:
 
     def blocked(self, type_url: str, now: float) -> Blocked:
         """What resources of a type must not refer to now."""
-        secrets = dict.fromkeys(self.pending_secrets, math.inf)
+        secrets = {name: math.inf for name in self.pending_secrets if not self._has_secret(name)}
         until = dict(secrets) if type_url in SECURED else {}
         if type_url in ROUTING and (unusable := unusable_clusters(self._subscriptions, self._snapshot)):
             lacks_secret = Blocked(secrets)
@@ -86,6 +86,10 @@ class Waits:
                     at = min(at, self._retry_at.get(subscription.type_url, -math.inf))
                 earliest = min(earliest, max(at, subscription.sendable_at()))
         return earliest
+
+    def _has_secret(self, name: str) -> bool:
+        secrets = self._subscriptions.get(SECRET)
+        return secrets is not None and secrets.has_accepted(name)
 
     def _holds(self, type_url: str, what: str, wait: float, now: float) -> bool:
         """Whether something that may wait for so many seconds has to wait now."""
