@@ -16,7 +16,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.http.headers import INDEX_HEADER, MIN_INDEX_HEADER
 from cp.limits import AT_AHEAD_S_MAX, INDEX_WAIT_S
-from cp.problems import Problem, bad_parameter
+from cp.problems import Problem, bad_parameter, bad_request
 from cp.view.live import LiveView
 from mesh.documents.codec import rfc3339
 from mesh.view import View
@@ -56,7 +56,10 @@ async def view_for(request: web.Request, context: Context) -> View:
 
 async def view_at(context: Context, index: int) -> View:
     """The view at an index, for which a replica that is behind waits. Raises Problem or Compacted."""
-    await _reach(informed(context), index)
+    live = informed(context)
+    if index > live.index and index > await context.store.read_index(timeout_s=INDEX_WAIT_S):
+        raise bad_request(f"the log has no index {index} yet; the newest is {live.index}")
+    await _reach(live, index)
     return context.live.history.at(index)
 
 

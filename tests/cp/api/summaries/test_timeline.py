@@ -37,6 +37,7 @@ async def test_a_difference_omits_what_was_changed_back_and_has_a_direction(api:
     for query, outcome in {f"from={first}": "created", f"from={last}&at={first}": "deleted"}.items():
         results = (await api.get(f"/history/diff?type=MeshTimeout&{query}")).json["results"]
         assert [(each["name"], each["outcome"]) for each in results] == [("new", outcome)]
+    assert (await api.get(f"/history/diff?from={last + 1000}")).status == 400
 
 
 async def test_undoing_a_commit_leaves_other_resources_and_warns_of_later_changes(api: Api) -> None:
