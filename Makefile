@@ -130,11 +130,14 @@ compose-test: setup ## inject faults into replicas in containers: [FAULT="name .
 check: setup ## check format, lint, types and imports
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
+	DENO_NO_UPDATE_CHECK=1 $(BIN)/deno fmt --check
+	DENO_NO_UPDATE_CHECK=1 $(BIN)/deno lint
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
 .PHONY: format
 format: setup ## format the code, and fix lint errors where ruff can
+	DENO_NO_UPDATE_CHECK=1 $(BIN)/deno fmt
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 

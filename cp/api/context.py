@@ -24,6 +24,7 @@ from cp.traffic.service import Traffic
 from cp.view.live import LiveView
 from cp.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
+from raftstore.port import Workers
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +48,7 @@ class Context:
     connections: Connections = field(default_factory=Connections)
     hostname: str = field(default_factory=socket.gethostname)
     instance_id: str = ""
+    workers: Workers | None = None  # of all replicas; None if this is the only one
 
     @property
     def instance(self) -> str:

@@ -126,6 +126,7 @@ _TABLE = {
         GET /who-am-i
         POST /logout
         GET /cluster
+        GET /cluster/progress
         GET /global-link
         GET /zone-links
         GET /zone-links/{{zone}}

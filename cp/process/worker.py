@@ -52,6 +52,7 @@ from cp.telemetry.export import Telemetry
 from cp.traffic.metrics import TrafficMetrics
 from cp.traffic.service import Traffic
 from cp.view.live import LiveView
+from cp.view.progress import answering
 from cp.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
@@ -105,6 +106,7 @@ class Worker:
             tokens=TokenWatch(self.live),
             external=self._external,
             connections=self.connections,
+            workers=workers,
         )
         self.metrics.registry.register(ReplicaFiles(config))
         self._telemetry = Telemetry(self.context, number)
@@ -131,6 +133,9 @@ class Worker:
             self._collect_traffic()
         self._stops.append(self._telemetry.stop)
         self._telemetry.start(self.background, self._when_derived)
+        if (workers := self.context.workers) is not None:
+            answer = answering(self.live, self.traffic.answer)
+            self.background.keep("queries of workers", lambda: workers.answer_queries(answer))
         await self._serve_api(unix_sockets[self.number] if unix_sockets else "")
         if self.number == 0:
             await self._serve_diagnostics(unix_sockets)

@@ -63,7 +63,7 @@ class Traffic:
         self._asking = asyncio.Semaphore(_QUERIES_AT_ONCE)
 
     def start(self, background: BackgroundTasks) -> None:
-        """Read the saved calls, and begin to answer and to save."""
+        """Read the saved calls, and begin to save."""
         for path in (
             sorted(self._file.parent.glob("*.calls"))
             if self._saves and os.access(self._file.parent, os.R_OK)
@@ -76,8 +76,6 @@ class Traffic:
                     "traffic: %s cannot be read, and its calls count as not observed: %s", path, error
                 )
         background.keep("saving calls", self._maintain)
-        if (workers := self._workers) is not None:
-            background.keep("queries for traffic", lambda: workers.answer_queries(self.answer))
 
     async def summary(self, query: Query) -> Summary:
         """The answer for all workers of all replicas; those that do not answer are named in its warnings."""

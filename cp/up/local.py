@@ -57,12 +57,12 @@ class LocalMesh:
         make_directory(directory, keep=keep)
         self.directory = directory
         free = iter(ports)
-        self._cluster = Cluster(directory, [f"replica-{n + 1}" for n in range(3)], free)
-        self.ca_path = self._cluster.ca_path
-        self.replicas = self._cluster.replicas
+        self.cluster = Cluster(directory, [f"replica-{n + 1}" for n in range(3)], free)
+        self.ca_path = self.cluster.ca_path
+        self.replicas = self.cluster.replicas
         outbound = next(free)
         self.services = [
-            make_service(directory, self._cluster, name, service, version, (next(free), next(free)), to)
+            make_service(directory, self.cluster, name, service, version, (next(free), next(free)), to)
             for name, service, version, to in (
                 ("backend-1", "backend", "v1", None),
                 ("backend-2", "backend", "v2", None),
@@ -74,7 +74,7 @@ class LocalMesh:
     PORTS = 3 * len(ZONE_PORTS) + 3 * 2 + 1
 
     def running_replicas(self) -> list[Replica]:
-        return self._cluster.running_replicas()
+        return self.cluster.running_replicas()
 
     def processes(self) -> list[Process]:
         """In the order in which they are started."""

@@ -23,7 +23,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     since: when it connected or, if it is offline, disconnected.
     caller: its name as the source of traffic. calls: the destinations that its resource names.
     services, unready_services: those in its tags, and those of them without a ready inbound.
-    tags: its labels and tags, each as `name=value`.
+    ports, unready_ports: of its inbounds. tags: its labels and tags, each as `name=value`.
     """
 
     type: str
@@ -44,6 +44,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     calls: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
     unready_services: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
     unready_ports: tuple[int, ...] = ()
 
     def serves(self, service: str) -> bool:
@@ -109,6 +110,7 @@ def _of_dataplane(proxy: Resource) -> dict[str, Any]:
         "calls": _destinations(networking),
         "services": services,
         "unready_services": tuple(sorted({each.service for each in unready} - ready_services)),
+        "ports": tuple(each.port for each in inbounds),
         "unready_ports": tuple(each.port for each in unready),
     }
 

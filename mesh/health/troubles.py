@@ -11,6 +11,8 @@ from msgspec import Struct
 from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
+from mesh.proxies.coverage import gap_of, has_issuing_identity
+from mesh.reader import Reader
 
 Severity = Literal["error", "warning"]
 # A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
@@ -24,8 +26,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     "certificate-expired": ("error", _RENEW),
     "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
     "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
+    "authority-expiring": ("warning", "replace it with raftmesh mesh rotate-ca"),
     "certificate-expiring": ("warning", _RENEW),
     "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
+    "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),
@@ -68,6 +72,15 @@ def troubles_of(topology: Topology, now_s: float) -> Iterator[Trouble]:
         yield from _of_service(service)
     for proxy in topology.proxies.values():
         yield from _of_proxy(proxy, now_s)
+
+
+def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -> Iterator[Trouble]:
+    """The connected proxies without a certificate that will get none, in meshes with MeshIdentities."""
+    meshes = {mesh.name for mesh in reader.list("Mesh") if has_issuing_identity(reader, mesh.name)}
+    for key, proxy in topology.proxies.items() if meshes else ():
+        is_suspect = key.mesh in meshes and proxy.status != "offline" and not proxy.certificate_expires
+        if is_suspect and (gap := gap_of(reader, topology.sources[key][0], on_global=on_global)):
+            yield trouble("no-identity", (*key, proxy.zone), f"has no identity: {gap.reason}")
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Trouble]:

@@ -34,6 +34,7 @@ from cp.http.answers import json_answer
 from cp.http.request_body import read_json, read_object
 from cp.problems import Problem, not_valid
 from cp.reconciliation.provisioning import ACTOR
+from cp.view.progress import view_indexes
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.errors import FieldError
@@ -78,6 +79,7 @@ def routes(context: Context) -> list[web.RouteDef]:
     cluster = _Cluster(context)
     return [
         web.get("/cluster", cluster.status),
+        web.get("/cluster/progress", cluster.progress),
         web.post("/cluster/transfer-leader", cluster.transfer),
         web.post("/cluster/members", cluster.add),
         web.post("/cluster/members/{id}/promote", cluster.promote),
@@ -96,6 +98,12 @@ class _Cluster:
     async def status(self, request: web.Request) -> web.Response:
         """The state of the cluster as this replica sees it."""
         return await self._status_after("")
+
+    async def progress(self, request: web.Request) -> web.Response:
+        context = self._context
+        return json_answer(
+            {"indexes": await view_indexes(context.workers, context.live, context.config.raft.node_id)}
+        )
 
     async def transfer(self, request: web.Request) -> web.Response:
         operable = self._operable(request)

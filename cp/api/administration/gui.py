@@ -1,21 +1,41 @@
-"""`/gui`: an overview of meshes, zones and proxies, as a page that uses only this API.
+"""`/gui`: the web page (docs/gui.md). Its files are in cp/ui; all its data comes from this API.
 
-As in Kuma's GUI, an element `kuma-config` holds the API's address and the control plane's settings. The page
-is a single file without external resources, so it works without internet access.
+As in Kuma's GUI, an element `kuma-config` holds the API's address and the control plane's settings. The paths of
+scripts and styles contain a hash of all of them, so browsers may keep them for ever.
 """
 
 from __future__ import annotations
 
+import hashlib
+import html
 import json
+from functools import cache
 from importlib.resources import files
+from pathlib import Path
+from string import Template
 from typing import Any
+from urllib.parse import urlsplit
 
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.problems import not_found
 from cp.version import BASED_ON_KUMA, PRODUCT
 
-POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'"
+# With Trusted Types and no policy for them, the browser refuses to parse any string as HTML.
+POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; "
+    "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'; connect-src 'self'"
+)
+_HEADERS = {
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "same-origin",
+    "Cache-Control": "no-store",
+}
+_KEPT = _HEADERS | {"Cache-Control": "max-age=31536000, immutable"}
+_TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
+# The modules of the first view. Announced in the HTML, they load at once instead of one level of imports after another.
+_PRELOADED = ("core/", "model/", "frame/", "map/", "parts/", "views/overview.js")
 DISABLED = """<!doctype html><html lang="en"><meta charset="utf-8"><title>raftmesh</title>
 <p>The GUI is disabled. Enable it with <code>apiServer.gui.enabled: true</code> or the environment variable
 <code>KUMA_API_SERVER_GUI_ENABLED=true</code>.</p></html>
@@ -23,12 +43,23 @@ DISABLED = """<!doctype html><html lang="en"><meta charset="utf-8"><title>raftme
 
 
 def routes(context: Context) -> list[web.RouteDef]:
-    text = page(context) if context.config.api_server.gui.enabled else DISABLED
+    """The page, at its path and all below it, and its files."""
+    path, api = path_of(context), urlsplit(context.config.api_server.root_url)
+    policy = f"{POLICY} {api.scheme}://{api.netloc}" if api.netloc else POLICY
 
     async def gui(request: web.Request) -> web.Response:
-        return web.Response(text=text, content_type="text/html", headers={"Content-Security-Policy": POLICY})
+        below = request.match_info.get("path")
+        if not context.config.api_server.gui.enabled:
+            text = DISABLED
+        elif below is None:
+            text = page(context, "" if request.path.endswith("/") else path.rpartition("/")[2] + "/")
+        elif below.startswith("assets/"):
+            return _asset(below.removeprefix("assets/"))
+        else:
+            text = page(context, "../" * below.count("/"))
+        headers = _HEADERS | {"Content-Security-Policy": policy}
+        return web.Response(text=text, content_type="text/html", headers=headers)
 
-    path = path_of(context)
     return [web.get(path, gui), web.get(path + "/{path:.*}", gui)]
 
 
@@ -37,10 +68,36 @@ def path_of(context: Context) -> str:
     return "/" + context.config.api_server.gui.base_path.strip("/")
 
 
-def page(context: Context) -> str:
-    """The HTML of the page, with the settings of this control plane."""
+def page(context: Context, way_up: str) -> str:
+    """The HTML. way_up: from the requested URL to the page's folder; relative, so it holds behind a reverse proxy."""
+    version, assets = _assets()
+    folder = html.escape(f"{way_up}assets/{version}")
+    links = [f'<link rel="stylesheet" href="{folder}/{name}">' for name in assets if name.endswith(".css")]
+    links += [
+        f'<link rel="modulepreload" href="{folder}/{name}">' for name in assets if name.startswith(_PRELOADED)
+    ]
     config = json.dumps(settings(context)).replace("<", "\\u003c")  # it is embedded in an HTML element
-    return files("cp.ui").joinpath("gui.html").read_text().replace("%CONFIG%", config)
+    login = "oidc" if context.config.api_server.authn.oidc.issuer else "token"
+    template = Template(files("cp.ui").joinpath("gui.html").read_text())
+    return template.substitute(folder=folder, links="\n".join(links), config=config, login=login)
+
+
+def _asset(path: str) -> web.Response:
+    """The file at `HASH/NAME`. During an upgrade, the hash may be another replica's; then it must not be kept."""
+    (asked, _, name), (version, assets) = path.partition("/"), _assets()
+    if name not in assets:
+        raise not_found("Could not retrieve a file of the GUI")
+    headers = _KEPT if asked == version else _HEADERS
+    return web.Response(body=assets[name], content_type=_TYPES[Path(name).suffix], headers=headers)
+
+
+@cache
+def _assets() -> tuple[str, dict[str, bytes]]:
+    """A hash of all scripts, styles and images, and each by its name. Read at the first request."""
+    root = Path(str(files("cp.ui").joinpath("gui.html"))).parent
+    paths = sorted(each for each in root.rglob("*") if each.suffix in _TYPES)
+    assets = {each.relative_to(root).as_posix(): each.read_bytes() for each in paths}
+    return hashlib.sha256(b"".join(assets.values())).hexdigest()[:12], assets
 
 
 def settings(context: Context) -> dict[str, Any]:

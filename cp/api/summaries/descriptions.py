@@ -61,7 +61,7 @@ SUMMARIES: dict[str, Spec] = {
     "GET /history/commits": _get(
         "The newest commits with their changed fields, without insights",
         obj({"items": array(_COMMIT), "older": _INDEX_OR_NULL}),
-        query("automatic", FLAG, "false: without what the control plane wrote by itself"),
+        query("automatic", FLAG, "false: without what the control plane and proxies wrote"),
         *(each for each in PAGES if each["name"] == "size"),
         *_EVENTS,
         *READ,
@@ -94,6 +94,7 @@ SUMMARIES: dict[str, Spec] = {
         *READ,
     ),
     "GET /_schemas/{kind}": _get("The JSON Schema of a kind", ANYTHING),
+    "GET /cluster/progress": _get("The index of the view of each replica", obj({"indexes": ANYTHING})),
     "GET /_rights": _get("The rights of the request's user", obj({"user": TEXT, "rights": array(TEXT)})),
     "GET /config/defaults": _get("The default settings", ANYTHING),
     "GET /meshes/{mesh}/dataplanes/{name}/_values": _get(

@@ -25,6 +25,7 @@ from cp.reconciliation.provisioning import ACTOR
 from cp.view.history import Entry
 from cp.write.field_diff import field_changes
 from mesh.documents.codec import rfc3339, to_document
+from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -58,7 +59,7 @@ class _Timeline:
         scanned = 0
         while entries:
             commit = entries.pop().commit
-            if not commit.events or (not with_automatic and commit.events[0].actor == ACTOR):
+            if not commit.events or (not with_automatic and _is_automatic(commit.events[0])):
                 continue
             if events := [each for each in commit.events if each.key.kind in _SHOWN and wanted(each)]:
                 if len(items) == size:
@@ -123,6 +124,13 @@ def _filter(request: web.Request) -> Callable[[Event], bool]:
     )
 
 
+def _is_automatic(event: Event) -> bool:
+    """Whether the commit that begins with this event is the control plane's own, or a proxy's."""
+    return event.actor == ACTOR or (
+        event.actor.startswith("proxy ") and event.key.kind.removesuffix("Insight") in TYPE_OF_KIND
+    )
+
+
 def _outcome(existed: bool, exists: bool) -> str:
     return "deleted" if not exists else "updated" if existed else "created"
 
@@ -132,7 +140,7 @@ def _counts(entries: Sequence[Entry], first: int, last: int) -> Json:
     for entry in entries:
         events = entry.commit.events
         total += len(events)
-        if events and events[0].actor != ACTOR and any(event.key.kind in _SHOWN for event in events):
+        if events and not _is_automatic(events[0]) and any(event.key.kind in _SHOWN for event in events):
             changes[(entry.commit.index - first) * (HISTORY_BUCKETS - 1) // max(last - first, 1)] += 1
     return {"events": total, "changes": changes}
 

@@ -17,6 +17,7 @@ from msgspec import to_builtins
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
+from cp.api.summaries.authorities import ending_authorities
 from cp.http.answers import json_answer
 from cp.limits import TROUBLES_MAX
 from cp.settings.schema import Config
@@ -24,7 +25,7 @@ from cp.view.history import History
 from cp.write.denied_traffic import denies_everything
 from mesh.documents.codec import rfc3339
 from mesh.health.topology import Topology, topology_of
-from mesh.health.troubles import Trouble, by_urgency, trouble, troubles_of
+from mesh.health.troubles import Trouble, by_urgency, missing_identities, trouble, troubles_of
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -93,7 +94,15 @@ class _Handlers:
         return past or time.time_ns() // 1_000_000
 
     def _troubles(self, view: View, topology: Topology, time_ms: int) -> list[Trouble]:
-        return by_urgency([*troubles_of(topology, time_ms / 1000), *_of_cluster(self._context.config, view)])
+        now_s, config = time_ms / 1000, self._context.config
+        return by_urgency(
+            [
+                *troubles_of(topology, now_s),
+                *missing_identities(view, topology, on_global=config.mode == "global"),
+                *ending_authorities(view, now_s),
+                *_of_cluster(config, view),
+            ]
+        )
 
 
 def _listed(troubles: list[Trouble]) -> Json:

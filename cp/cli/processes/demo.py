@@ -142,6 +142,7 @@ def hints(mesh: LocalMesh) -> str:
         "        - {kind: MeshServiceSubset, name: backend, tags: {version: v2}, weight: 100}\n"
     )
     return (
+        f"\nSee the mesh at {second.api}/gui\n"
         "\nTry, in another terminal:\n"
         f"  {raftmesh()} apply --cp-address {second.api} -f {route}      # all traffic to backend v2\n"
         f"  curl {first.api}/cluster                                 # members and leader\n"

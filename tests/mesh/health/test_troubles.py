@@ -6,8 +6,10 @@ from datetime import datetime
 
 import pytest
 
-from mesh.health.troubles import by_urgency, troubles_of
-from tests.mesh.health.documents import NOON, REJECTED, insight, mesh_service, proxy, topology
+from chaos.stored_resources import view_of
+from mesh.health.topology import topology_of
+from mesh.health.troubles import by_urgency, missing_identities, troubles_of
+from tests.mesh.health.documents import MESH, NOON, REJECTED, insight, mesh_service, proxy, topology
 
 
 def test_troubles_come_by_urgency_with_the_words_of_envoy() -> None:
@@ -34,3 +36,18 @@ def test_a_certificate_is_near_its_end_once_its_renewal_is_overdue(minutes: int,
     mesh = topology(proxy("p", a="Ready"), insight("p") | {"mTLS": an_hour})
     now_s = datetime.fromisoformat(NOON).timestamp() + minutes * 60
     assert [each.code for each in troubles_of(mesh, now_s)] == codes
+
+
+def test_a_proxy_that_no_identity_selects_is_a_trouble() -> None:
+    labels = {"kuma.io/workload": "a"}
+    provider = {
+        "type": "Bundled",
+        "bundled": {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True},
+    }
+    spec = {"selector": {"dataplane": {"matchLabels": labels}}, "provider": provider}
+    identity = {"type": "MeshIdentity", "mesh": "default", "name": "id", "spec": spec}
+    proxies = proxy("p", a="Ready") | {"labels": labels}, proxy("q", a="Ready"), insight("p"), insight("q")
+    view = view_of([MESH, identity, *proxies], "east")
+    assert [each.name for each in missing_identities(view, topology_of(view, "east"), on_global=False)] == [
+        "q"
+    ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from urllib.parse import urljoin
 
 from tests.cp.conftest import ApiFactory
 
@@ -39,3 +40,15 @@ async def test_a_page_that_is_off_says_how_to_have_it(make_api: ApiFactory) -> N
     page = await api.get("/gui")
     assert page.status == 200 and "KUMA_API_SERVER_GUI_ENABLED=true" in page.text
     assert (await api.get("/")).json["gui"] == ""
+
+
+async def test_a_stranger_gets_the_files_that_the_page_names_and_no_others(make_api: ApiFactory) -> None:
+    api, stranger = await make_api(), {"X-Forwarded-For": "10.0.0.9"}
+    for path in ("/gui", "/gui/", "/gui/meshes/default"):
+        page = await api.get(path, headers=stranger)
+        assert "unsafe" not in page.headers["Content-Security-Policy"]
+        script, *others = (urljoin(path, each) for each in re.findall(r'(?:src|href)="(.*?)"', page.text))
+        for url in (script, *others):
+            assert "immutable" in (await api.get(url, headers=stranger)).headers["Cache-Control"], url
+    assert (await api.get(script.replace("main.js", "docs.html"))).status == 404
+    assert (await api.get("/gui/assets/of-another-release/main.js")).headers["Cache-Control"] == "no-store"

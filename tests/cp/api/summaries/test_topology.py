@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from chaos.stored_resources import transaction_of
+from cp.up.scenario import until
 from tests.cp.conftest import Api, ApiFactory
 from tests.mesh.health.documents import MESH, insight, proxy
 
@@ -27,3 +28,20 @@ async def test_troubles_include_meshes_and_zones(make_api: ApiFactory) -> None:
         "?mesh=x": ["zone-disconnected"],
     }.items():
         assert [each["code"] for each in (await api.get("/troubles" + query)).json["items"]] == codes
+
+
+async def test_an_authority_that_ends_within_a_month_is_a_trouble(api: Api) -> None:
+    for name, lifetime in {"long": "31d", "short": "29d"}.items():
+        backend = {"name": "ca", "type": "builtin", "conf": {"caCert": {"expiration": lifetime}}}
+        await api.call(
+            "POST",
+            "/transactions",
+            [MESH | {"name": name, "mtls": {"enabledBackend": "ca", "backends": [backend]}}],
+        )
+
+    async def created() -> bool:
+        return (await api.get("/secrets?name=ca-builtin")).json["total"] == 4
+
+    await until("both authorities exist", created)
+    troubles = (await api.get("/troubles")).json["items"]
+    assert [each["name"] for each in troubles if each["code"] == "authority-expiring"] == ["short"]

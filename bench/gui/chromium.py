@@ -1,0 +1,30 @@
+"""The Chromium of the system, driven by Playwright."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from collections.abc import AsyncIterator
+
+from playwright.async_api import Browser, async_playwright
+
+PATH = os.environ.get("CHROMIUM") or shutil.which("chromium")
+MISSING = "Chromium is not installed: install the package chromium, or set CHROMIUM to its path"
+# It resolves no name, so it can reach nothing but the control plane's address.
+_ONLY_LOOPBACK = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+
+
+@contextlib.asynccontextmanager
+async def chromium() -> AsyncIterator[Browser]:
+    """A headless browser. Requires PATH."""
+    async with async_playwright() as playwright:
+        arguments = [
+            _ONLY_LOOPBACK,
+            "--no-proxy-server",
+            "--disable-gpu",
+            "--font-render-hinting=none",
+            "--disable-lcd-text",
+        ]
+        async with await playwright.chromium.launch(executable_path=PATH, args=arguments) as browser:
+            yield browser

@@ -1,0 +1,57 @@
+/** Requests to the HTTP API, with the user's token. The token is kept for this tab only, and never put in a URL. */
+import { queryString } from "./route.js";
+
+const TOKEN = "raftmesh-token";
+const TIMEOUT_MS = 60_000; // the first plan for thousands of proxies takes many seconds
+
+/** The settings that the server wrote into the page (cp/api/administration/gui.py). */
+export const config = JSON.parse(document.getElementById("kuma-config").textContent);
+export const apiUrl = config.apiUrl.replace(/\/$/, "");
+
+/** refusal: why the API asks for a token; empty while it accepts the user. */
+export const session = { token: sessionStorage.getItem(TOKEN), refusal: "" };
+
+/** A failed request. status: 0 without a response. body: the API's error document. */
+export class ApiError extends Error {
+  constructor(status, body) {
+    const faults = (body.invalid_parameters ?? []).map(({ field, reason }) => `${field}: ${reason}`);
+    super(faults.join("; ") || [body.title, body.detail].filter(Boolean).join(": "));
+    Object.assign(this, { status, body });
+  }
+}
+
+/** Start again with another token, or without one. The reload drops all that the former user has read. */
+export function useToken(token) {
+  if (token) sessionStorage.setItem(TOKEN, token);
+  else sessionStorage.removeItem(TOKEN);
+  location.reload();
+}
+
+/** A path of the API from its segments, which may come from the address. */
+export function pathOf(...segments) {
+  return segments.map((segment) => `/${encodeURIComponent(segment)}`).join("");
+}
+
+/** Send a request; `options` are those of fetch. Returns the Response. Throws ApiError. */
+export async function request(path, params = {}, options = {}) {
+  const headers = { ...options.headers, ...(session.token && { Authorization: `Bearer ${session.token}` }) };
+  const all = { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS), ...options, headers };
+  const response = await fetch(apiUrl + path + queryString(params), all).catch(() => {
+    throw new ApiError(0, { title: "The control plane does not answer" });
+  });
+  if (response.ok) return response;
+  const body = await response.json().catch(() => ({ title: `Status ${response.status}` }));
+  if (response.status === 401) session.refusal = body.detail ?? body.title;
+  throw new ApiError(response.status, body);
+}
+
+/** As `request`, but returns the body: parsed if it is JSON, else as text. */
+export async function call(path, params, options) {
+  const response = await request(path, params, options);
+  return response.headers.get("Content-Type")?.includes("json") ? response.json() : response.text();
+}
+
+/** The log index at which a response was read. */
+export function indexOf(response) {
+  return Number(response.headers.get("X-Raftmesh-Index"));
+}

@@ -1,0 +1,80 @@
+/**
+ * Data for views. A view asks for what it needs each time it is drawn, and gets a *result*, `{data, error, isStale}`,
+ * at once; the page is redrawn when the result changes. What no view asks for is dropped.
+ */
+import { call, config } from "./api.js";
+import { live } from "./live.js";
+import { redraw } from "./redraw.js";
+import { queryString, route } from "./route.js";
+
+const RETRY_MS = 3000;
+// After a request, the next one for the same data waits for a multiple of its duration. So a busy log or a slow
+// control plane gets fewer requests instead of a queue.
+const REST_FACTOR = 3;
+const REST_MS = { min: 100, max: 2000 };
+
+const states = new Map();
+const used = new Set();
+
+/** An object that lives as long as views ask for it in each drawing. */
+export function local(key, initial = {}) {
+  used.add(key);
+  if (!states.has(key)) states.set(key, initial);
+  return states.get(key);
+}
+
+/** Call after each drawing. */
+export function dropUnused() {
+  for (const key of states.keys()) if (!used.has(key)) states.delete(key);
+  used.clear();
+}
+
+/** The result of `load(formerData)`, loaded again when `version` changes. Meanwhile the former data stays. */
+export function cached(key, version, load) {
+  const state = local(key);
+  const isStale = state.version !== version;
+  if ((isStale || state.retryAt < Date.now()) && !state.isBusy) refresh(state, version, load);
+  return { data: state.data, error: state.error, isStale };
+}
+
+async function refresh(state, version, load) {
+  const started = performance.now();
+  state.isBusy = true;
+  try {
+    Object.assign(state, { data: await load(state.data), error: null, retryAt: Infinity });
+  } catch (error) {
+    const isFinal = error.status >= 400 && error.status < 500;
+    Object.assign(state, { error, retryAt: isFinal ? Infinity : Date.now() + RETRY_MS });
+    if (isFinal) state.data = undefined;
+  }
+  const isFirst = state.version === undefined;
+  state.version = version;
+  redraw();
+  const restMs = isFirst ? 0 : Math.min((performance.now() - started) * REST_FACTOR, REST_MS.max);
+  await new Promise((resolve) => setTimeout(resolve, Math.max(restMs, REST_MS.min)));
+  state.isBusy = false;
+  redraw();
+}
+
+/** A version that changes at an interval, counted from the loading of the page. */
+export function every(seconds) {
+  return Math.floor(performance.now() / 1000 / seconds);
+}
+
+/** Read from the log's state at the page's moment; in the present, again after each change. */
+export function read(path, params = {}, index = live.changeIndex) {
+  const { at } = route.params;
+  const moment = at ? { at } : { index };
+  return cached(path + queryString(params), at ?? `${live.epoch} ${index}`, () => call(path, { ...moment, ...params }));
+}
+
+/** Read what has no history: at an interval, or once. */
+export function poll(path, params = {}, seconds = Infinity) {
+  return cached(`poll ${path}${queryString(params)}`, every(seconds), () => call(path, params));
+}
+
+/** Whether to offer what needs a right (cp/auth/rights.py). The API decides each request all the same. */
+export function may(right) {
+  if (right === "WRITE" && config.apiReadOnly) return false;
+  return poll("/_rights", {}, 60).data?.rights.includes(right) ?? false;
+}

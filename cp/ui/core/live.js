@@ -1,0 +1,63 @@
+/** Follows the log by the watch API. It uses fetch, because an EventSource cannot send a token. */
+import { indexOf, request, session } from "./api.js";
+import { redraw } from "./redraw.js";
+
+const RETRY_MS = 1000;
+const SILENCE_MS_MAX = 25_000; // an idle watch sends a bookmark every 10 s
+
+/**
+ * index: of the latest commit. changeIndex: of the latest one that wrote more than insights.
+ * epoch: counts the connections; after a restore, the same index means another state.
+ */
+export const live = { isConnected: false, index: 0, changeIndex: 0, epoch: 0 };
+
+let stream = new AbortController();
+
+// A browser has six connections to a host for all its tabs, so hidden ones release theirs.
+document.addEventListener("visibilitychange", () => document.hidden && stream.abort());
+
+/** Start watching. Resolves after the first attempt: what is read from then on misses no commit. */
+export function watch() {
+  return new Promise(keepWatching);
+}
+
+async function keepWatching(attempted) {
+  while (!session.refusal) {
+    await follow(attempted).catch(() => {}); // whatever ended it: the frame shows that the page is not live
+    live.isConnected = false;
+    attempted();
+    redraw();
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    await new Promise(requestAnimationFrame); // until the tab is visible
+  }
+}
+
+async function follow(opened) {
+  const own = (stream = new AbortController());
+  const abortIfSilent = () => setTimeout(() => own.abort(), SILENCE_MS_MAX);
+  let timer = abortIfSilent();
+  const response = await request("/history", { watch: true }, { signal: own.signal });
+  const index = indexOf(response);
+  Object.assign(live, { isConnected: true, index, changeIndex: index, epoch: live.epoch + 1 });
+  opened();
+  redraw();
+  for await (const { index, events } of messages(response)) {
+    clearTimeout(timer);
+    timer = abortIfSilent();
+    if (!events) continue;
+    live.index = index;
+    if (events.some((event) => !event.type.endsWith("Insight"))) live.changeIndex = index;
+    redraw();
+  }
+}
+
+/** The data of each server-sent event. */
+async function* messages(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (rest + chunk.value).split("\n");
+    rest = lines.pop();
+    for (const line of lines) if (line.startsWith("data: ")) yield JSON.parse(line.slice("data: ".length));
+  }
+}

@@ -1,0 +1,106 @@
+/**
+ * Plans and writes. The page writes in one way only: the transaction whose plan the user sees, on the condition that
+ * its resources have not changed since. A *transaction* is `{body, type, since}`: its text, "json" or "yaml", and
+ * the log index at which its resources were read, if they were.
+ */
+import { call } from "../core/api.js";
+import { local } from "../core/data.js";
+import { h } from "../core/dom.js";
+import { count } from "../core/format.js";
+import { redraw } from "../core/redraw.js";
+import { href } from "../core/route.js";
+import { typeName } from "../inspection/configuration.js";
+import { chips, empty, linkButton, muted, notice, resourceLink } from "../parts/basics.js";
+import { resultList } from "../parts/changes.js";
+
+const PROXIES_SHOWN = 5;
+const SIGNS = { add: "+", change: "~", remove: "−" };
+
+function send({ body, type, since }, params, headers) {
+  const options = { method: "POST", body, headers: { "Content-Type": `application/${type}`, ...headers } };
+  return call("/transactions", { ifUnchangedSince: since, ...params }, options);
+}
+
+/** The API's dry run, with the `transaction` to apply, and a `requestId` that makes a retry safe. Throws ApiError. */
+export async function makePlan(transaction) {
+  const plan = await send(transaction, { dryRun: true });
+  const requestId = `gui-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+  return { ...plan, requestId, transaction: { ...transaction, since: transaction.since ?? plan.index } };
+}
+
+const changesSomething = (plan) => plan.results.some((each) => each.outcome !== "unchanged");
+
+/** What a plan changes: fields, calls, proxies and their Envoy resources. */
+export function planDetails(plan) {
+  const fields = resultList(plan, { isPlan: true });
+  if (!changesSomething(plan)) return fields;
+  const { endedCalls = [], endedCallsTotal = 0, endedCallsReason, proxies, proxiesTotal, proxiesReason } = plan;
+  const others = proxies.slice(PROXIES_SHOWN);
+  return [
+    fields,
+    plan.withoutIdentityTotal > 0 && withoutIdentity(plan),
+    h("h3", endedCallsTotal ? `${count(endedCallsTotal, "call")} would end` : "No call that was seen would end"),
+    endedCalls.map((each) => notice("error", each.message)),
+    endedCallsReason && empty(`Not all calls were checked: ${endedCallsReason}.`),
+    h("h3", `${count(proxiesTotal, "proxy", "proxies")} would get another configuration`),
+    proxies.slice(0, PROXIES_SHOWN).map(proxyChange),
+    others.length > 0 && h("details", h("summary", `${others.length} more`), others.map(proxyChange)),
+    proxiesReason && empty(proxiesReason),
+  ];
+}
+
+function withoutIdentity({ withoutIdentity: proxies, withoutIdentityTotal: total }) {
+  const reasons = proxies.slice(0, PROXIES_SHOWN).map(({ name, reason }) => h("p", `${name}: ${reason}`));
+  return notice("warning", h("strong", `${count(total, "proxy", "proxies")} would be without identity`), reasons);
+}
+
+function proxyChange(proxy) {
+  const resources = proxy.resources.map(({ op, type, name }) => `${SIGNS[op]} ${typeName(type)} ${name}`);
+  const hidden = proxy.resourcesTotal - resources.length;
+  return h("p", resourceLink(proxy), " ", chips(resources), hidden > 0 && muted(` and ${hidden} more`));
+}
+
+/** The reason and the button. plan: null while there is no current one. done(index): called after the write. */
+export function applyForm(plan, done, suggestedReason = "") {
+  const state = local(`apply ${suggestedReason}`, { reason: suggestedReason });
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    Object.assign(state, { isBusy: true, error: null, plan });
+    const reason = String.fromCharCode(...new TextEncoder().encode(state.reason)); // a header is a string of bytes
+    try {
+      const { index } = await send(plan.transaction, {}, {
+        "X-Raftmesh-Reason": reason,
+        "X-Raftmesh-Request-Id": plan.requestId,
+      });
+      done(index);
+    } catch (error) {
+      state.error = error;
+    }
+    state.isBusy = false;
+    redraw();
+  };
+  const oninput = ({ target }) => (state.reason = target.value);
+  const field = h("input", {
+    "aria-label": "Reason",
+    placeholder: "Why? It is kept in the timeline",
+    value: state.reason,
+    oninput,
+  });
+  const disabled = !plan || !changesSomething(plan) || state.isBusy;
+  return [
+    state.error && state.plan === plan &&
+    notice("error", state.error.message, state.error.status === 412 && ". Plan again."),
+    h("form.apply", { onsubmit }, field, h("button.button.primary", { disabled }, "Apply")),
+  ];
+}
+
+/** The confirmation of a write. It takes the focus from the form that it replaces. */
+export function applied(index) {
+  const actions = h(
+    "div.actions",
+    linkButton(href("change", { undo: index, at: null }), "Undo"),
+    linkButton(href("overview", { at: null }), "See the effect"),
+  );
+  const attributes = { key: `applied ${index}`, role: "status", tabindex: -1, created: (element) => element.focus() };
+  return h("div.view", attributes, notice("ok", `Applied at index ${index}.`), actions);
+}

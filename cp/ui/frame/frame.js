@@ -1,0 +1,97 @@
+/** What surrounds every view: navigation, the mesh, search, the user, and the time bar. */
+import { apiUrl, call, config, session, useToken } from "../core/api.js";
+import { may, poll } from "../core/data.js";
+import { h } from "../core/dom.js";
+import { href, route } from "../core/route.js";
+import { button, icon, link, menu, muted } from "../parts/basics.js";
+import { timeBar } from "./time_bar.js";
+
+const THEME = "raftmesh-theme";
+const SIGN_OUT_MS = 5000;
+const LOGO = new URL("../logo.svg", import.meta.url).href;
+
+/** The modules of views/. Those with a title are in the navigation; the others belong `under` one of them. */
+export const VIEWS = new Map([
+  ["overview", { title: "Overview", icon: "overview" }],
+  ["map", { title: "Map", icon: "map" }],
+  ["services", { title: "Services", icon: "service" }],
+  ["proxies", { title: "Proxies", icon: "proxy" }],
+  ["policies", { title: "Policies", icon: "policy" }],
+  ["resources", { title: "Resources", icon: "resource" }],
+  ["timeline", { title: "Timeline", icon: "time" }],
+  ["edit", { title: "Editor", icon: "edit", right: "WRITE" }],
+  ["cluster", { title: "Cluster", icon: "cluster" }],
+  ["settings", { title: "Settings", icon: "settings", right: "METADATA" }],
+  ["call", { under: "map" }],
+  ["service", { under: "services" }],
+  ["proxy", { under: "proxies" }],
+  ["resource", { under: "resources" }],
+  ["change", { under: "timeline" }],
+  ["zone", { under: "cluster" }],
+  ["search", { under: "overview" }],
+]);
+
+const root = document.documentElement;
+root.style.colorScheme = localStorage.getItem(THEME) ?? "";
+
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.target.matches("input, textarea, select")) return;
+  event.preventDefault();
+  document.getElementById("search")?.focus();
+});
+
+/** The whole page. mesh: of model/mesh.js; undefined while it loads. */
+export function frame(mesh, content) {
+  const skip = h("button.button.skip", { onclick: () => document.querySelector("main").focus() }, "Skip to content");
+  return h("div.frame", skip, navigation(), topBar(mesh), h("main", { tabindex: -1 }, content), timeBar(mesh));
+}
+
+export const brand = () =>
+  h("div.brand", h("img", { src: LOGO, alt: "", width: 26, height: 26 }), h("span", "raftmesh"));
+
+function navigation() {
+  const current = VIEWS.get(route.view)?.under ?? route.view;
+  const item = ([name, view]) =>
+    view.title &&
+    (!view.right || may(view.right)) &&
+    h("a", { href: href(name), "aria-current": name === current && "page" }, icon(view.icon), view.title);
+  const about = h("p.about.muted", `${config.mode} control plane · `, link(`${apiUrl}/docs`, "API"));
+  return h("div.side", brand(), h("nav", { "aria-label": "Views" }, [...VIEWS].map(item)), about);
+}
+
+function topBar(mesh) {
+  const names = mesh && [...new Set([...mesh.meshes.map((each) => each.name), mesh.name])];
+  const choose = (name) => location.assign(href(VIEWS.get(route.view)?.under ?? route.view, { mesh: name }));
+  const search = (event) => {
+    event.preventDefault();
+    location.assign(href("search", { found: event.target.elements.search.value }));
+    event.target.reset();
+  };
+  const field = h("input", {
+    id: "search",
+    type: "search",
+    "aria-label": "Search",
+    placeholder: "Search names, addresses, tags",
+  });
+  return h(
+    "header.top",
+    h("label", muted("Mesh "), mesh && menu("Mesh", names, mesh.name, choose)),
+    h("form", { role: "search", onsubmit: search }, field, h("kbd", "/")),
+    h("span.user.muted", poll("/_rights", {}, 60).data?.user),
+    session.token ? button(signOut, "Sign out") : button(() => (session.refusal = "requested"), "Sign in"),
+    h("button.button", { onclick: switchTheme, "aria-label": "Switch between light and dark" }, icon("theme")),
+  );
+}
+
+/** Forget the token. One of a login is revoked, too; the API leaves others valid. */
+async function signOut() {
+  await call("/logout", {}, { method: "POST", signal: AbortSignal.timeout(SIGN_OUT_MS) }).catch(() => {});
+  useToken(null);
+}
+
+/** Switch between the theme of the system and the other one. */
+function switchTheme() {
+  const other = matchMedia("(prefers-color-scheme: dark)").matches ? "light" : "dark";
+  root.style.colorScheme = root.style.colorScheme === other ? "" : other;
+  localStorage.setItem(THEME, root.style.colorScheme);
+}

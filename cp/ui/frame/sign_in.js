@@ -1,0 +1,59 @@
+/** Signing in: with a user token or, if the control plane has a provider, by OpenID Connect's device flow. */
+import { call, session, useToken } from "../core/api.js";
+import { local } from "../core/data.js";
+import { h } from "../core/dom.js";
+import { redraw } from "../core/redraw.js";
+import { button, notice } from "../parts/basics.js";
+import { brand } from "./frame.js";
+
+const SLOW_DOWN_S = 5; // RFC 8628, section 3.5
+
+/** The page while the API asks for a token. */
+export function signInForm() {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    useToken(event.target.elements.token.value.trim());
+  };
+  const field = {
+    name: "token",
+    type: "password",
+    autocomplete: "off",
+    pattern: "[ -~]*",
+    created: (input) => input.focus(),
+  };
+  const form = h(
+    "form.card",
+    { onsubmit },
+    brand(),
+    h("h1", "Sign in"),
+    session.token && notice("error", session.refusal),
+    !isSecureContext && notice("warning", "This connection has no TLS: others on the network can read the token."),
+    document.body.dataset.login === "oidc" && provider(local("login")),
+    h("label", "User token", h("input", field)),
+    h("div.actions", h("button.button.primary", "Sign in"), button(() => useToken(null), "Continue without a token")),
+    h("p.muted", "An administrator creates one with ", h("code", "raftmesh generate user-token"), "."),
+  );
+  return h("main.sign-in", form);
+}
+
+function provider(state) {
+  if (state.device) {
+    const link = h("a", { href: state.device.verificationUri, target: "_blank" }, "your identity provider");
+    return notice("info", "Open ", link, " and confirm the code ", h("strong", state.device.userCode), ".");
+  }
+  const begin = () => logIn(state).catch((error) => Object.assign(state, { device: null, error }));
+  return [state.error && notice("error", state.error.message), button(begin, "Use single sign-on")];
+}
+
+async function logIn(state) {
+  state.device = await call("/login/device", {}, { method: "POST" });
+  redraw();
+  const body = JSON.stringify({ deviceCode: state.device.deviceCode });
+  let [answer, seconds] = [{}, state.device.intervalSeconds];
+  while (!answer.token) {
+    await new Promise((resolve) => setTimeout(resolve, Math.max(seconds, 1) * 1000));
+    answer = await call("/login/token", {}, { method: "POST", body, headers: { "Content-Type": "application/json" } });
+    if (answer.slowDown) seconds += SLOW_DOWN_S;
+  }
+  useToken(answer.token);
+}

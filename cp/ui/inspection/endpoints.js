@@ -1,0 +1,50 @@
+/** The endpoints among which one proxy spreads its calls to a service, from two readings of Envoy's `/clusters`. */
+import { call } from "../core/api.js";
+import { cached, every } from "../core/data.js";
+import { compareText, percent } from "../core/format.js";
+import { proxyPath } from "../model/kinds.js";
+import { badge, loaded, muted, resourceLink } from "../parts/basics.js";
+import { table } from "../parts/table.js";
+import { leadsTo, unavailable } from "./statistics.js";
+
+const POLL_S = 3;
+const LINE = /^(.+?)::(\S+:\d+)::(rq_total|rq_error|health_flags)::(.*)$/gm;
+
+/** receivers: the proxies of the service, to name the endpoints. */
+export function endpointTable(sender, service, receivers) {
+  const path = `${proxyPath(sender)}/clusters`;
+  const load = async (former) => endpointsOf(await call(path), service, former);
+  const proxyAt = ({ id }) => receivers.find(({ address, ports }) => ports.some((port) => `${address}:${port}` === id));
+  const draw = (endpoints) => {
+    const rows = [...endpoints.values()].sort((a, b) => compareText(a.id, b.id));
+    const all = rows.reduce((sum, row) => sum + row.recent, 0);
+    const columns = {
+      Endpoint: { value: (row) => row.id, cell: (row) => (proxyAt(row) ? resourceLink(proxyAt(row)) : row.id) },
+      Health: {
+        value: (row) => row.health,
+        cell: (row) => badge(row.health === "healthy" ? "ok" : "error", row.health),
+      },
+      "Share now": {
+        value: (row) => row.recent,
+        cell: (row) => (all ? percent(row.recent, all) : muted("–")),
+        isNumber: true,
+      },
+      "Errors so far": { value: (row) => row.rq_error, isNumber: true },
+    };
+    return table("endpoints", rows, columns, { none: `${sender.name} knows no endpoint of it.` });
+  };
+  return unavailable(sender, "VIEW_CLUSTERS") || loaded(cached(`${path} ${service}`, every(POLL_S), load), draw);
+}
+
+/** address:port -> its counters over all clusters of the service. recent: the requests since the former reading. */
+function endpointsOf(text, service, former) {
+  const found = new Map();
+  for (const [, cluster, id, name, value] of text.matchAll(LINE)) {
+    if (!leadsTo(cluster, service)) continue;
+    const row = found.get(id) ?? { id, rq_total: 0, rq_error: 0, health: "healthy" };
+    if (name !== "health_flags") row[name] += Number(value);
+    else if (value !== "healthy") row.health = value.replace(/[/_]/g, " ").trim();
+    found.set(id, { ...row, recent: former ? Math.max(row.rq_total - (former.get(id)?.rq_total ?? 0), 0) : 0 });
+  }
+  return found;
+}

@@ -1,0 +1,80 @@
+/** The tables of proxies and of calls, which several views show. */
+import { h } from "../core/dom.js";
+import { compareText, percent, perSecond, short } from "../core/format.js";
+import { healthOf } from "../model/traffic.js";
+import { ago, badge, callLink, muted, resourceLink, statusBadge, STATUSES } from "../parts/basics.js";
+import { table } from "../parts/table.js";
+
+const RANKS = Object.fromEntries(Object.keys(STATUSES).map((status, rank) => [status, rank]));
+
+/** For rows that are proxies or services. */
+export const STATUS_COLUMN = {
+  value: (row) => STATUSES[row.status][1],
+  cell: statusBadge,
+  order: (row) => RANKS[row.status],
+};
+
+/** For rows with the sums of model/traffic.js. */
+export const TRAFFIC_COLUMNS = {
+  Rate: { value: (row) => row.rate, cell: rateText, isNumber: true },
+  Errors: { value: (row) => row.errorRate / row.rate || 0, cell: errorShare, isNumber: true },
+  Latency: { value: (row) => row.latencyMs, cell: latencyText, isNumber: true },
+};
+
+export function rateText({ rate, active, isTcp }) {
+  return isTcp ? `${perSecond(rate)} TCP, ${active} open` : perSecond(rate);
+}
+
+export function latencyText({ latencyMs }) {
+  const title = "Known for HTTP traffic if the setting traffic.latency is on";
+  return latencyMs === null ? h("span.muted", { title }, "–") : `${short(latencyMs)} ms`;
+}
+
+function errorShare(row) {
+  if (row.errorRate) return badge(healthOf(row), percent(row.errorRate, row.rate));
+  return muted(row.rate && !row.isTcp ? "0%" : "–");
+}
+
+/** Proxies or services, the worst first. */
+export function worstFirst(rows) {
+  return rows.toSorted((a, b) => RANKS[a.status] - RANKS[b.status] || compareText(a.name, b.name));
+}
+
+/** A column of times. */
+export const timeColumn = (time) => ({ value: time, cell: (row) => ago(time(row)) });
+
+/** options: those of a table. */
+export function proxyTable(proxies, options) {
+  const versionOf = (proxy) => [proxy.version, proxy.envoyVersion].filter(Boolean).join(" / ");
+  const [usual] = [...Map.groupBy(proxies.filter(versionOf), versionOf)].sort((a, b) => b[1].length - a[1].length);
+  const marked = (version) => (version && version !== usual[0] ? badge("warning", version) : version);
+  const columns = {
+    Name: { value: (proxy) => proxy.name, cell: resourceLink },
+    Status: STATUS_COLUMN,
+    Service: (proxy) => proxy.services.join(", ") || proxy.caller,
+    Type: (proxy) => proxy.role,
+    Zone: (proxy) => proxy.zone,
+    Address: (proxy) => proxy.address,
+    Version: { value: versionOf, cell: (proxy) => marked(versionOf(proxy)) },
+    Since: timeColumn((proxy) => proxy.since),
+    "Certificate ends": timeColumn((proxy) => proxy.certificateExpires),
+  };
+  return table("proxies", worstFirst(proxies), columns, {
+    none: "No proxies.",
+    words: (proxy) => proxy.tags,
+    ...options,
+  });
+}
+
+/** Calls, the failing ones first. Otherwise the order is by name, so that rows do not jump with their rates. */
+export function callTable(id, calls, none) {
+  const rows = calls.toSorted((a, b) => (b.errorRate > 0) - (a.errorRate > 0) || compareText(a.id, b.id));
+  const zones = new Set(calls.flatMap(({ from, to }) => [from.zone, to.zone]).filter(Boolean));
+  const columns = {
+    Call: { value: (call) => call.id, cell: callLink },
+    Zones: zones.size > 1 && (({ from, to }) => `${from.zone} → ${to.zone || "outside"}`),
+    ...TRAFFIC_COLUMNS,
+    "Last seen": timeColumn((call) => call.lastSeen),
+  };
+  return table(id, rows, columns, { none });
+}

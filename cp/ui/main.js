@@ -1,0 +1,47 @@
+/**
+ * Starts the page. It is one function from the address and the API's responses to a tree of elements, which runs
+ * again whenever one of them changes (docs/adr/0049-the-page-uses-only-the-browser.md).
+ *
+ *     core/        elements, the address, requests, the watch     frame/       what surrounds every view
+ *     model/       services, proxies and calls of one mesh        map/         the map: layout and drawing
+ *     parts/       tables, cards, lists of changes and troubles   inspection/  policy values and Envoy's state
+ *     edit/        the YAML editor and plans                      views/       one module for each address
+ */
+import { session } from "./core/api.js";
+import { cached, dropUnused } from "./core/data.js";
+import { h, patch } from "./core/dom.js";
+import { watch } from "./core/live.js";
+import { onRedraw, redraw } from "./core/redraw.js";
+import { route } from "./core/route.js";
+import { frame, VIEWS } from "./frame/frame.js";
+import { signInForm } from "./frame/sign_in.js";
+import { currentMesh } from "./model/mesh.js";
+import { loaded, notice } from "./parts/basics.js";
+
+const TICK_MS = 1000; // for relative times, and for data that is polled
+
+function page() {
+  if (session.refusal) return signInForm();
+  const mesh = currentMesh();
+  document.title = `${route.params.name ?? VIEWS.get(route.view)?.title ?? route.view} · raftmesh`;
+  return frame(mesh.data, h("div.view", { key: `${route.view} ${route.params.name}` }, content(mesh)));
+}
+
+function content(mesh) {
+  const name = route.view;
+  if (!VIEWS.has(name)) return notice("warning", "This address does not exist.");
+  const module = cached(`module ${name}`, 0, () => import(`./views/${name}.js`));
+  try {
+    return loaded(mesh, (data) => loaded(module, ({ view }) => view(data)));
+  } catch (error) {
+    reportError(error); // the frame must stay usable, to leave this view
+    return notice("error", `This view failed: ${error.message}`);
+  }
+}
+
+await watch();
+onRedraw(() => {
+  patch(document.getElementById("page"), page());
+  dropUnused();
+});
+setInterval(redraw, TICK_MS);

@@ -1,0 +1,48 @@
+/**
+ * The plan of a change that is not typed, and the button to apply it. Parameters: the commit to `undo`; or the index
+ * `to` which the mesh is rolled back; or `type` and `name` of a resource to delete.
+ */
+import { call } from "../core/api.js";
+import { cached, local } from "../core/data.js";
+import { route } from "../core/route.js";
+import { applied, applyForm, makePlan, planDetails } from "../edit/plan.js";
+import { button, card, empty, heading, loaded, notice } from "../parts/basics.js";
+
+export function view(mesh) {
+  const { title, scope, load } = intent(mesh.name, route.params);
+  const state = local(`change ${mesh.name} ${title}`, { round: 0 });
+  const top = heading(title, `${scope} Nothing is written until you apply the plan.`);
+  if (state.appliedAt) return [top, card("Plan", applied(state.appliedAt))];
+  const result = cached(`plan ${mesh.name} ${title} ${state.round}`, 0, async () => {
+    const { operations, warnings = [] } = await load();
+    const transaction = { body: JSON.stringify({ operations }), type: "json" };
+    return { warnings, plan: operations.length ? await makePlan(transaction) : null };
+  });
+  const content = ({ warnings, plan }) => [
+    warnings.map((warning) => notice("warning", warning)),
+    plan
+      ? [planDetails(plan), applyForm(plan, (index) => (state.appliedAt = index), title)]
+      : empty("Nothing differs."),
+  ];
+  return [top, card("Plan", loaded(result, content), button(() => state.round++, "Plan again"))];
+}
+
+function intent(mesh, { undo, to, type, name }) {
+  const rollback = (params) => () => call("/history/rollback", { ...params, consistency: "linearizable" });
+  if (undo) {
+    return {
+      title: `Undo change ${undo}`,
+      scope: "Its resources become as they were before it.",
+      load: rollback({ undo }),
+    };
+  }
+  if (to) {
+    const scope = "Proxies and secrets stay as they are.";
+    return { title: `Roll back mesh ${mesh} to index ${to}`, scope, load: rollback({ to, mesh }) };
+  }
+  return {
+    title: `Delete ${type} ${name}`,
+    scope: "",
+    load: () => ({ operations: [{ op: "delete", type, mesh, name }] }),
+  };
+}

@@ -1,0 +1,20 @@
+/** The policies of all kinds, with their targets and precedence. Parameter: `kind`. */
+import { may } from "../core/data.js";
+import { href } from "../core/route.js";
+import { inventory } from "../inspection/inventory.js";
+import { targetText } from "../model/kinds.js";
+import { card, heading, linkButton } from "../parts/basics.js";
+
+const COLUMNS = {
+  Precedence: { value: (row) => row.precedence, isNumber: true },
+  Selects: (row) => targetText(row.targetRef),
+  To: (row) => row.to.map(targetText).join(", "),
+};
+
+export function view(mesh) {
+  const about = "Within a kind, precedence 1 is the highest. A call or a proxy shows which value wins.";
+  return [
+    heading("Policies", about, may("WRITE") && linkButton(href("edit"), "New policy")),
+    card("All policies", inventory("policies", mesh, (row) => row.precedence, COLUMNS)),
+  ];
+}

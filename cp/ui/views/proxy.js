@@ -1,0 +1,191 @@
+/** All about one proxy. Parameters: `type`, `name`, `tab`. */
+import { call, config, request } from "../core/api.js";
+import { cached, local, may, read } from "../core/data.js";
+import { clock } from "../core/format.js";
+import { live } from "../core/live.js";
+import { href, route } from "../core/route.js";
+import { configurationCard } from "../inspection/configuration.js";
+import { clusterTable, unavailable } from "../inspection/statistics.js";
+import { rejectionLog, streamTables } from "../inspection/streams.js";
+import { download, searchable, yamlCard } from "../inspection/text.js";
+import { policyValues } from "../inspection/values.js";
+import { proxyPath, targetText } from "../model/kinds.js";
+import {
+  ago,
+  badge,
+  button,
+  card,
+  chips,
+  columns,
+  empty,
+  facts,
+  heading,
+  joined,
+  link,
+  linkButton,
+  loaded,
+  muted,
+  notice,
+  resourceLink,
+  serviceLink,
+  statusBadge,
+  tabs,
+} from "../parts/basics.js";
+import { latestChanges } from "../parts/changes.js";
+import { table } from "../parts/table.js";
+import { troubleList } from "../parts/troubles.js";
+
+const DIRECTIONS = { inbound: "Calls that it gets", outbound: "Calls that it makes", proxy: "The whole proxy" };
+
+export function view(mesh) {
+  const { type = "Dataplane", name } = route.params;
+  const proxy = mesh.proxyNamed(name, type);
+  if (!proxy) {
+    return [
+      heading(name, type),
+      notice("warning", "It does not exist at this moment."),
+      card("Changes", latestChanges({ type, name })),
+    ];
+  }
+  const isDataplane = type === "Dataplane";
+  const isExplained = isDataplane && config.mode !== "global" && may("VIEW_CONFIG_DUMP");
+  const writes = may("WRITE") && !mesh.isPast &&
+    [linkButton(href("edit", { type, name }), "Edit"), linkButton(href("change", { type, name }), "Delete")];
+  return [
+    heading(
+      [name, " ", statusBadge(proxy)],
+      `${proxy.role} in zone ${proxy.zone}`,
+      button(() => saveBundle(proxy), "Download bundle"),
+      writes,
+    ),
+    troubleList(mesh.troublesOf(proxy), mesh.name),
+    tabs({
+      Status: () => withOverview(proxy, (spec, insight) => status(mesh, proxy, spec, insight)),
+      Policies: isDataplane && (() => policies(proxy, isExplained)),
+      Configuration: isExplained && (() => configurationCard(proxy)),
+      Connections: () => [
+        card("Rejected configuration", rejectionLog(proxy)),
+        card("xDS streams", withOverview(proxy, (_, insight) => streamTables(insight.subscriptions))),
+      ],
+      Statistics: adminTab(proxy, "stats", "VIEW_STATS", "Envoy's statistics"),
+      Clusters: adminTab(proxy, "clusters", "VIEW_CLUSTERS", "Envoy's clusters"),
+      Dump: adminTab(proxy, "xds", "VIEW_CONFIG_DUMP", "The configuration that Envoy runs"),
+      YAML: () => columns(yamlCard(proxyPath(proxy)), card("Changes", latestChanges({ type, mesh: proxy.mesh, name }))),
+    }),
+  ];
+}
+
+function withOverview(proxy, draw) {
+  const member = proxy.type[0].toLowerCase() + proxy.type.slice(1);
+  return loaded(
+    read(`${proxyPath(proxy)}/_overview`, {}, live.index),
+    (data) => draw(data[member], data[`${member}Insight`] ?? {}),
+  );
+}
+
+function status(mesh, proxy, { networking = {}, availableServices = [] }, insight) {
+  const services = mesh.services.filter((each) => each.members.includes(proxy));
+  const general = facts({
+    Services: services.length > 0 && joined(services.map(serviceLink)),
+    Address: [proxy.address, networking.port].filter(Boolean).join(":"),
+    "Advertised address": [networking.advertisedAddress, networking.advertisedPort].filter(Boolean).join(":"),
+    [proxy.status === "offline" ? "Disconnected" : "Connected"]: ago(proxy.since),
+    "Control plane": insight.subscriptions?.at(-1)?.controlPlaneInstanceId,
+    Versions: proxy.version && `runner ${proxy.version}, Envoy ${proxy.envoyVersion}`,
+    "Labels and tags": chips(proxy.tags),
+    Listeners: chips((networking.listeners ?? []).map((each) => `${each.type} ${each.address}:${each.port}`)),
+    Offers: chips([...new Set(availableServices.map((each) => `${each.mesh}/${each.tags?.["kuma.io/service"]}`))]),
+  });
+  return [
+    columns(card("Proxy", general), card("Certificate", certificate(proxy, insight.mTLS))),
+    proxy.mesh &&
+    columns(
+      card("Inbounds", inbounds(proxy, networking)),
+      card("Outbounds", outbounds(proxy, services[0], networking)),
+    ),
+    card("Traffic since Envoy started", clusterTable(proxy)),
+  ];
+}
+
+function certificate({ certificateIssued, certificateExpires }, mtls) {
+  if (!certificateExpires) return empty("It has no certificate of a mesh.");
+  const when = (time) => [ago(time), muted(` · ${clock(time)}`)];
+  return facts({
+    Expires: when(certificateExpires),
+    Issued: when(certificateIssued),
+    Issuer: mtls?.issuedBackend,
+    "Times issued": mtls?.certificateRegenerations,
+  });
+}
+
+function inbounds(proxy, { inbound = [], address }) {
+  const state = (
+    each,
+  ) => (each.state === "Ignored"
+    ? ["idle", "Ignored"]
+    : proxy.unreadyPorts.includes(each.port)
+    ? ["error", "Not ready"]
+    : ["ok", "Ready"]);
+  return table("inbounds", inbound, {
+    Port: (each) => [each.port, each.name].filter(Boolean).join(" "),
+    Protocol: (each) => each.protocol ?? each.tags?.["kuma.io/protocol"] ?? "tcp",
+    Application: (each) => `${each.serviceAddress ?? each.address ?? address}:${each.servicePort ?? each.port}`,
+    State: { value: (each) => state(each)[1], cell: (each) => badge(...state(each)) },
+  });
+}
+
+function outbounds(proxy, service, { outbound = [], transparentProxying }) {
+  const nameOf = (each) => each.backendRef?.name ?? each.tags?.["kuma.io/service"];
+  const callOf = (to) => link(href("call", { from: service?.name, to, sender: proxy.name }), to);
+  const redirected = [
+    "Its traffic is redirected. ",
+    proxy.calls.length > 0 && ["It reaches ", joined(proxy.calls.map(callOf))],
+  ];
+  const columns = {
+    Destination: {
+      value: nameOf,
+      cell: (each) => (nameOf(each) ? callOf(nameOf(each)) : targetText(each.backendRef ?? {})),
+    },
+    "Listens on": (each) => `${each.address ?? "127.0.0.1"}:${each.port}`,
+  };
+  return table("outbounds", outbound, columns, { none: transparentProxying ? redirected : "None." });
+}
+
+function policies(proxy, isExplained) {
+  const values = ([direction, title]) =>
+    card(title, policyValues(proxy, { keep: (each) => each.direction === direction }));
+  const columns = {
+    Policy: { value: (each) => each.name, cell: resourceLink },
+    Kind: (each) => each.type,
+    Reason: (each) => each.reason,
+  };
+  return [
+    Object.entries(DIRECTIONS).map(values),
+    isExplained &&
+    card(
+      "Policies that do not apply",
+      loaded(read(`${proxyPath(proxy)}/_explain`), ({ passedOver }) => table("passed", passedOver, columns)),
+    ),
+  ];
+}
+
+/** The function that draws a page of Envoy's admin interface; false if the user lacks the right. */
+function adminTab(proxy, page, right, title) {
+  const draw = () => {
+    const [path, state] = [`${proxyPath(proxy)}/${page}`, local(`admin ${page}`, { round: 0 })];
+    const load = async () => (await request(path)).text();
+    const content = unavailable(proxy, right) ||
+      loaded(cached(path, state.round, load), (text) => searchable(`${proxy.name}-${page}.txt`, text));
+    return card(title, content, button(() => state.round++, "Refresh"));
+  };
+  return may(right) && draw;
+}
+
+/** Save all that is known of a proxy in one file, for a request for support. A missing part has its reason instead. */
+async function saveBundle(proxy) {
+  const parts = ["_overview", ...(proxy.mesh ? ["_values", "_config"] : []), "xds", "stats", "clusters"];
+  const load = async (
+    part,
+  ) => [part, await call(`${proxyPath(proxy)}/${part}`).catch((error) => ({ error: error.message }))];
+  download(`${proxy.name}.json`, JSON.stringify(Object.fromEntries(await Promise.all(parts.map(load))), null, 1));
+}

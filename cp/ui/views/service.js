@@ -1,0 +1,129 @@
+/** All about one service, in all zones. Parameter: `name`. */
+import { poll, read } from "../core/data.js";
+import { h } from "../core/dom.js";
+import { duration } from "../core/format.js";
+import { route } from "../core/route.js";
+import { trafficCard } from "../inspection/chart.js";
+import { callTable, proxyTable, worstFirst } from "../inspection/lists.js";
+import { permissions, policyValues } from "../inspection/values.js";
+import { meshMap } from "../map/drawing.js";
+import { callTroubles, judged } from "../model/call_troubles.js";
+import { kinds, resourcePath } from "../model/kinds.js";
+import { proxiesOf } from "../model/mesh.js";
+import { callsOf, trafficAround } from "../model/traffic.js";
+import {
+  ago,
+  card,
+  chips,
+  columns,
+  facts,
+  heading,
+  joined,
+  loaded,
+  muted,
+  notice,
+  resourceLink,
+  serviceLink,
+  statusBadge,
+} from "../parts/basics.js";
+import { troubleList } from "../parts/troubles.js";
+
+const NEIGHBOURS_MAX = 12;
+const LOOK_BACK = "168h";
+
+export function view(mesh) {
+  const { name } = route.params;
+  const proxies = proxiesOf(mesh, name);
+  const traffic = trafficAround(mesh, name);
+  const ofCalls = callTroubles(mesh, traffic);
+  const parts = worstFirst(judged(mesh.services.filter((each) => each.name === name), ofCalls));
+  const [incoming, outgoing] = ["to", "from"].map((end) => traffic.calls.filter((call) => call[end].name === name));
+  const edges = incoming.length ? incoming.flatMap((call) => call.edges) : traffic.inbounds;
+  const zones = parts.flatMap((each) => each.zone || []).join(", ");
+  const isInbound = (section) => section.direction === "inbound";
+  return [
+    heading([name, " ", parts[0] && statusBadge(parts[0])], [parts[0]?.role, zones && ` in zone ${zones}`]),
+    !parts.length && notice("warning", `Mesh ${mesh.name} has no service of this name at this moment.`),
+    troubleList([...ofCalls, ...parts.flatMap((each) => each.troubles)], mesh.name),
+    card(
+      "Neighbours",
+      meshMap(mesh, { ...traffic, notes: [] }, { focus: (node) => node.name === name, limit: NEIGHBOURS_MAX }),
+    ),
+    columns(
+      h(
+        "div.view",
+        card("Who calls it", callTable("callers", incoming, "No call from the mesh was seen in the last hour.")),
+        card("What it calls", callTable("callees", outgoing, "No call was seen in the last hour.")),
+        proxies[0] && card("Who may call it", permissions(mesh, proxies[0])),
+      ),
+      h(
+        "div.view",
+        trafficCard(mesh, traffic, edges),
+        !mesh.isPast && card("Is it safe to remove?", removal(mesh, name, traffic, outgoing)),
+      ),
+    ),
+    parts.filter((each) => each.type).map(declaration),
+    proxies[0] && card("Proxies", proxyTable(proxies)),
+    proxies[0] &&
+    card(
+      "Policies for the calls that it gets",
+      policyValues(proxies[0], { keep: isInbound }),
+      muted(`at ${proxies[0].name}`),
+    ),
+  ];
+}
+
+/** The evidence: calls of the last days, and what still names the service. It says yes only if it saw all those days. */
+function removal(mesh, name, traffic, outgoing) {
+  const policies =
+    read("/_inventory", { mesh: mesh.name }).data?.items.filter((each) => each.refersTo?.includes(name)) ?? [];
+  const clients = mesh.services.filter((each) => each.calls.includes(name));
+  const answer = ({ calls, coverage, warnings }) => {
+    const callers = callsOf(mesh, calls).filter((call) => call.to.name === name);
+    const caller = (call) => [serviceLink(call.from), " (", ago(call.lastSeen), ")"];
+    const observed = duration(coverage.observedSeconds);
+    if (callers.length) return notice("error", "No. It is called by ", joined(callers.map(caller)), ".");
+    if (traffic.inbounds.length) {
+      return notice("error", "No. In the last hour it got calls from outside this mesh or zone.");
+    }
+    if (outgoing.length) {
+      return notice("warning", "Nobody calls it, but it calls others: it may be a gateway or a job.");
+    }
+    if (warnings.length || coverage.observedSeconds < 0.9 * coverage.requestedSeconds) {
+      return notice(
+        "warning",
+        `Not certain. No call was seen, but traffic was observed for only ${observed}. `,
+        warnings.join(" "),
+      );
+    }
+    return notice("ok", `No proxy of this zone called it in ${observed}, and nobody else in the last hour.`);
+  };
+  return [
+    loaded(poll("/traffic/calls", { mesh: mesh.name, service: traffic.service, since: LOOK_BACK }, 10), answer),
+    facts({
+      "An outbound of": clients.length ? joined(clients.map(serviceLink)) : muted("no proxy"),
+      "Named in policies": policies.length ? joined(policies.map(resourceLink)) : muted("none"),
+    }),
+  ];
+}
+
+/** The resource that declares the service in one zone. */
+function declaration({ type, mesh, resource: name }) {
+  const content = ({ spec, status = {} }) =>
+    facts({
+      Resource: resourceLink({ type, mesh, name }),
+      "Host names": chips((status.addresses ?? []).map((each) => each.hostname)),
+      "Virtual addresses": chips((status.vips ?? [status.vip]).flatMap((each) => each?.ip ?? [])),
+      Ports: chips(
+        (spec.ports ?? [spec.match]).flatMap((
+          each,
+        ) => (each ? `${each.port} ${each.appProtocol ?? each.protocol}` : [])),
+      ),
+      Endpoints: chips((spec.endpoints ?? []).map((each) => `${each.address}:${each.port}`)),
+      Identities: chips((spec.identities ?? []).map((each) => each.value)),
+    });
+  return card(
+    `${type} ${name}`,
+    loaded(kinds(), (all) => loaded(read(resourcePath(all.get(type), mesh, name)), content)),
+  );
+}

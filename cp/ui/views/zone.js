@@ -1,0 +1,74 @@
+/** One zone: its link, what was not copied, its proxies and, on Global, its streams and settings. Parameter: `name`. */
+import { config, pathOf } from "../core/api.js";
+import { read } from "../core/data.js";
+import { count, duration, leaves, pathText, toYaml } from "../core/format.js";
+import { live } from "../core/live.js";
+import { href, route } from "../core/route.js";
+import { proxyTable } from "../inspection/lists.js";
+import { streamTables } from "../inspection/streams.js";
+import { searchable } from "../inspection/text.js";
+import { ago, badge, card, columns, facts, heading, linkButton, loaded, notice } from "../parts/basics.js";
+import { table } from "../parts/table.js";
+import { troubleList } from "../parts/troubles.js";
+
+export function view(mesh) {
+  const { name } = route.params;
+  const link = mesh.links.find((each) => each.zone === name);
+  const state = link && badge(...(link.connected ? ["ok", "Connected"] : ["error", "Disconnected"]));
+  const proxies = mesh.proxies.filter((each) => each.zone === name);
+  const none = mesh.zone && mesh.zone !== name ? "Only Global and the zone itself know its proxies." : "No proxies.";
+  return [
+    heading([name, " ", state], "zone", linkButton(href("map", { focus: name }), "On the map")),
+    troubleList(mesh.troubles.items.filter((each) => each.zone === name), mesh.name),
+    link && columns(card("Link to Global", linkFacts(link)), card("Resources that were not copied", notCopied(link))),
+    card("Proxies, ingresses and egresses", proxyTable(proxies, { none })),
+    config.mode === "global" && loaded(read(pathOf("zones", name, "_overview"), {}, live.index), reported),
+  ];
+}
+
+function linkFacts(link) {
+  return facts({
+    Since: ago(link.since),
+    Protocol: { events: "events (raftmesh)", kds: "KDS (Kuma)" }[link.language],
+    Peer: link.peer,
+    "Version of the peer": link.peerVersion,
+    "Held by replica": link.replica,
+    Lag: link.connected && `${count(link.lagEvents, "event")}, ${duration(link.lagSeconds)}`,
+    Sent: link.sent,
+    Received: link.received,
+    "Last error": link.lastError,
+  });
+}
+
+function notCopied({ zone, problems, held }) {
+  const waiting = ({ deleted, kind }) =>
+    notice("warning", `${count(deleted, "deletion")} of ${kind} wait for you: see raftmesh zone status ${zone}`);
+  const resource = ({ kind, mesh, name }) => `${kind} ${mesh && `${mesh}/`}${name}`;
+  return [held.map(waiting), table("problems", problems, { Resource: resource, Reason: (each) => each.reason })];
+}
+
+/** What the zone told Global about itself. */
+function reported({ zone, zoneInsight: { subscriptions = [] } = {} }) {
+  const settings = parsed(subscriptions.at(-1)?.config);
+  const lines = leaves(settings).map(([path, value]) => `${pathText(path)}: ${toYaml(value)}`);
+  const summary = facts({
+    Environment: settings?.environment,
+    Store: settings?.store?.type,
+    "Authentication of proxies": settings?.dpServer?.authn?.dpProxy?.type,
+  });
+  return [
+    zone?.enabled === false && notice("warning", "The zone is disabled: other zones send it no traffic."),
+    settings?.store?.type === "memory" &&
+    notice("warning", "Its store is in memory: it loses its resources at each restart."),
+    card("Streams", streamTables(subscriptions)),
+    settings && card("Its settings", [summary, searchable("settings.txt", lines.join("\n"))]),
+  ];
+}
+
+function parsed(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null; // a zone may send none
+  }
+}
