@@ -7,6 +7,7 @@ caller; everything is PEM.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Literal
@@ -37,6 +38,9 @@ SKEW_S = 10
 # Self-signed certificates are not renewed, and may be copied to machines with wrong clocks.
 SELF_SIGNED_S = 3650 * 86_400
 SELF_SIGNED_SKEW_S = 300
+
+# The builtin authorities of Kuma have the serial number 0, and Envoy accepts them (docs/dependencies.md).
+warnings.filterwarnings("ignore", message="Parsed a (negative )?serial number")
 
 _PEM = serialization.Encoding.PEM
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ssl
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -92,3 +94,15 @@ def test_what_is_no_authority(pair: Pair, authority: Authority) -> None:
     ):
         with pytest.raises(NoAuthority, match=reason):
             Authority(wrong)
+
+
+def test_the_serial_number_of_kumas_authorities_is_read_without_a_warning() -> None:
+    pair = new_authority("default", 1_700_000_000.0, 3600, key_type="ecdsa")
+    der = ssl.PEM_cert_to_DER_cert(pair.certificate.decode())
+    begin = (
+        der.index(b"\xa0\x03\x02\x01\x02\x02") + 7
+    )  # after the version, and the tag and length of the number
+    pem = ssl.DER_cert_to_PEM_cert(der[:begin] + b"\x80" + der[begin + 1 :]).encode()  # not positive
+    code = f"from cp.certificates.x509 import *; Authority(Pair({pem!r}, {pair.key!r}))"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True)
+    assert (done.returncode, done.stderr) == (0, b"")
