@@ -20,6 +20,7 @@ import pytest_asyncio
 from cp.up.scenario import until
 from dp.ports import free_ports
 from tests.certificates import make_certificate
+from tests.identity.harness import SHORT_CONNECTIONS, apply, carry_out
 from tests.policies.conftest import show_logs
 from tests.policies.harness import DEADLINE_S, HOST, World
 
@@ -97,6 +98,7 @@ class Edge(World):
         await self.proxy("backend", {"inbound": inbound})
 
     async def _visitor(self) -> None:
+        await apply(self, SHORT_CONNECTIONS | {"mesh": "other"})
         (own,) = free_ports(1)
         app = await self.app("visitor")
         tags = {"kuma.io/service": "visitor", "kuma.io/protocol": "http"}
@@ -192,6 +194,18 @@ async def test_members_of_another_mesh_come_through_the_door(edge: Edge) -> None
     assert (await edge.request(edge.visit, "/served", host=DOOR_HOST)).text == "backend"
     assert (await edge.request(edge.door, "/served", host=DOOR_HOST)).status == 0, "nobody else does"
     assert await edge.proxies["edge"].stat("ssl.handshake$") > 0
+
+
+async def test_another_mesh_follows_the_rotation_of_an_authority(edge: Edge) -> None:
+    await answered(edge, 200, edge.visit, host=DOOR_HOST)
+    visitor, statuses = edge.proxies["visitor"], set()
+    handshakes = await visitor.stat("ssl.handshake$")
+    rotation = asyncio.create_task(carry_out(edge.api, "rotate-ca"))
+    while not rotation.done():
+        statuses.add((await edge.request(edge.visit, "/served", "POST", DOOR_HOST)).status)
+        await asyncio.wait([rotation], timeout=0.02)
+    await rotation
+    assert statuses == {200} and await visitor.stat("ssl.handshake$") > handshakes + 1
 
 
 async def test_policies_of_one_listener_are_for_it_alone(edge: Edge) -> None:

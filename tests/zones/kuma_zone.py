@@ -97,7 +97,7 @@ class KumaZone:
 
         async def is_live() -> bool:
             bootstrap = directory / "bootstrap.yaml"
-            if not bootstrap.exists():
+            if not bootstrap.exists() or not bootstrap.stat().st_size:
                 return False
             proxy.admin = Admin(admin_address(bootstrap.read_bytes()))
             return await proxy.admin.is_live()

@@ -3,27 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+import aiohttp
 import pytest
 
 from cp.up.scenario import until
 from dp.ports import free_ports
-from tests.identity.documents import identity, of_mesh, permission
+from tests.identity.documents import identity, mesh, of_mesh, permission
 from tests.identity.harness import SHORT_CONNECTIONS, apply, carry_out, command, presented, without_failures
 from tests.policies.conftest import show_logs
 from tests.policies.harness import DEADLINE_S, HOST, MESH, App, serving
 from tests.zones.harness import OWN, GlobalControlPlane, TwoZones, Zone
 from tests.zones.kuma_zone import KumaZone
+from tests.zones.record import Kuma
 from tests.zones.test_kuma_lines import start_proxies
 from tests.zones.test_traffic import SETTINGS
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
+CALLERS = [f"spiffe://default.{zone}.mesh.local/workload/web" for zone in ("own", "kuma")]
 WEB = "spiffe://default.west.mesh.local/service/web"
 
 
@@ -61,6 +65,9 @@ async def test_global_leads_both_zones_through_each_transition(
             assert not [each for each in top.worker.live.view.list("Secret") if "identity" in each.name]
             await carry_out(top.api, "migrate-identity", "--back")
         assert not any(each.worker.live.view.list("MeshTrust") for each in (top, *zones.zones.values()))
+
+        await apply(west, identity("local", only="nobody") | {"labels": OWN})  # no other zone knows it
+        await carry_out(west.api, "rotate-ca", "--identity=local")
     finally:
         for zone in zones.zones.values():
             show_logs(zone)
@@ -84,12 +91,17 @@ async def start_own_proxies(zone: Zone, port: int, other_port: int) -> int:
     return local
 
 
-@pytest.mark.parametrize("line", ["", "_3"], ids=["2.14", "3.0"])
+@pytest.fixture(params=["", "_3"], ids=["2.14", "3.0"])
+def line(request: pytest.FixtureRequest) -> str:
+    line = str(request.param)
+    if not {f"KUMA_CP{line}", f"KUMA_DP{line}"} <= os.environ.keys():
+        pytest.skip(f"KUMA_CP{line} and KUMA_DP{line}, the paths of a real kuma-cp and kuma-dp, are not set")
+    return line
+
+
 async def test_raftmesh_and_kuma_call_each_other(
     directory: Path, line: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    if not {f"KUMA_CP{line}", f"KUMA_DP{line}"} <= os.environ.keys():
-        pytest.skip(f"KUMA_CP{line} and KUMA_DP{line}, the paths of a real kuma-cp and kuma-dp, are not set")
     top = GlobalControlPlane(directory / "global")
     await top.start({"meshServices": {"mode": "Exclusive"}})
     own, kuma = (
@@ -111,8 +123,7 @@ async def test_raftmesh_and_kuma_call_each_other(
         return await answers() == ["kuma", "own"]
 
     try:
-        callers = (f"spiffe://default.{zone}.mesh.local/workload/web" for zone in ("own", "kuma"))
-        await apply(top, identity(), permission(*callers))
+        await apply(top, identity(), permission(*CALLERS))
         await asyncio.gather(own.start_control_plane(), kuma.start())
         await until("both zones have an authority", have_authorities, DEADLINE_S)
         own_port, kuma_port = free_ports(2)
@@ -131,3 +142,39 @@ async def test_raftmesh_and_kuma_call_each_other(
         show_logs(kuma)
         for each in (own, kuma, top):
             await each.close()
+
+
+async def test_the_same_under_a_global_of_kuma(directory: Path, line: str) -> None:
+    """There, users copy the MeshTrusts of the zones."""
+
+    async def trusts() -> list[Any]:
+        async with session.get(f"{top.api}/meshtrusts") as answer:
+            return [each["spec"] for each in (await answer.json())["items"]]
+
+    async def have_authorities() -> bool:
+        return len(await trusts()) == 2
+
+    async def are_answered() -> bool:
+        return [(await own.request(port)).text for port in ports] == ["kuma", "own"]
+
+    async with contextlib.AsyncExitStack() as stack:
+        session = await stack.enter_async_context(aiohttp.ClientSession())
+        top = Kuma(session, os.environ[f"KUMA_CP{line}"])
+        await stack.enter_async_context(top.running(directory / "global", KUMA_MODE="global"))
+        await top.apply([mesh(meshServices={"mode": "Exclusive"}), identity(), permission(*CALLERS)])
+        address = f"grpc://{HOST}:{top.ports['MULTIZONE_GLOBAL_KDS_GRPC']}"
+        own, kuma = (
+            Zone(directory / "own", "own", address),
+            KumaZone(directory / "kuma", "kuma", address, line),
+        )
+        for each in (own, kuma):
+            stack.push_async_callback(each.close)
+            stack.callback(show_logs, each)
+        await asyncio.gather(own.start_control_plane(), kuma.start())
+        await until("both zones have an authority", have_authorities, DEADLINE_S)
+        await top.apply(of_mesh("MeshTrust", f"zone-{n}", **spec) for n, spec in enumerate(await trusts()))
+        (own_port, kuma_port), app = free_ports(2), await own.app("kuma")
+        ports = await asyncio.gather(
+            start_own_proxies(own, own_port, kuma_port), start_proxies(kuma, app, kuma_port, "own", own_port)
+        )
+        await until("both zones reach each other", are_answered, DEADLINE_S)
