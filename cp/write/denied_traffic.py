@@ -19,11 +19,13 @@ if TYPE_CHECKING:
     from cp.write.operations import Result
 
 PERMISSION = "MeshTrafficPermission"
+_OWN_DOMAIN = "; if a MeshIdentity sets spiffeID.trustDomain, use that as the prefix"
 
 
 def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
-    """The results, with a warning at each that enables mTLS, or deletes the last permission. after: the state after
+    """The results, with a warning at the first to enable mTLS or delete the last permission. after: the state after
     the whole transaction, so that one may enable mTLS and allow traffic."""
+    warned: set[str] = set()
     for result in results:
         mesh = result.key.name if result.key.kind == "Mesh" else result.key.mesh
         may_deny = (
@@ -32,8 +34,9 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
             else result.key.kind == PERMISSION
         )
         added = list(advice(result.resource, after)) if result.resource is not None else []
-        if may_deny and denies_everything(mesh, after):
-            added.append(warning(mesh))
+        if may_deny and mesh not in warned and denies_everything(mesh, after):
+            warned.add(mesh)
+            added.append(warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else ""))
         yield replace(result, warnings=(*result.warnings, *added)) if added else result
 
 

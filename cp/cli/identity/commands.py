@@ -200,7 +200,7 @@ def _plan_lines(state: MeshState, transition: Transition) -> Iterator[str]:
     target = (
         f"a new authority in {_issuers(transition.new)}" if transition.roots else _issuers(transition.new)
     )
-    yield f"mesh {state.mesh!r} with {len(state.all('Dataplane'))} proxies: from {_issuers(transition.old)} to {target}"
+    yield f"mesh {state.mesh!r}: from {_issuers(transition.old)} to {target}"
     yield from _limited(
         [f"    {', '.join(old)} -> {', '.join(new)}" for old, new, _ in renamings(state, transition)]
     )

@@ -61,7 +61,7 @@ def renamings(state: MeshState, transition: Transition) -> list[Renaming]:
     found = set()
     for proxy in filter(needs_identity, state.all("Dataplane")):
         (old, was_of_ca), (new, is_of_ca) = _ids(before, proxy), _ids(after, proxy)
-        if old != new and all(new):
+        if old != new and all((*old, *new)):
             found.add(Renaming(old, new, was_of_ca != is_of_ca))
     return sorted(found)
 
