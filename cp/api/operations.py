@@ -303,6 +303,8 @@ OPERATIONS: dict[str, Spec] = {
         json(
             obj(
                 {
+                    "version": TEXT,
+                    "settings": ANYTHING,
                     "id": TEXT,
                     "time": TEXT,
                     "checks": array(

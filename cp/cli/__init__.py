@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from cp.cli.parsing import Parser, fail, unknown
 from cp.version import version as own_version
 
-# name on the command line -> module; a new command is one line here
+# name on the command line -> module; a new command also needs a group and an example in cp/cli/manual/
 COMMANDS: tuple[tuple[str, str], ...] = (
     ("cp", "cp.cli.processes.run"),
     ("dp", "cp.cli.processes.dp"),
@@ -27,7 +27,7 @@ COMMANDS: tuple[tuple[str, str], ...] = (
     ("cluster", "cp.cli.operations.cluster"),
     ("mesh", "cp.cli.identity.commands"),
     ("zone", "cp.cli.operations.zone"),
-    ("doctor", "cp.cli.operations.doctor"),
+    ("doctor", "cp.cli.doctor.command"),
     ("log", "cp.cli.operations.log"),
     ("backup", "cp.cli.operations.backup"),
     ("restore", "cp.cli.operations.backup"),

@@ -27,6 +27,8 @@ from cp.encryption.status import describe
 from cp.http.answers import json_answer
 from cp.settings.loader import check as check_settings
 from cp.settings.schema import Config
+from cp.settings.shared import flat, shared_settings
+from cp.version import version
 from cp.write.denied_traffic import denies_everything, warning
 from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
@@ -61,6 +63,8 @@ def routes(context: Context) -> list[web.RouteDef]:
             {
                 "id": context.config.raft.node_id,
                 "time": rfc3339(now_ms),
+                "version": version(),
+                "settings": flat(shared_settings(context.config)),
                 "checks": [each._asdict() for each in found],
             }
         )
@@ -133,7 +137,8 @@ def _disk(data_dir: str) -> Check:
     usage = shutil.disk_usage(existing)
     text = f"{usage.free / (1 << 30):.1f} of {usage.total / (1 << 30):.1f} GiB are free for {data_dir}"
     is_low = usage.free < min(DISK_FREE_MIN, usage.total * DISK_FREE_PART_MIN)
-    return Check("disk", "warning" if is_low else "ok", f"raft.dataDir: {text}")
+    remedy = "; free some space, but delete nothing in this directory" if is_low else ""
+    return Check("disk", "warning" if is_low else "ok", f"raft.dataDir: {text}{remedy}")
 
 
 # --- the cluster ----------------------------------------------------------------------------
@@ -159,7 +164,8 @@ def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
     lost = [member for member in status.members if not member.connected and member.role != "removed"]
     for member in lost:
         text = f"{status.id} does not reach {member.id} at {member.address or 'an unknown address'}"
-        yield Check("replicas", "error", f"{text}; check its process and the network")
+        remedy = "check its process and the network, or replace it: docs/howto/replace-a-replica.md"
+        yield Check("replicas", "error", f"{text}; {remedy}")
     if not status.has_quorum:
         remedy = "no write is possible; start more voters, see docs/operations.md"
         yield Check("replicas", "error", f"there is no quorum: {remedy}")

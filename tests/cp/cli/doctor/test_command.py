@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cp.api.administration.checks import certificate_check, replica_checks
-from cp.cli.operations.doctor import clock_check
+from cp.cli.doctor.replicas import clock_check
 from raftstore.net.certificates import create_ca
 from raftstore.port import Member, Status
 from tests.cp.cli.conftest import Cli
@@ -99,9 +99,69 @@ def test_replicas_that_are_not_reached_and_a_full_disk() -> None:
 
 
 def test_clocks_that_differ() -> None:
-    answer = {"time": "2026-01-01T00:00:10Z"}
+    answer = {"id": "cp-1", "time": "2026-01-01T00:00:10Z"}
     then = datetime.datetime(2026, 1, 1, 0, 0, 10, tzinfo=datetime.UTC).timestamp()
     assert clock_check(answer, then - 5, then + 5).status == "ok"
     for before, after in ((then + 60, then + 61), (then - 61, then - 60)):
         found = clock_check(answer, before, after)
         assert found.status == "warning" and "60 s" in found.message
+
+
+WEB = {
+    "type": "Dataplane",
+    "mesh": "default",
+    "name": "web-1",
+    "networking": {
+        "address": "10.0.0.1",
+        "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}],
+        "outbound": [{"port": 10001, "backendRef": {"kind": "MeshService", "name": "backend", "port": 80}}],
+    },
+}
+
+
+async def test_a_proxy_that_does_not_run(api: Api, cli: Cli) -> None:
+    found = await checks(cli, api, "dataplane", "web-1", status=1)
+    assert "no such Dataplane" in found["connection", "error"]
+    await api.put("/meshes/default/dataplanes/web-1", WEB)
+    found = await checks(cli, api, "dataplane", "web-1", status=1)
+    assert "has never connected; start" in found["connection", "error"]
+    found = await checks(cli, api, status=1)
+    assert found["no-healthy-endpoint", "error"].startswith("Service web has no healthy endpoint")
+    assert await checks(cli, api, "replicas") == {}
+
+
+async def test_an_outbound_that_leads_nowhere(api: Api, cli: Cli) -> None:
+    async def fault(port: int | None) -> str:
+        if port:
+            spec = {"selector": {"dataplaneTags": {"a": "b"}}, "ports": [{"port": port, "targetPort": 1}]}
+            service = {"type": "MeshService", "mesh": "default", "name": "backend", "spec": spec}
+            await api.put("/meshes/default/meshservices/backend", service)
+        return (await checks(cli, api, "dataplane", "web-1", status=1)).get(("outbound", "error"), "")
+
+    await api.put("/meshes/default/dataplanes/web-1", WEB)
+    assert "there is no MeshService backend" in await fault(None)
+    assert "has no port 80, only 81" in await fault(81)
+    assert await fault(80) == ""
+
+
+async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
+    one, other = await make_api(), await make_api(**OPEN)
+    ran = await cli("doctor", "replicas", "-o", "json", "--cp-address", other.base, api=one)
+    assert "apiServer.authn.openToNetwork differs" in ran.out
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "dataplane",
+        "replicas cp-1",
+        "--during 1s",
+        "--wait soon",
+        "--wait=-1s",
+        "replicas -m a",
+        "dataplane a -c b",
+    ],
+)
+async def test_arguments_that_do_not_fit(cli: Cli, arguments: str) -> None:
+    ran = await cli("doctor", "--no-config", *arguments.split())
+    assert (ran.status, ran.out, ran.err[:7]) == (1, "", "Error: ")

@@ -1,0 +1,45 @@
+"""What only a comparison of replicas shows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cp.cli.doctor.replicas import Replica, compare
+
+
+def member(name: str, role: str = "follower", wanted: str = "") -> dict[str, Any]:
+    return {"id": name, "role": role, "wanted": wanted, "connected": True}
+
+
+def cluster(*members: dict[str, Any]) -> list[Replica]:
+    status = {"clusterId": "c", "appliedIndex": 1, "members": members}
+    return [Replica(each["id"], "1.0", status, {}) for each in members]
+
+
+def faults(*replicas: Replica) -> list[str]:
+    return [each.message.partition(";")[0] for each in compare(replicas) if each.status != "ok"]
+
+
+VOTERS = member("a", "leader"), member("b"), member("c")
+
+
+def test_versions_and_settings_that_differ() -> None:
+    a, b, c = cluster(*VOTERS)
+    assert faults(a, b, c) == []
+    assert faults(a, b, c._replace(version="1.1")) == ["a has 1.0, b has 1.0, c has 1.1"]
+    assert faults(a, c._replace(settings={"mode": "global"})) == [
+        "mode differs: a has the default, c has global",
+        "not checked: b",
+    ]
+
+
+def test_two_clusters_in_one_context() -> None:
+    a, b, _ = cluster(*VOTERS)
+    other = b._replace(status={**b.status, "clusterId": "d"})
+    assert faults(a, other) == ["these are different clusters: a has c, b has d"]
+
+
+def test_the_number_of_voters() -> None:
+    assert faults(*cluster(*VOTERS, member("d", "observer"))) == []
+    assert faults(*cluster(*VOTERS, member("d"))) == ["4 voters tolerate no more failures than 3"]
+    assert faults(*cluster(*VOTERS, member("d", "observer", "voter"))) == ["a change of d is pending"]
