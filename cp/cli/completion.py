@@ -58,7 +58,7 @@ class CompletionContext(NamedTuple):
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = commands.add_parser("completion", help="print a script for the shell, to be sourced")
-    parser.add_argument("shell", choices=("bash", "zsh", "fish"))
+    parser.add_argument("shell", choices=("bash", "zsh", "fish"), help="the shell that will read it")
     parser.set_defaults(handler=handle)
 
 

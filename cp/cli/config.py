@@ -28,7 +28,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     verbs.add_parser("list").set_defaults(handler=_with_file(show))
     for name, handler in (("remove", remove), ("switch", switch)):
         verb = verbs.add_parser(name)
-        verb.add_argument("--name", required=True)
+        verb.add_argument("--name", required=True, help="the name of the context")
         verb.set_defaults(handler=_with_file(handler))
     _register_add(verbs)
 
@@ -36,16 +36,28 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
 def _register_add(verbs: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = verbs.add_parser("add")
     add = parser.add_argument
-    add("--name", required=True)
+    add("--name", required=True, help="the name of the context")
     add("--address", action="append", required=True, metavar="URL", help="an API address; repeat for more")
-    add("--overwrite", action="store_true")
-    add("--ca-cert-file", default="")
-    add("--skip-verify", action="store_true")
-    add("--client-cert-file", default="")
-    add("--client-key-file", default="")
-    add("--headers", action="append", default=[], metavar="NAME=VALUE")
-    add("--auth-type", choices=("tokens",), default="tokens")
-    add("--auth-conf", action="append", default=[], metavar="token=TOKEN")
+    add("--overwrite", action="store_true", help="replace a context with this name")
+    add("--ca-cert-file", default="", help="the CA of the API (PEM)")
+    add("--skip-verify", action="store_true", help="accept any certificate of the API")
+    add("--client-cert-file", default="", help="a certificate that authenticates you (PEM)")
+    add("--client-key-file", default="", help="its key (PEM)")
+    add(
+        "--headers",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="a header for each request; repeat for more",
+    )
+    add("--auth-type", choices=("tokens",), default="tokens", help="how to authenticate")
+    add(
+        "--auth-conf",
+        action="append",
+        default=[],
+        metavar="token=TOKEN",
+        help="with --auth-type tokens: token=TOKEN",
+    )
     add("--skip-check", action="store_true", help="add it without a request to the control plane")
     parser.set_defaults(handler=_with_file(add_control_plane))
 

@@ -40,6 +40,14 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, **options: Any) -> None:
         super().__init__(**{"formatter_class": Formatter, **options})
 
+    def format_help(self) -> str:
+        """argparse's help with examples; for `raftmesh` itself, the commands in groups."""
+        from cp.cli.manual.commands import examples_section, overview
+
+        if self.prog == "raftmesh":
+            return overview(self, _columns())
+        return super().format_help() + examples_section(self.prog)
+
     def error(self, message: str) -> NoReturn:
         """Print the error and end the process with status 2; for a group without a sub-command, print its help."""
         if _GROUP_ALONE.fullmatch(message):

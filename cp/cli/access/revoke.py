@@ -27,7 +27,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         which.add_argument("--id", default="", help="the token with this claim jti")
         parser.set_defaults(handler=guarded(revoke), type=kind, mesh="")
         if kind == "dataplane":
-            parser.add_argument("-m", "--mesh", default="default")
+            parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
         add_connection_flags(parser)
 
 

@@ -25,8 +25,8 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser = commands.add_parser(
         "explain", help="show which policies and resources determine a proxy's configuration"
     )
-    parser.add_argument("kind", metavar="dataplane", choices=("dataplane",))
-    parser.add_argument("name", metavar="NAME")
+    parser.add_argument("kind", metavar="dataplane", choices=("dataplane",), help="the kind of the proxy")
+    parser.add_argument("name", metavar="NAME", help="the name of the resource")
     parser.add_argument(
         "resource", metavar="RESOURCE", nargs="?", default="", help="the name of an Envoy resource"
     )
@@ -37,7 +37,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         default="",
         help="a field of the resource, e.g. connectTimeout or /a/0/b",
     )
-    parser.add_argument("-m", "--mesh", default="default")
+    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
     parser.add_argument(
         "--type", choices=TYPES, default="", help="the resource's type, if several share the name"
     )
@@ -45,7 +45,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         "--at", default="", metavar="INDEX|TIME", help="read the state at that log index or time"
     )
     parser.add_argument("--shadow", action="store_true", help="include policies in shadow mode")
-    parser.add_argument("-o", "--output", choices=("table", "json", "yaml"), default="table")
+    parser.add_argument(
+        "-o", "--output", choices=("table", "json", "yaml"), default="table", help="the format of the output"
+    )
     add_connection_flags(parser)
     parser.set_defaults(handler=guarded(handle))
 

@@ -72,9 +72,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         help="dataplanes, zones, zone-ingresses, zone-egresses, meshes, services; "
         "with a NAME: dataplane, meshgateway or a policy such as meshtimeout",
     )
-    parser.add_argument("name", metavar="NAME", nargs="?", default="")
-    parser.add_argument("-m", "--mesh", default="default")
-    parser.add_argument("-o", "--output", choices=OUTPUTS, default="table")
+    parser.add_argument("name", metavar="NAME", nargs="?", default="", help="the name of the resource")
+    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
+    parser.add_argument("-o", "--output", choices=OUTPUTS, default="table", help="the format of the output")
     parser.add_argument("--tag", action="append", default=[], metavar="K=V", help="dataplanes with this tag")
     parser.add_argument("--gateway", action="store_true", help="dataplanes that are gateways")
     parser.add_argument(

@@ -79,7 +79,7 @@ def install(args: argparse.Namespace) -> int:
             collector_address=_address("--collector-address", args.collector_address, OTLP_PORT),
             otlp_backend=args.otlp_backend and _backend(args.otlp_backend),
         )
-        _write(
+        write_files(
             {Path(args.dir, name): text.encode() for name, text in sorted(contents(setup).items())},
             args.overwrite,
         )
@@ -90,7 +90,7 @@ def install(args: argparse.Namespace) -> int:
     return 0
 
 
-def _write(files: Mapping[Path, bytes], overwrite: bool) -> None:
+def write_files(files: Mapping[Path, bytes], overwrite: bool) -> None:
     """Write all files, or none if one would lose other contents. Raises CommandError."""
     try:
         changed = [

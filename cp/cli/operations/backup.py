@@ -39,12 +39,12 @@ READ_TIMEOUT_S = 30.0
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `backup` and `restore`."""
     parser = commands.add_parser("backup", help="save the whole state of the cluster in one file")
-    parser.add_argument("-o", "--output", required=True, type=Path, metavar="FILE")
+    parser.add_argument("-o", "--output", required=True, type=Path, metavar="FILE", help="the file to write")
     add_connection_flags(parser)
     parser.set_defaults(handler=guarded(backup))
 
     parser = commands.add_parser("restore", help="create the data directory of a new cluster from a backup")
-    parser.add_argument("file", type=Path, metavar="FILE")
+    parser.add_argument("file", type=Path, metavar="FILE", help="a file of `raftmesh backup`")
     parser.add_argument(
         "--data-dir", required=True, type=Path, help="the replica's raft.dataDir; must be empty"
     )

@@ -18,7 +18,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
     ca = actions.add_parser("ca", help="create the cluster's CA; keep ca.key secret, it admits new members")
     ca.add_argument("--dir", required=True, type=Path, help="where to write ca.pem and ca.key")
-    ca.add_argument("--days", type=_days, default=CA_DAYS)
+    ca.add_argument("--days", type=_days, default=CA_DAYS, help="how long it is valid (default: %(default)s)")
     ca.add_argument(
         "--key", type=Path, help="reuse this ca.key, for a restored cluster whose proxies trust the old CA"
     )
@@ -32,7 +32,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         default=[],
         help="a DNS name or IP address at which proxies and API clients reach the replica; repeat for more",
     )
-    node.add_argument("--days", type=_days, default=NODE_DAYS)
+    node.add_argument(
+        "--days", type=_days, default=NODE_DAYS, help="how long it is valid (default: %(default)s)"
+    )
     node.set_defaults(handler=_node)
 
 

@@ -35,7 +35,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     group = commands.add_parser("cluster", help="show and change the members of the cluster")
     actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
     parser = _action(actions, "members", "list the replicas, as one of them sees it", members)
-    parser.add_argument("-o", "--output", choices=("table", "yaml", "json"), default="table")
+    parser.add_argument(
+        "-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output"
+    )
     parser = _action(actions, "add", "add a replica that already has its certificate", add)
     parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
     parser.add_argument(
@@ -44,11 +46,11 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser.add_argument("--voter", action="store_true", help="make it a voter as soon as it has caught up")
     parser.add_argument("--replace", default="", metavar="ID", help="the dead voter that it replaces")
     parser = _action(actions, "promote", "make an observer a voter once it has caught up", promote)
-    parser.add_argument("id", metavar="ID")
+    parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
     parser = _action(actions, "remove", "remove a replica; a leader transfers its leadership first", remove)
-    parser.add_argument("id", metavar="ID")
+    parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
     parser = _action(actions, "transfer-leader", "make another voter the leader", transfer)
-    parser.add_argument("id", metavar="ID")
+    parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
     parser = _action(actions, "token", "create a token with which one new replica can join", token)
     parser.add_argument("--voter", action="store_true", help="make the replica a voter once it has caught up")
     parser.add_argument("--replace", default="", metavar="ID", help="the dead voter that it replaces")

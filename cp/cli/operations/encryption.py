@@ -34,7 +34,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser.set_defaults(handler=guarded(new_key))
 
     parser = actions.add_parser("status", help="show what is encrypted, and which replicas have which keys")
-    parser.add_argument("-o", "--output", choices=("table", "yaml", "json"), default="table")
+    parser.add_argument(
+        "-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output"
+    )
     add_connection_flags(parser)
     parser.set_defaults(handler=guarded(status))
 

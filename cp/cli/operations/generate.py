@@ -29,7 +29,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     actions = group.add_subparsers(dest="action", required=True, metavar="WHAT")
     dataplane = _token(actions, "dataplane-token", "a token for a data plane proxy", dataplane_token)
     dataplane.add_argument("--name", default="", help="valid only for the Dataplane with this name")
-    dataplane.add_argument("-m", "--mesh", default="default")
+    dataplane.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
     dataplane.add_argument(
         "--tag",
         action="append",
@@ -37,24 +37,41 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         metavar="K=V",
         help="a tag that the Dataplane may have; repeat for more",
     )
-    dataplane.add_argument("--proxy-type", default="", choices=PROXY_TYPES)
-    dataplane.add_argument("--workload", default="")
+    dataplane.add_argument("--proxy-type", default="", choices=PROXY_TYPES, help="the type of the proxy")
+    dataplane.add_argument(
+        "--workload", default="", help="valid only for proxies with this label kuma.io/workload"
+    )
     zone = _token(actions, "zone-token", "a token for a zone, its proxies and control plane", zone_token)
     zone.add_argument("--zone", default="", help="valid only for this zone")
     zone.add_argument("--scope", action="append", default=[], help=f"of {', '.join(SCOPES)} (default: all)")
     user = _token(actions, "user-token", "a token for a user of the API", user_token)
-    user.add_argument("--name", required=True)
-    user.add_argument("--group", action="append", default=[])
+    user.add_argument("--name", required=True, help="the name of the user")
+    user.add_argument("--group", action="append", default=[], help="a group of the user; repeat for more")
     key = actions.add_parser("signing-key", help="a key that signs tokens")
-    key.add_argument("--format", choices=("pem", "pem-base64"), default="pem-base64")
+    key.add_argument(
+        "--format", choices=("pem", "pem-base64"), default="pem-base64", help="the encoding of the key"
+    )
     key.set_defaults(handler=guarded(signing_key))
     public = actions.add_parser("public-key", help="the public key of a signing key")
-    public.add_argument("--signing-key-path", required=True, metavar="FILE")
+    public.add_argument(
+        "--signing-key-path", required=True, metavar="FILE", help="a file with the private key"
+    )
     public.set_defaults(handler=guarded(public_key))
     certificate = actions.add_parser("tls-certificate", help="a self-signed certificate and its key")
-    certificate.add_argument("--type", choices=("server", "client"), required=True)
-    certificate.add_argument("--hostname", "--cp-hostname", action="append", default=[], metavar="H1,H2")
-    certificate.add_argument("--key-type", choices=("rsa", "ecdsa"), default="rsa")
+    certificate.add_argument(
+        "--type", choices=("server", "client"), required=True, help="for a server or for a client"
+    )
+    certificate.add_argument(
+        "--hostname",
+        "--cp-hostname",
+        action="append",
+        default=[],
+        metavar="H1,H2",
+        help="a name for which it is valid; repeat for more",
+    )
+    certificate.add_argument(
+        "--key-type", choices=("rsa", "ecdsa"), default="rsa", help="the algorithm of the key"
+    )
     certificate.add_argument("--key-file", default="key.pem", help="- for standard output")
     certificate.add_argument("--cert-file", default="cert.pem", help="- for standard output")
     certificate.set_defaults(handler=guarded(save_certificate))

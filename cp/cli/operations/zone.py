@@ -71,14 +71,14 @@ def _action(
     handler: Callable[[argparse.Namespace], int],
 ) -> argparse.ArgumentParser:
     parser = actions.add_parser(name, help=help_text)
-    parser.add_argument("-o", "--output", choices=OUTPUTS, default="table")
+    parser.add_argument("-o", "--output", choices=OUTPUTS, default="table", help="the format of the output")
     add_connection_flags(parser)
     parser.set_defaults(handler=guarded(handler))
     return parser
 
 
 def _add_zone(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("zone", type=_name, metavar="ZONE")
+    parser.add_argument("zone", type=_name, metavar="ZONE", help="the name of the zone")
 
 
 def _name(text: str) -> str:

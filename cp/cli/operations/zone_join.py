@@ -73,7 +73,7 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
         help="whose resource counts where both have another one",
     )
     add("--timeout", default="1m", help="how long to wait for the connection (default: 1m)")
-    add("-o", "--output", choices=("table", "yaml", "json"), default="table")
+    add("-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output")
     add_confirmation_flag(parser)
     add_connection_flags(parser)
     parser.set_defaults(handler=guarded(join))

@@ -67,7 +67,12 @@ def _add_proxy_flags(parser: argparse.ArgumentParser) -> None:
     )
     add("--name", default=env("DATAPLANE_NAME"), help="name of the proxy (default: from the file)")
     add("-m", "--mesh", default=env("DATAPLANE_MESH"), help="mesh of the proxy (default: from the file)")
-    add("--proxy-type", default=env("DATAPLANE_PROXY_TYPE", SIDECAR), choices=sorted(KIND_OF_TYPE))
+    add(
+        "--proxy-type",
+        default=env("DATAPLANE_PROXY_TYPE", SIDECAR),
+        choices=sorted(KIND_OF_TYPE),
+        help="the type of the proxy",
+    )
     add(
         "-d",
         "--dataplane-file",
@@ -83,8 +88,16 @@ def _add_proxy_flags(parser: argparse.ArgumentParser) -> None:
         metavar="NAME=VALUE",
         help="the value of {{ NAME }} in the Dataplane",
     )
-    add("--dataplane-token", default=env("DATAPLANE_RUNTIME_TOKEN"))
-    add("--dataplane-token-file", default=env("DATAPLANE_RUNTIME_TOKEN_PATH"))
+    add(
+        "--dataplane-token",
+        default=env("DATAPLANE_RUNTIME_TOKEN"),
+        help="the proxy's token; prefer a file, since other users can see arguments",
+    )
+    add(
+        "--dataplane-token-file",
+        default=env("DATAPLANE_RUNTIME_TOKEN_PATH"),
+        help="a file with the proxy's token",
+    )
     add("--ca-cert-file", default=env("CONTROL_PLANE_CA_CERT_FILE"), help="CA of the control planes (PEM)")
     add(
         "--skip-verify",
@@ -105,6 +118,7 @@ def _add_envoy_flags(parser: argparse.ArgumentParser) -> None:
         "--work-dir",
         "--config-dir",
         default=env("DATAPLANE_RUNTIME_WORK_DIR") or env("DATAPLANE_RUNTIME_CONFIG_DIR"),
+        help="a private directory for Envoy's bootstrap, sockets and log (default: a temporary one)",
     )
     add(
         "--concurrency",
@@ -128,13 +142,18 @@ def _add_envoy_flags(parser: argparse.ArgumentParser) -> None:
         "--envoy-log-level",
         default=env("DATAPLANE_RUNTIME_ENVOY_LOG_LEVEL", "info"),
         choices=ENVOY_LOG_LEVELS,
+        help="what Envoy logs (default: info)",
     )
     add(
         "--keep-envoy",
         action="store_true",
         help="if this runner is killed, Envoy goes on, and the next runner takes it over",
     )
-    add("--envoy-component-log-level", default=env("DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL"))
+    add(
+        "--envoy-component-log-level",
+        default=env("DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL"),
+        help="the same for parts of Envoy, e.g. upstream:debug,rbac:debug",
+    )
     add(
         "--bootstrap-timeout",
         default=env("CONTROL_PLANE_RETRY_MAX_DURATION", "5m"),
@@ -172,7 +191,14 @@ def _add_service_flags(parser: argparse.ArgumentParser) -> None:
         default=env("DNS_ENABLED", "true"),
         help="answer DNS queries if traffic is redirected (default: true)",
     )
-    add("--dns-port", "--dns-proxy-port", type=int, default=env("DNS_PROXY_PORT", "15053"), metavar="PORT")
+    add(
+        "--dns-port",
+        "--dns-proxy-port",
+        type=int,
+        default=env("DNS_PROXY_PORT", "15053"),
+        metavar="PORT",
+        help="the port of the DNS server (default: 15053)",
+    )
     add(
         "--readiness-port",
         type=int,

@@ -35,12 +35,18 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
     add.add_argument("service", help="the name of the service in the mesh")
     add.add_argument("--port", type=int, required=True, help="the port on which the service listens")
     add.add_argument("--protocol", default="http", help="http (default), http2, grpc, tcp, kafka")
-    add.add_argument("--cp-address", action="append", required=True, metavar="URL")
+    add.add_argument(
+        "--cp-address",
+        action="append",
+        required=True,
+        metavar="URL",
+        help="port 5678 of a replica; repeat for more",
+    )
     add.add_argument(
         "--token-file", required=True, help="a token for this proxy (raftmesh generate dataplane-token)"
     )
     add.add_argument("--ca-cert-file", default="", help="CA of the control planes (PEM)")
-    add.add_argument("-m", "--mesh", default="default")
+    add.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
     add.add_argument("--name", default="", help="name of the proxy (default: SERVICE-HOST)")
     add.add_argument(
         "--address",
@@ -54,8 +60,12 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
     gone = actions.add_parser("uninstall", help="remove what `raftmesh dp install` has installed")
     gone.set_defaults(handler=_uninstall)
     wait = actions.add_parser("wait", help="wait until the proxy of this host is ready")
-    wait.add_argument("--url", default=f"http://localhost:{READINESS_PORT}/ready")
-    wait.add_argument("--timeout", default="180s")
+    wait.add_argument(
+        "--url",
+        default=f"http://localhost:{READINESS_PORT}/ready",
+        help="its readiness (default: %(default)s)",
+    )
+    wait.add_argument("--timeout", default="180s", help="how long to wait (default: %(default)s)")
     wait.add_argument("--pid", type=int, default=0, help="end, too, if this process has ended")
     wait.set_defaults(handler=_wait)
 

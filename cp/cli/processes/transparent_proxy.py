@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from cp.cli.observability import install as observability
+from cp.cli.processes import system_files
 from dp.errors import BadInput, RunnerError
 from dp.options import read_limited
 from dp.transparent_proxy import firewalld
@@ -58,8 +59,8 @@ FLAGS: Final = (
         "redirect.outbound.port",
         "Envoy's port for requests to others (default: 15001)",
     ),
-    _Flag("--exclude-inbound-ports", "redirect.inbound.excludePorts", "22,80", is_list=True),
-    _Flag("--exclude-outbound-ports", "redirect.outbound.excludePorts", "5432", is_list=True),
+    _Flag("--exclude-inbound-ports", "redirect.inbound.excludePorts", "ports, such as 22,80", is_list=True),
+    _Flag("--exclude-outbound-ports", "redirect.outbound.excludePorts", "ports, such as 5432", is_list=True),
     _Flag(
         "--exclude-inbound-ips", "redirect.inbound.excludePortsForIPs", "addresses or ranges", is_list=True
     ),
@@ -129,10 +130,10 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     """Add `install` and `uninstall`."""
     for name, text, handler in (
         ("install", "redirect this host's traffic to its proxy", _install),
-        ("uninstall", "stop redirecting it", _uninstall),
+        ("uninstall", "stop redirecting this host's traffic to its proxy", _uninstall),
     ):
-        more = "; write files for monitoring" if name == "install" else ""
-        group = commands.add_parser(name, help=text + more)
+        several = "set up systemd units, man pages, monitoring, or redirection"
+        group = commands.add_parser(name, help=several if name == "install" else text)
         actions = group.add_subparsers(dest="what", required=True, metavar="WHAT")
         parser = actions.add_parser("transparent-proxy", help=text)
         parser.set_defaults(handler=handler)
@@ -143,6 +144,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
             _add(parser, flag)
         if name == "install":
             observability.add_to(actions)
+            system_files.add_to(actions)
             parser.add_argument(
                 "--require-proxy",
                 action="store_true",

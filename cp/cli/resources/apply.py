@@ -42,9 +42,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser.set_defaults(handler=guarded(handle_apply))
 
     parser = commands.add_parser("delete", help="delete a resource")
-    parser.add_argument("type", metavar="TYPE")
-    parser.add_argument("name", metavar="NAME")
-    parser.add_argument("-m", "--mesh", default="default")
+    parser.add_argument("type", metavar="TYPE", help="a kind, such as meshtimeout")
+    parser.add_argument("name", metavar="NAME", help="the name of the resource")
+    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
     add_if_match(parser)
     add_reason_flag(parser)
     add_connection_flags(parser)

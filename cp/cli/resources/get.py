@@ -34,7 +34,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser.add_argument(
         "name", metavar="NAME", nargs="?", default="", help="the name of one resource (default: all)"
     )
-    parser.add_argument("-m", "--mesh", default="default")
+    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
     parser.add_argument(
         "-o",
         "--output",

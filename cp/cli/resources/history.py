@@ -30,11 +30,11 @@ MOMENT = "INDEX|TIME"
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = commands.add_parser("history", help="show who changed what, when and why: the audit log")
     add = parser.add_argument
-    add("type", metavar="KIND", nargs="?", default="")
-    add("name", metavar="NAME", nargs="?", default="")
+    add("type", metavar="KIND", nargs="?", default="", help="a kind, such as meshtimeout")
+    add("name", metavar="NAME", nargs="?", default="", help="the name of the resource")
     add("-m", "--mesh", default="", help="(default: default, for one resource; else all)")
     add("--all", action="store_true", help="the history of all resources")
-    add("-o", "--output", choices=("text", "json", "jsonl"), default="text")
+    add("-o", "--output", choices=("text", "json", "jsonl"), default="text", help="the format of the output")
     add("--since", default="", metavar=MOMENT, help="only changes after that log index or time")
     add(
         "--at",
@@ -52,10 +52,12 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser = commands.add_parser(
         "diff", help="show what changed in a resource between two log indexes or times"
     )
-    parser.add_argument("type", metavar="KIND")
-    parser.add_argument("name", metavar="NAME")
-    parser.add_argument("-m", "--mesh", default="default")
-    parser.add_argument("--from", "--at", dest="since", required=True, metavar=MOMENT)
+    parser.add_argument("type", metavar="KIND", help="a kind, such as meshtimeout")
+    parser.add_argument("name", metavar="NAME", help="the name of the resource")
+    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
+    parser.add_argument(
+        "--from", "--at", dest="since", required=True, metavar=MOMENT, help="a log index or time"
+    )
     parser.add_argument("--to", default="", metavar=MOMENT, help="(default: now)")
     add_connection_flags(parser)
     parser.set_defaults(handler=guarded(handle_diff))

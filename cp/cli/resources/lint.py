@@ -55,7 +55,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         help="the mode of the control plane (default: zone)",
     )
     parser.add_argument("--zone", default="", help="the zone of the control plane (default: default)")
-    parser.add_argument("-o", "--output", choices=("text", "json"), default="text")
+    parser.add_argument(
+        "-o", "--output", choices=("text", "json"), default="text", help="the format of the output"
+    )
     parser.set_defaults(handler=handle)
 
 

@@ -19,7 +19,7 @@ from cp.cli.resources.prune import add_selector_flag, labels_of
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = commands.add_parser("rollback", help="restore resources to their state at a log index or time")
-    parser.add_argument("type", metavar="KIND", nargs="?", default="")
+    parser.add_argument("type", metavar="KIND", nargs="?", default="", help="a kind, such as meshtimeout")
     parser.add_argument("name", metavar="NAME", nargs="?", default="", help="(default: all of the kind)")
     parser.add_argument("--to", required=True, metavar="INDEX|TIME", help="the log index or time to restore")
     parser.add_argument("-m", "--mesh", default="", help="without KIND: the Mesh and all its resources")

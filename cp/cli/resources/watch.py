@@ -13,7 +13,7 @@ from cp.cli.following import Follower
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = commands.add_parser("watch", help="print changes as they happen, one JSON object per line")
     parser.add_argument("type", metavar="KIND", nargs="?", default="", help="(default: all kinds)")
-    parser.add_argument("name", metavar="NAME", nargs="?", default="")
+    parser.add_argument("name", metavar="NAME", nargs="?", default="", help="the name of the resource")
     parser.add_argument(
         "-m", "--mesh", default="", help="without KIND: all resources of the mesh (default: of all meshes)"
     )

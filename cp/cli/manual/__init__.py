@@ -1,0 +1,1 @@
+"""What the command says about itself: its help in groups, examples, and man pages."""

@@ -1,0 +1,82 @@
+"""Examples for `--help`, the man pages and the reference. A test gives each to the real parser."""
+
+from __future__ import annotations
+
+_EXAMPLES = """
+up  # see it work: three replicas, two services, and traffic
+up --zones 2  # a demo with two zones and a global control plane
+apply -f timeout.yaml --reason "slow peers"  # write all documents of a file, or none
+apply -f policies/ --prune -l team=web  # also delete this team's resources that are not in the folder
+plan -f timeout.yaml  # which fields, proxies and calls a file would change
+lint -f policies/ --strict  # in CI: fail on errors and warnings
+get dataplanes  # the proxies of the mesh "default"
+get meshtimeout slow -o yaml --at 2026-05-04T10:00:00Z  # a resource as it was
+delete meshtimeout slow --reason "not needed"  # delete it, and record why
+export --profile all -a > all.yaml  # everything, with secrets
+history meshtimeout slow  # who changed it, when and why
+history --all -o jsonl --since 42 --follow  # the audit log, as a stream
+diff meshtimeout slow --from 40 --to 42  # what changed between two log indexes
+watch meshtimeout --mesh default  # all changes of a kind
+rollback --mesh default --to 2026-05-04T10:00:00Z  # print the plan; --yes carries it out
+doctor  # what is broken, and what to do
+doctor dataplane web-1 --during 10s  # why requests through this proxy fail now
+doctor replicas --wait 2m --quiet  # after a restart: wait until all replicas have caught up
+doctor --config /etc/raftmesh/config.yaml  # check settings and certificates before a start
+top  # who calls whom, live
+top backend --window 10m --once  # the means of one service
+inspect dataplanes  # state, version and certificate of each proxy
+inspect dataplane web-1 --type status  # what Envoy acknowledged and rejected
+explain dataplane web-1  # which policies select a proxy, and why others do not
+explain dataplane web-1 localhost:8081 connectTimeout  # the rule behind one value, and its author
+suggest permissions --since 14d > permissions.yaml  # allow only the callers that were seen
+cp run  # one replica, with its data in /var/lib/raftmesh
+cp run --config /etc/raftmesh/config.yaml  # a replica of a cluster
+dp run -d web-1.yaml --dataplane-token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # a proxy
+dp install web --port 8080 --token-file token --ca-cert-file ca.pem --cp-address https://cp-1:5678  # under systemd
+dp wait --timeout 1m  # before an application that needs its proxy
+install systemd  # units for a replica, for proxies, and for daily backups
+install man  # then: man raftmesh-doctor
+install observability --replica cp-1 --replica cp-2 --replica cp-3  # files for Prometheus and Grafana
+install transparent-proxy --redirect-dns --dry-run  # print the rules that would redirect traffic
+uninstall transparent-proxy  # remove the rules that redirect traffic
+cert ca --dir tls  # once for a cluster
+cert node cp-1 --dir tls --host 10.0.0.1  # for each replica
+cluster members  # replicas, roles and pending changes
+cluster token --replace cp-3  # a token for the successor of a dead replica
+cluster join --token "$T" --cp-address http://cp-1:5681 --node-id cp-4 --address cp-4:5683 --tls-dir tls  # use a token
+cluster transfer-leader cp-2  # before maintenance of the leader
+backup -o mesh.backup  # while the cluster runs
+restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica
+log verify /var/lib/raftmesh  # check every byte of a stopped replica
+zone status  # the links between zones and the global control plane
+zone join https://global:5682 --ca-cert-file global-ca.pem  # connect a running zone
+migrate kuma --address http://kuma:5681 --token "$TOKEN"  # print the plan; --yes carries it out
+generate dataplane-token --name web-1 --valid-for 720h  # for one proxy
+generate user-token --name jane --group ops --valid-for 24h  # for the API
+login  # at the OpenID Connect provider of the current context
+logout --context prod  # end the login of one context
+revoke token -f leaked.token  # one token, of any type
+revoke dataplane-token --name web-1  # all that were issued for a proxy so far
+encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
+encryption rotate  # encrypt all secrets with a new key
+mesh status  # which identities the proxies of the mesh "default" have
+config control-planes add --name prod --address http://cp-1:5681 --address http://cp-2:5681  # name each replica
+config control-planes switch --name prod  # for all further commands
+completion bash > /etc/bash_completion.d/raftmesh  # for all users
+version  # of this command, and of the control plane
+"""
+# The first example of each of these is one of `raftmesh` itself.
+_FIRST_STEPS = ("up", "get", "plan", "apply", "top", "doctor")
+
+
+def examples_of(command: str) -> list[tuple[str, str]]:
+    """(command line, what it does) for a command such as "raftmesh cluster", with those of its subcommands."""
+    if command == "raftmesh":
+        return [examples_of(f"raftmesh {name}")[0] for name in _FIRST_STEPS]
+    lines = (f"raftmesh {line}".partition("  # ") for line in _EXAMPLES.strip().splitlines())
+    return [(line, comment) for line, _, comment in lines if f"{line} ".startswith(f"{command} ")]
+
+
+def examples_text(command: str) -> str:
+    """The same, to paste into a shell; "" if there are none."""
+    return "\n".join(f"# {comment}\n{line}\n" for line, comment in examples_of(command))
