@@ -69,7 +69,7 @@ services:
     image: raftmesh
     build:
       context: ..
-      dockerfile: compose/Dockerfile
+      dockerfile: Dockerfile
       args:
         BASE: ${RAFTMESH_BASE:-python:3.11-slim}
     entrypoint: ["/bin/sh", "-ec"]

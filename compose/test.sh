@@ -60,7 +60,7 @@ else
     rm -f compose/wheels/*.whl compose/wheels/dependencies/*.whl compose/wheels/.made
 fi
 log=$(mktemp)
-docker build --build-arg BASE="$RAFTMESH_BASE" --tag raftmesh --file compose/Dockerfile . >"$log" 2>&1 \
+docker build --build-arg BASE="$RAFTMESH_BASE" --tag raftmesh . >"$log" 2>&1 \
     || { tail -40 "$log" >&2; exit 1; }
 say "built the image"
 

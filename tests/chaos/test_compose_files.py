@@ -51,5 +51,5 @@ def test_the_base_image_can_be_named_and_each_replica_has_a_health_check(topolog
 
 
 def test_the_dockerfile_takes_it() -> None:
-    lines = (COMPOSE / "Dockerfile").read_text().splitlines()
-    assert lines.index("ARG BASE=python:3.11-slim") + 1 == lines.index("FROM ${BASE}")
+    lines = (COMPOSE.parent / "Dockerfile").read_text().splitlines()
+    assert lines.index("ARG BASE=python:3.11-slim") + 1 == lines.index("FROM ${BASE} AS build")

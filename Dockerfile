@@ -1,12 +1,10 @@
-# One image for the control plane and the data-plane runner.
+# One image for the control plane and the data-plane runner (docs/installation.md).
 #
 # BASE is any image with Python 3.11 or newer and `venv`; if no image can be pulled, compose/base.sh
 # creates one from Debian's packages. If compose/wheels.sh has built the wheels, the build needs
 # nothing else; otherwise it uses a package index.
 ARG BASE=python:3.11-slim
-FROM ${BASE}
-RUN useradd --system --uid 5678 --home-dir /var/lib/raftmesh --create-home raftmesh \
- && install -d -o raftmesh /certs /tokens
+FROM ${BASE} AS build
 # Dependencies have their own layer, so that a change of our code does not install them again.
 COPY requirements/build.txt requirements/run.txt /build/requirements/
 COPY compose/wheels/dependencies /build/dependencies
@@ -20,10 +18,21 @@ RUN python3 -m venv /opt/raftmesh \
 COPY . /build/source
 RUN set -- /build/source/compose/wheels/raftmesh-*.whl \
  && if [ -e "$1" ]; then /opt/raftmesh/bin/pip install --no-index "$1"; \
-    else PYTHONPATH=/build/tools /opt/raftmesh/bin/pip install --no-build-isolation /build/source; fi \
- && rm -rf /build
+    else PYTHONPATH=/build/tools /opt/raftmesh/bin/pip install --no-build-isolation /build/source; fi
+
+# Without sources, wheels and build tools.
+FROM ${BASE}
+LABEL org.opencontainers.image.title="raftmesh" \
+      org.opencontainers.image.description="A service-mesh control plane for Envoy that needs no database" \
+      org.opencontainers.image.licenses="Apache-2.0"
+RUN useradd --system --uid 5678 --home-dir /var/lib/raftmesh --create-home raftmesh \
+ && install -d -o raftmesh /certs /tokens
+COPY --from=build /opt/raftmesh /opt/raftmesh
 ENV PATH=/opt/raftmesh/bin:$PATH
-USER raftmesh
+# A number, so that an orchestrator can verify that it is not root.
+USER 5678
+# Discovery for Prometheus, proxies, the API (HTTP and HTTPS), other replicas, zones.
+EXPOSE 5676 5678 5681 5682 5683 5685
 VOLUME ["/var/lib/raftmesh"]
 ENTRYPOINT ["raftmesh"]
 CMD ["cp", "run"]
