@@ -143,6 +143,10 @@ format: setup ## format the code, and fix lint errors where ruff can
 
 BENCH = $(if $(PROXIES),RAFTMESH_BENCH_PROXIES=$(PROXIES)) $(BIN)/python -m bench $(ARGS)
 
+.PHONY: reference
+reference: setup ## make docs/reference again, after a change of settings, kinds or commands
+	$(BIN)/python -m scripts.reference
+
 .PHONY: bench
 bench: setup ## run benchmarks: [NAME=peers] [PROXIES=300,1000]; results are also saved in bench/results/
 	$(BENCH) $(NAME)

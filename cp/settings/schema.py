@@ -21,7 +21,17 @@ Secret = Annotated[str, Meta(extra={"secret": True})]
 
 
 class Section(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Base of all sections: camelCase on the outside, as in Kuma's file."""
+    """Base of all sections: camelCase on the outside, as in Kuma's file.
+
+    Docstrings are the text of docs/reference/settings.md: first about the section, then `name: meaning.` for each
+    setting. These hold wherever a section does not say otherwise.
+
+    enabled: whether it is served. interface: the address to listen on. port, server_port, grpc_port: the port to
+    listen on; 0 picks a free one. tls_enabled: whether the port uses TLS. tls_cert_file: the server's certificate
+    (PEM); "" for that of `general`, else of `raft.tlsDir`, else a self-signed one. tls_key_file: its key (PEM).
+    tls_min_version: the oldest accepted version of TLS; "" as in `general`. tls_max_version: the newest; "" as in
+    `general`. tls_cipher_suites: those of TLS 1.2, by their IANA names; empty as in `general`.
+    """
 
 
 # --- general ------------------------------------------------------------------------------
@@ -31,10 +41,12 @@ TlsVersion = Literal["", "TLSv1_2", "TLSv1_3"]
 
 
 class General(Section, frozen=True):
-    """`data_source_dir`: contains the files to which resources may refer (certificates/source_files.py); "": none.
+    """`data_source_dir`: contains the files to which resources may refer (docs/operations.md); "": none.
 
-    The settings for TLS apply to all servers that have none of their own. tls_cipher_suites: those of TLS 1.2, by
-    their IANA names; empty: OpenSSL's choice.
+    tls_cipher_suites: those of TLS 1.2, by their IANA names; empty: OpenSSL's choice. tls_cert_file: the
+    certificate (PEM) of all servers that have none of their own. tls_min_version: the oldest version of TLS that
+    they accept. tls_max_version: the newest; "" for no limit. work_dir: its folder `tls` keeps the self-signed
+    certificate; "" for `raft.dataDir`.
     """
 
     tls_cert_file: str = ""
@@ -47,6 +59,8 @@ class General(Section, frozen=True):
 
 
 class Log(Section, frozen=True):
+    """level: the least severe that is logged. format: of each line. access: also log each request to the API."""
+
     level: Literal["debug", "info", "warning", "error"] = "info"
     format: Literal["text", "json"] = "text"
     access: bool = False
@@ -56,7 +70,7 @@ class Limits(Section, frozen=True):
     """Limits for the clients of a port, per worker process (docs/operations.md).
 
     head_timeout: for the request line and headers. write_timeout: for a client that does not read its response.
-    idle_timeout: between two requests.
+    idle_timeout: between two requests. connections_per_address: open connections of one client.
     """
 
     connections_per_address: Count = 100
@@ -86,7 +100,8 @@ OtlpEndpoint = Annotated[
 class TraceExport(Section, frozen=True):
     """Traces of the control plane over OTLP (docs/observability.md).
 
-    enabled: export also without `endpoint`, to OTEL_EXPORTER_OTLP_ENDPOINT or localhost.
+    enabled: export also without `endpoint`, to OTEL_EXPORTER_OTLP_ENDPOINT or localhost. endpoint: the URL of the
+    collector, or `HOST:PORT` for one without TLS.
     """
 
     enabled: bool = False
@@ -100,7 +115,8 @@ class Tracing(Section, frozen=True):
 class MetricExport(Section, frozen=True):
     """Metrics of the control plane over OTLP (docs/observability.md).
 
-    enabled: export if `endpoint` or OTEL_EXPORTER_OTLP_ENDPOINT is set. interval: between two exports.
+    enabled: export if `endpoint` or OTEL_EXPORTER_OTLP_ENDPOINT is set. interval: between two exports. endpoint:
+    the URL of the collector, or `HOST:PORT` for one without TLS.
     """
 
     enabled: bool = True
@@ -114,7 +130,9 @@ class MetricSettings(Section, frozen=True):
 
 class Defaults(Section, frozen=True):
     """`compatibility`: the line of Kuma of new meshes. `restrict_outbound`: whether a transparent proxy without
-    `reachableBackends` reaches nothing; null: as in the line of its mesh (3.0: nothing, 2.14: everything)."""
+    `reachableBackends` reaches nothing; null: as in the line of its mesh (3.0: nothing, 2.14: everything).
+    skip_mesh_creation: do not create the mesh `default`. skip_hostname_generators: do not create the default
+    HostnameGenerators."""
 
     compatibility: Literal["2.14", "3.0"] = "2.14"
     restrict_outbound: bool | None = None
@@ -123,6 +141,8 @@ class Defaults(Section, frozen=True):
 
 
 class StoreSettings(Section, frozen=True):
+    """unsafe_delete: allow deleting a Mesh that has Dataplanes, or a Zone that is connected."""
+
     unsafe_delete: bool = False
 
 
@@ -136,6 +156,8 @@ class Http(Section, frozen=True):
 
 
 class Https(Section, frozen=True):
+    """require_client_cert: refuse clients without a certificate of `apiServer.auth.clientCertsDir`."""
+
     enabled: bool = True
     interface: str = "0.0.0.0"
     port: Port = 5682
@@ -148,6 +170,9 @@ class Https(Section, frozen=True):
 
 
 class PublicKey(Section, frozen=True):
+    """kid: the id by which tokens name the key. mesh: for tokens of Dataplanes, their mesh. key: as PEM. key_file:
+    instead of `key`."""
+
     kid: str = ""
     mesh: str = ""
     key: str = ""
@@ -155,18 +180,24 @@ class PublicKey(Section, frozen=True):
 
 
 class Validator(Section, frozen=True):
+    """use_secrets: accept tokens that a stored signing key has signed. public_keys: accept those of these keys,
+    too."""
+
     use_secrets: bool = True
     public_keys: tuple[PublicKey, ...] = ()
 
 
 class TokenAuth(Section, frozen=True):
+    """bootstrap_admin_token: keep a token of an administrator in the GlobalSecret `admin-user-token`.
+    enable_issuer: whether the API issues user tokens."""
+
     bootstrap_admin_token: bool = True
     enable_issuer: bool = True
     validator: Validator = Validator()
 
 
 class LoginMapping(Section, frozen=True):
-    """group or user: as the provider names it. member_of: the groups that its tokens get."""
+    """group, user: one of them, as the provider names it. member_of: the groups that its tokens get."""
 
     group: str = ""
     user: str = ""
@@ -195,7 +226,8 @@ class Oidc(Section, frozen=True):
 
 class ApiAuthn(Section, frozen=True):
     """open_to_network: all clients that can reach the API may read and write without a token, as in Kuma.
-    host_names: further names of this control plane, for requests without a token (docs/adr/0027)."""
+    host_names: further names of this control plane, for requests without a token (docs/adr/0027). type: how clients
+    authenticate. localhost_is_admin: requests from this machine without a token have all rights."""
 
     type: Literal["tokens", "adminClientCerts"] = "tokens"
     localhost_is_admin: bool = True
@@ -206,10 +238,14 @@ class ApiAuthn(Section, frozen=True):
 
 
 class ApiAuth(Section, frozen=True):
+    """client_certs_dir: a folder with the certificates (PEM) of clients that the API over TLS trusts."""
+
     client_certs_dir: str = ""
 
 
 class Gui(Section, frozen=True):
+    """root_url: the public URL of the web page, behind a reverse proxy. base_path: where it is served."""
+
     enabled: bool = True
     root_url: str = ""
     base_path: str = "/gui"
@@ -224,6 +260,9 @@ class ApiLimits(Limits, frozen=True):
 
 
 class ApiServer(Section, frozen=True):
+    """read_only: refuse writes of resources. cors_allowed_domains: patterns of the origins whose pages may use the
+    API. base_path: the prefix of all paths. root_url: the public URL of the API, for links in responses."""
+
     read_only: bool = False
     cors_allowed_domains: tuple[str, ...] = ()
     base_path: str = "/"
@@ -237,6 +276,8 @@ class ApiServer(Section, frozen=True):
 
 
 class Subjects(Section, frozen=True):
+    """users: those who have this right (docs/rights.md). groups: those whose members have it."""
+
     users: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
 
@@ -257,6 +298,8 @@ class StaticAccess(Section, frozen=True):
 
 
 class Access(Section, frozen=True):
+    """type: whether rights come from `access.static`, or from AccessRoles (docs/rights.md)."""
+
     type: Literal["static", "rbac"] = "static"
     static: StaticAccess = StaticAccess()
 
@@ -265,28 +308,41 @@ class Access(Section, frozen=True):
 
 
 class ProxyToken(Section, frozen=True):
+    """enable_issuer: whether the API issues such tokens."""
+
     enable_issuer: bool = True
     validator: Validator = Validator()
 
 
 class DpProxyAuthn(Section, frozen=True):
+    """type: how Dataplanes authenticate; with `none`, every client may connect as any of them."""
+
     type: Literal["", "dpToken", "none"] = "dpToken"
     dp_token: ProxyToken = ProxyToken()
 
 
 class ZoneProxyAuthn(Section, frozen=True):
+    """type: how zone ingresses and egresses authenticate; with `none`, every client may connect as any of them."""
+
     type: Literal["", "zoneToken", "none"] = "zoneToken"
     zone_token: ProxyToken = ProxyToken()
 
 
 class DpAuthn(Section, frozen=True):
+    """enable_reloadable_tokens: Envoy reads the file of its token for each connection, and knows only one replica."""
+
     dp_proxy: DpProxyAuthn = DpProxyAuthn()
     zone_proxy: ZoneProxyAuthn = ZoneProxyAuthn()
     enable_reloadable_tokens: bool = False
 
 
 class CheckDefaults(Section, frozen=True):
-    """Of health checks, for what a `serviceProbe` does not set itself."""
+    """Of health checks, for what a `serviceProbe` does not set itself.
+
+    timeout: of one check. interval: between two checks. no_traffic_interval: the same while there is no traffic.
+    healthy_threshold: successes in a row that make an inbound ready. unhealthy_threshold: failures in a row that
+    make it not ready.
+    """
 
     timeout: Annotated[float, Meta(gt=0, extra={"duration": True})] = 2.0
     interval: Annotated[float, Meta(gt=0, extra={"duration": True})] = 1.0
@@ -306,9 +362,9 @@ class Hds(Section, frozen=True):
 class Traffic(Section, frozen=True):
     """Load reports of proxies, from which `GET /traffic`, `top`, `suggest` and `plan` know who calls whom.
 
-    enabled, latency: are part of the bootstrap, so they reach a proxy when its Envoy starts. latency: also report the
-    mean time to the response. report_interval: while no user watches; it grows, up to 5m, so that a replica gets
-    at most reports_per_second. metrics_edges: how many pairs of caller and
+    enabled: whether they report; like `latency`, it reaches a proxy when its Envoy starts. latency: also report the
+    mean time to the response. report_interval: while no user watches. reports_per_second: the interval grows, up to
+    5m, so that a replica gets at most so many. metrics_edges: how many pairs of caller and
     destination each worker publishes to Prometheus.
     """
 
@@ -320,14 +376,16 @@ class Traffic(Section, frozen=True):
 
 
 class DpLimits(Section, frozen=True):
-    """connections_per_address: with 0, one address can use at most half of the process's file descriptors."""
+    """connections_per_address: with 0, one address can use at most half of the process's file descriptors.
+    head_timeout: for the request line and headers."""
 
     connections_per_address: Annotated[int, Meta(ge=0)] = 0
     head_timeout: Duration = 5.0
 
 
 class DpServer(Section, frozen=True):
-    """interface: "" for all addresses, IPv4 and IPv6. Envoy may resolve `localhost` to ::1 only."""
+    """interface: "" for all addresses, IPv4 and IPv6. Envoy may resolve `localhost` to ::1 only.
+    graceful_shutdown_timeout: how long streams may take to end when the replica stops."""
 
     interface: str = ""
     port: Port = 5678
@@ -343,6 +401,14 @@ class DpServer(Section, frozen=True):
 
 
 class BootstrapParams(Section, frozen=True):
+    """What the bootstrap of each Envoy contains.
+
+    admin_address, admin_port: of Envoy's admin API, if it has no Unix socket. admin_access_log_path: where requests
+    to it are logged. envoy_admin_unix_socket: serve it on a Unix socket. xds_host: to which proxies connect; "" for
+    the one that they asked. xds_port: to which they connect; 0 to find it out. xds_connect_timeout: for this
+    connection.
+    """
+
     admin_address: str = "127.0.0.1"
     admin_port: Port = 9901
     admin_access_log_path: str = "/dev/null"
@@ -357,6 +423,8 @@ class BootstrapServer(Section, frozen=True):
 
 
 class GatewayProxy(Section, frozen=True):
+    """global_downstream_max_connections: open connections of clients to one builtin gateway."""
+
     global_downstream_max_connections: Count = 50_000
 
 
@@ -367,9 +435,12 @@ class ProxySettings(Section, frozen=True):
 class Streams(Section, frozen=True):
     """Admission, draining and balancing of the streams of proxies (docs/adr/0020).
 
-    Rates are per second; 0: no limit (`balance_per_second`: no balancing). balance_tolerance: the tolerated
-    surplus over the mean of all replicas, as a fraction of the mean. balance_settle: how long the set of replicas
-    must be unchanged, so that a rolling restart has ended, and its proxies have reconnected.
+    Rates are per second; 0: no limit (`balance_per_second`: no balancing). balance_tolerance: the tolerated surplus
+    over the mean of all replicas, as a fraction of the mean. balance_settle: how long the set of replicas must be
+    unchanged, so that a rolling restart has ended, and its proxies have reconnected. admission_per_second: new
+    streams that are admitted. admission_burst: how many may come at once. drain_per_second: streams that a stopping
+    replica closes. balance_per_second: streams that a replica with too many sends away. balance_interval: between
+    two comparisons of the replicas.
     """
 
     admission_per_second: Annotated[float, Meta(ge=0)] = 200.0
@@ -382,6 +453,10 @@ class Streams(Section, frozen=True):
 
 
 class XdsServer(Section, frozen=True):
+    """dataplane_deregistration_delay: how long a Dataplane that its proxy registered is kept after it disconnects.
+    dataplane_status_flush_interval: how often the counters in insights may be written. consistency_check_interval:
+    how often the configuration of one proxy is derived again and compared; 0 for never."""
+
     dataplane_deregistration_delay: Duration = 10.0
     dataplane_status_flush_interval: Duration = 10.0
     consistency_check_interval: Duration = 0.0
@@ -406,6 +481,9 @@ class MonitoringAssignmentServer(Section, frozen=True):
 
 
 class Universal(Section, frozen=True):
+    """dataplane_cleanup_age: a Dataplane is deleted if no proxy connects for so long. zone_resource_cleanup_age:
+    the same for zone ingresses and egresses."""
+
     dataplane_cleanup_age: Duration = 72 * 3600.0
     zone_resource_cleanup_age: Duration = 72 * 3600.0
 
@@ -421,7 +499,10 @@ class MeshServiceSettings(Section, frozen=True):
 
 
 class AddressRange(Section, frozen=True):
-    """A network of virtual addresses, such as 241.0.0.0/8."""
+    """A network of virtual addresses, such as 241.0.0.0/8.
+
+    cidr: the network.
+    """
 
     cidr: str
 
@@ -438,14 +519,18 @@ class Ipam(Section, frozen=True):
 
 
 class ZoneToken(Section, frozen=True):
-    """The token with which this zone authenticates to Global. The file is read for each connection."""
+    """The token with which this zone authenticates to Global. The file is read for each connection.
+
+    token_inline: the token itself. token_path: a file with it.
+    """
 
     token_inline: Secret = ""
     token_path: str = ""
 
 
 class ZoneKds(Section, frozen=True):
-    """root_ca_file: "" for the system's authorities. max_msg_size: of one received message, in bytes, uncompressed."""
+    """root_ca_file: "" for the system's authorities. max_msg_size: of one received message, in bytes, uncompressed.
+    tls_skip_verify: accept any certificate of Global."""
 
     root_ca_file: str = ""
     tls_skip_verify: bool = False
@@ -454,21 +539,26 @@ class ZoneKds(Section, frozen=True):
 
 
 class ZoneCpAuth(Section, frozen=True):
-    """Which zones may connect. cpToken: Kong Mesh's name of zoneToken. none: every client may connect as any zone."""
+    """Which zones may connect. cpToken: Kong Mesh's name of zoneToken. none: every client may connect as any zone.
+    type: how zones authenticate."""
 
     type: Literal["zoneToken", "cpToken", "none"] = "zoneToken"
     zone_token: ProxyToken = ProxyToken()
 
 
 class ZoneHealthCheck(Section, frozen=True):
-    """If both are set, zones report every poll_interval, and the streams of one that is silent for `timeout` end."""
+    """If both are set, zones report every poll_interval, and the streams of one that is silent for `timeout` end.
+
+    poll_interval: between two reports. timeout: the longest silence.
+    """
 
     poll_interval: Duration = 0.0
     timeout: Duration = 0.0
 
 
 class GlobalKds(Section, frozen=True):
-    """interface: "" for all addresses, IPv4 and IPv6. max_msg_size: of one message, in bytes, uncompressed."""
+    """interface: "" for all addresses, IPv4 and IPv6. max_msg_size: of one message, in bytes, uncompressed.
+    zone_insight_flush_interval: how often the counters in ZoneInsights may be written."""
 
     interface: str = ""
     grpc_port: Port = 5685
@@ -485,7 +575,9 @@ class GlobalKds(Section, frozen=True):
 
 
 class ZoneSettings(Section, frozen=True):
-    """global_address: URL of the global control plane, or several, separated by commas, which are tried in turn."""
+    """global_address: URL of the global control plane, or several, separated by commas, which are tried in turn.
+    name: of this zone. disable_origin_label_validation: accept policies without the label `kuma.io/origin` in a
+    zone that has a Global."""
 
     name: str = "default"
     global_address: str = ""
@@ -506,7 +598,8 @@ class Multizone(Section, frozen=True):
 
 
 class VaultServer(Section, frozen=True):
-    """ca_file: "" for the system's authorities. Credentials: token_file, or role_id and secret_id_file (AppRole)."""
+    """ca_file: "" for the system's authorities. address: the URL of Vault. namespace: of Vault Enterprise.
+    token_file: has a token of Vault. role_id, secret_id_file: for AppRole. app_role_mount: the path of that method."""
 
     address: str = ""
     ca_file: str = ""
@@ -518,17 +611,21 @@ class VaultServer(Section, frozen=True):
 
 
 class VaultPki(VaultServer, frozen=True):
+    """mount: the path of the PKI engine. role: that signs certificates."""
+
     mount: str = "pki"
     role: str = ""
 
 
 class VaultTransit(VaultServer, frozen=True):
+    """mount: the path of the transit engine. key_name: of the master key in it."""
+
     mount: str = "transit"
     key_name: str = ""
 
 
 class AcmPca(Section, frozen=True):
-    """endpoint: "" for that of the ARN's region. profile: of ~/.aws/config."""
+    """endpoint: "" for that of the ARN's region. profile: of ~/.aws/config. arn: of the private CA."""
 
     arn: str = ""
     endpoint: str = ""
@@ -536,7 +633,8 @@ class AcmPca(Section, frozen=True):
 
 
 class AuthoritySettings(Section, frozen=True):
-    """An authority that Meshes can name (docs/external-authorities.md). meshes: those that may, or "*"."""
+    """An authority that Meshes can name (docs/external-authorities.md). meshes: those that may, or "*". name: by
+    which they do. command: a program that signs, with its arguments."""
 
     name: str = ""
     meshes: tuple[str, ...] = ()
@@ -557,8 +655,12 @@ class Encryption(Section, frozen=True):
 
 
 class Raft(Section, frozen=True):
-    """`peers`: the other replicas, each `ID=HOST:PORT`; empty for a cluster of one.
-    `join`: this replica joins an existing cluster, and waits until it is added."""
+    """`peers`: the other replicas, each `ID=HOST:PORT`; empty for a cluster of one. `join`: this replica joins an
+    existing cluster, and waits until it is added. node_id: the name of this replica, as in its certificate.
+    data_dir: keeps the log and its snapshots. listen: the address for other replicas. advertise: `HOST:PORT` at
+    which they reach it. tls_dir: has `ca.pem`, and the certificate and key of this replica. embedded: whether store
+    and worker share one process; `auto` if there is one worker and no peer. election_timeout: how long a leader may
+    be silent; at least ten round trips."""
 
     node_id: str = "cp-1"
     data_dir: str = "/var/lib/raftmesh"
@@ -572,6 +674,10 @@ class Raft(Section, frozen=True):
 
 
 class Config(Section, frozen=True):
+    """mode: a zone, which serves proxies, or the global control plane of zones. environment: only for the settings
+    files of Kuma. workers: processes that serve the API and proxies. external_authorities: the CAs outside that
+    Meshes may use (docs/external-authorities.md)."""
+
     mode: Literal["zone", "global"] = "zone"
     environment: Literal["universal"] = "universal"
     workers: Annotated[int, Meta(ge=1, le=64)] = 1

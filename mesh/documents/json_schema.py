@@ -6,10 +6,11 @@ that complete YAML from it) need all of it in one place.
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 from typing import Any
 
-from msgspec import NODEFAULT
+from msgspec import NODEFAULT, Struct
 from msgspec import inspect as mi
 
 from mesh.kinds.base import Kind, Model
@@ -99,18 +100,20 @@ def _union(info: mi.UnionType) -> Schema:
 
 def _object(info: mi.StructType) -> Schema:
     schema: Schema = {"type": "object"}
-    description = description_of(info.cls)
-    if description:
-        schema["description"] = description
+    said = meanings(info)
+    if said[""]:
+        schema["description"] = said[""]
     required = [field.encode_name for field in info.fields if field.required]
     if required:
         schema["required"] = required
-    schema["properties"] = {field.encode_name: _property(field) for field in info.fields}
+    schema["properties"] = {
+        field.encode_name: _property(field, said.get(field.encode_name)) for field in info.fields
+    }
     return schema
 
 
-def _property(field: mi.Field) -> Schema:
-    schema = _schema(field.type)
+def _property(field: mi.Field, meaning: str | None) -> Schema:
+    schema = _schema(field.type) | ({"description": meaning} if meaning else {})
     default = schema_default(field)
     return schema if default is None else {**schema, "default": default}
 
@@ -128,4 +131,22 @@ def description_of(declared: type) -> str:
     return " ".join((declared.__dict__.get("__doc__") or "").split())
 
 
-# --- the flat form, for reference pages --------------------------------------------------
+def meanings(struct: mi.StructType) -> dict[str, str]:
+    """What the docstrings of a struct and its bases say as `name: meaning.`, by the names that users write.
+
+    The key "" has what its own docstring says before that.
+    """
+    names = {field.name: field.encode_name for field in struct.fields}
+    found = {}
+    for declared in reversed([each for each in struct.cls.__mro__ if each not in Struct.__mro__]):
+        text, *parts = re.split(r"(?:^|(?<=\.) )(`?[a-z]\w*`?(?:, \w+)*): ", description_of(declared))
+        found[""], current = text, [""]
+        for head, meaning in zip(parts[::2], parts[1::2], strict=True):
+            written = (names.get(each, each) for each in re.findall(r"\w+", head))
+            if fields := [each for each in written if each in names.values()]:
+                found |= dict.fromkeys(current := fields, meaning)
+            elif declared is struct.cls:  # it names a value, not a field
+                found |= {each: f"{found[each]} {head}: {meaning}" for each in current}
+    return {
+        name: re.sub(r"\w+", lambda word: names.get(word[0], word[0]), text) for name, text in found.items()
+    }

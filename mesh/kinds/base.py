@@ -20,7 +20,7 @@ Declaring a kind
 
    Structs decode in a few microseconds; only when that fails `mesh.formats.structural` walks the document
    again and reports every fault in Kuma's words.  A docstring on a struct becomes its description
-   in the generated schema and reference.
+   in the generated schema and reference (`make reference`), and each `name: meaning.` in it that of a field.
 
 2. Write what types cannot say as a generator `validate(resource, reader)` that yields `FieldError`s
    with full paths (`spec.to[0]...`), and deprecations as `warn(resource)` that yields sentences.

@@ -1,0 +1,40 @@
+"""Writes the pages, and deletes those that are no longer made."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from scripts.reference import commands, kinds, settings
+
+FOLDER = Path(__file__).parents[2] / "docs/reference"
+COMMAND = "python -m scripts.reference"
+_INDEX = """\
+# Reference
+
+- [Settings](settings.md) of the control plane
+- [Commands](commands.md) and their flags
+- The kinds of resources, with all their fields. `raftmesh lint` also checks the rules between fields, and
+  `GET /_schemas/KIND` has the JSON Schema for an editor."""
+
+
+def pages() -> dict[Path, str]:
+    """The text of each page."""
+    made = {
+        "README.md": [_INDEX, kinds.index()],
+        "settings.md": settings.page(),
+        "commands.md": commands.page(),
+    }
+    note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
+    return {
+        FOLDER / name: "\n\n".join(filter(None, [note, *paragraphs])) + "\n"
+        for name, paragraphs in (made | kinds.pages()).items()
+    }
+
+
+if __name__ == "__main__":
+    wanted = pages()
+    for path in set(FOLDER.rglob("*.md")) - set(wanted):
+        path.unlink()
+    for path, text in wanted.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)

@@ -1,0 +1,77 @@
+"""The page of the settings in cp/settings/schema.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec import inspect as mi
+
+from cp.settings.kuma_names import WITHOUT_EFFECT
+from cp.settings.loader import LEAVES, redacted
+from cp.settings.schema import Config
+from cp.settings.shared import flat
+from mesh.documents.json_schema import meanings
+from scripts.reference.markdown import code, prose, struct_in, table, type_text
+
+_HEAD = """\
+# Settings
+
+`raftmesh cp run --config FILE` reads them from YAML, in which each dot of a name is one level. An environment variable
+takes precedence; it may also begin with `KUMA_`. Durations are written as `500ms`, `10s` or `72h`. A change needs a
+restart. `raftmesh doctor --config FILE` checks a file, and `GET /config` shows the values in force."""
+_DEFAULTS = flat(redacted(Config()))
+
+
+class Row(NamedTuple):
+    """A setting, or a field of the items of one."""
+
+    setting: str
+    type: str
+    default: str
+    meaning: str
+    variable: str
+
+
+def sections(info: mi.Type = mi.type_info(Config), path: str = "") -> Iterator[tuple[str, str, list[Row]]]:
+    """(path, description, settings) of a section, and of all within it."""
+    assert isinstance(info, mi.StructType)
+    said, rows, inner = meanings(info), [], []
+    for field in info.fields:
+        name = f"{path}.{field.encode_name}".removeprefix(".")
+        leaf = LEAVES.get(name)
+        if nested := struct_in(field.type, name):
+            inner += sections(*nested)
+        if leaf or not nested:
+            default = _DEFAULTS[name] if leaf and not leaf.secret else field.default
+            variable = code(f"RAFTMESH_{leaf.env}") if leaf else ""
+            rows.append(
+                Row(
+                    code(name),
+                    type_text(field.type),
+                    code(default),
+                    said.get(field.encode_name, ""),
+                    variable,
+                )
+            )
+    yield path, said[""], rows
+    yield from inner
+
+
+def page() -> list[str]:
+    """Its paragraphs."""
+    found = list(sections())
+    top = [path for path, _, _ in found if path and "." not in path]
+    paragraphs = [_HEAD, " · ".join(f"[{each}](#{each.strip('[]').lower()})" for each in top)]
+    for path, description, rows in found:
+        heading = f"## {path}" if path in top else f"### {path}" if path and (rows or description) else ""
+        paragraphs += [heading, prose(description), table(Row._fields, rows)]
+    ignored = table(
+        ("setting or section", "why"), ((code(path), why) for path, why in WITHOUT_EFFECT.items())
+    )
+    return [
+        *paragraphs,
+        "## Settings of Kuma without an effect",
+        "They are accepted with a warning.",
+        ignored,
+    ]

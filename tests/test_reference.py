@@ -1,0 +1,45 @@
+"""docs/reference is what the declarations say, and leaves nothing out."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import pytest
+
+from cp.settings.loader import LEAVES
+from mesh.documents.json_schema import schema_of
+from mesh.registry import KINDS
+from scripts.reference.__main__ import COMMAND, FOLDER, pages
+from scripts.reference.settings import sections
+
+
+def test_the_pages_are_up_to_date() -> None:
+    wanted, present = pages(), {path: path.read_text() for path in FOLDER.rglob("*.md")}
+    stale = sorted(path.name for path in wanted | present if wanted.get(path) != present.get(path))
+    assert not stale, f"run `{COMMAND}`, and commit docs/reference"
+
+
+def test_every_setting_is_explained() -> None:
+    rows = {row.setting.strip("`"): row for _, _, rows in sections() for row in rows}
+    assert set(LEAVES) <= set(rows)
+    unexplained = [name for name, row in rows.items() if not row.meaning]
+    assert not unexplained, f"add `name: meaning.` to the docstring of its section, and run `{COMMAND}`"
+    assert rows["raft.electionTimeout"][1:3] == ("duration (≥ 0.1s, ≤ 60s)", "`500ms`")
+    assert rows["apiServer.limits.headTimeout"].meaning == "for the request line and headers."
+
+
+@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.path])
+def test_links_lead_to_every_field_of_the_schema(kind: str) -> None:
+    parts = (FOLDER / "kinds" / f"{kind}.md").read_text().split("\n## ")[1:]
+    by_anchor = {re.sub(r"\W", "", part.partition("\n")[0]).lower(): part for part in parts}
+
+    def check(schema: dict[str, Any], section: str) -> None:
+        rows = dict(re.findall(r"^\| `([^`]+)` \|(.*)", section, re.MULTILINE))
+        assert set(rows) == set(schema["properties"])
+        for name, field in schema["properties"].items():
+            inner = field.get("items") or field.get("additionalProperties") or field
+            if "properties" in inner:
+                check(inner, by_anchor[re.findall(r"\(#(\w+)\)", rows[name])[0]])
+
+    check(schema_of(KINDS[kind].spec_type), parts[0])
