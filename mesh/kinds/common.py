@@ -8,7 +8,10 @@ from mesh.kinds.base import FreeForm, KeyBytes, KeyMaterial, Labels, Model, Secr
 
 
 class DataSource(Model):
-    """The source of data: a Secret of the mesh, a file of the control plane, or the document itself."""
+    """The source of data: a Secret of the mesh, a file of the control plane, or the document itself.
+
+    secret: its name. file: its path. inline: the data in base64. inlineString: the data as text.
+    """
 
     secret: SecretName | None = None
     file: str | None = None
@@ -17,16 +20,23 @@ class DataSource(Model):
 
 
 class EnvoyAdmin(Model):
+    """Envoy's admin API. port: where it listens."""
+
     port: UInt32 | None = None
 
 
 class LabelSelector(Model):
-    """Selects resources that have all of the labels; an empty mapping selects everything."""
+    """Selects resources that have all of the labels; an empty mapping selects everything.
+
+    matchLabels: their names and values.
+    """
 
     match_labels: Labels | None = None
 
 
 class Extension(Model):
+    """type: the name of the extension. config: its settings."""
+
     type: str
     config: FreeForm = None
 

@@ -20,10 +20,14 @@ from mesh.resource import Resource
 
 
 class Rotation(Model):
+    """expiration: the lifetime of a certificate."""
+
     expiration: str = ""
 
 
 class DpCert(Model):
+    """The certificates of proxies."""
+
     rotation: Rotation | None = None
     request_timeout: Duration | None = None
 
@@ -50,7 +54,11 @@ class AuthorityConf(Model):
 
 
 class CertificateAuthorityBackend(Model):
-    """One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca or command."""
+    """One certificate authority. `conf` depends on `type`: builtin, provided, vault, acmpca or command.
+
+    name: for `enabledBackend`. type: such as `builtin` or `provided`. conf: its settings. mode: `PERMISSIVE` also
+    accepts clients without TLS.
+    """
 
     name: str = ""
     type: str = ""
@@ -71,7 +79,10 @@ def external_roots(mesh: str, backend: CertificateAuthorityBackend) -> Conf:
 
 
 class Mtls(Model):
-    """mTLS of the whole mesh. It is enabled while `enabledBackend` names a backend."""
+    """mTLS of the whole mesh. It is enabled while `enabledBackend` names a backend.
+
+    enabledBackend: the name of one of `backends`.
+    """
 
     enabled_backend: str = ""
     backends: tuple[CertificateAuthorityBackend, ...] = ()
@@ -79,6 +90,8 @@ class Mtls(Model):
 
 
 class Outbound(Model):
+    """passthrough: whether redirected traffic may reach unknown destinations."""
+
     passthrough: bool | None = None
 
 
@@ -87,13 +100,19 @@ class Networking(Model):
 
 
 class Routing(Model):
+    """Where traffic goes. localityAwareLoadBalancing: prefer the own zone. zoneEgress: leave the zone through its
+    egress. defaultForbidMeshExternalServiceAccess: deny calls of MeshExternalServices."""
+
     locality_aware_load_balancing: bool = False
     zone_egress: bool = False
     default_forbid_mesh_external_service_access: bool = False
 
 
 class TagRule(Model):
-    """Tags that a Dataplane must have (requirement) or must not have (restriction); "*" is any value."""
+    """Tags that a Dataplane must have (requirement) or must not have (restriction); "*" is any value.
+
+    tags: their names and values; `*` for any value.
+    """
 
     tags: Tags | None = None
 
@@ -108,6 +127,8 @@ class Constraints(Model):
 
 
 class MeshServices(Model):
+    """mode: whether services are tags (`Disabled`), MeshServices (`Exclusive`), or both."""
+
     mode: Literal["Disabled", "Everywhere", "ReachableBackends", "Exclusive"] = "Disabled"
 
 
@@ -119,6 +140,8 @@ class Mesh(Model):
 
     compatibility: the line of Kuma whose defaults and rules apply where the two lines differ (docs/compatibility.md).
     The control plane sets it when the mesh is created, and only users change it. Older meshes without it are 2.14.
+
+    skipCreatingInitialPolicies: kinds of which a new mesh gets no default policy; `*` for all.
     """
 
     compatibility: KumaLine | None = None

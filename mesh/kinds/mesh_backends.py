@@ -81,6 +81,8 @@ def read_conf(declared: type[_Settings], conf: Conf | None) -> tuple[_Settings, 
 
 
 class TracingBackend(Model):
+    """name, type: of the backend. sampling: percent of the requests. conf: its settings."""
+
     name: str = ""
     sampling: float | None = None
     type: str = ""
@@ -88,11 +90,15 @@ class TracingBackend(Model):
 
 
 class Tracing(Model):
+    """defaultBackend: the name of one of `backends`."""
+
     default_backend: str = ""
     backends: tuple[TracingBackend, ...] = ()
 
 
 class LoggingBackend(Model):
+    """name, type: of the backend. format: of a line. conf: its settings."""
+
     name: str = ""
     format: str = ""
     type: str = ""
@@ -100,17 +106,23 @@ class LoggingBackend(Model):
 
 
 class Logging(Model):
+    """defaultBackend: the name of one of `backends`."""
+
     default_backend: str = ""
     backends: tuple[LoggingBackend, ...] = ()
 
 
 class MetricsBackend(Model):
+    """name, type: of the backend. conf: its settings."""
+
     name: str = ""
     type: str = ""
     conf: Conf | None = None
 
 
 class Metrics(Model):
+    """The older form of a MeshMetric. enabledBackend: the name of one of `backends`."""
+
     enabled_backend: str = ""
     backends: tuple[MetricsBackend, ...] = ()
 

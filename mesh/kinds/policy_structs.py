@@ -25,7 +25,12 @@ HeaderName = Annotated[str, Meta(min_length=1, max_length=256, pattern=r"^[a-z0-
 
 
 class TargetRef(Model):
-    """Selects proxies (top level), destinations (`to`) or sources (`from`)."""
+    """Selects proxies (top level), destinations (`to`) or sources (`from`).
+
+    kind: what is selected; `Mesh` for all. name: of one resource or service. tags: that inbounds or listeners must
+    have. mesh: of the target. proxyTypes: only `Sidecar`, or only `Gateway`. namespace: on Kubernetes. labels:
+    selects all that have them, instead of `name`. sectionName: only the port or inbound with this name.
+    """
 
     kind: RefKind
     name: str | None = None
@@ -38,7 +43,11 @@ class TargetRef(Model):
 
 
 class BackendRef(Model):
-    """A destination of a route, with its weight."""
+    """A destination of a route, with its weight.
+
+    kind, name, tags, mesh, proxyTypes, namespace, labels, sectionName: as in a targetRef. weight: its share,
+    relative to the sum of all weights. port: of the service.
+    """
 
     kind: RefKind
     name: str | None = None
@@ -53,14 +62,14 @@ class BackendRef(Model):
 
 
 class HeaderKeyValue(Model):
-    """A header to send.  Several values are separated by commas."""
+    """A header to send.  Several values are separated by commas. name, value: of the header."""
 
     name: HeaderName
     value: str
 
 
 class HeaderModifier(Model):
-    """Changes of headers: set, add or remove."""
+    """Changes of headers: set, add or remove. remove: names of headers."""
 
     set: Annotated[tuple[HeaderKeyValue, ...], Meta(max_length=16)] | None = None
     add: Annotated[tuple[HeaderKeyValue, ...], Meta(max_length=16)] | None = None
@@ -68,7 +77,7 @@ class HeaderModifier(Model):
 
 
 class HeaderMatch(Model, kw_only=True):
-    """A condition on a header."""
+    """A condition on a header. type: how it is compared. name, value: of the header."""
 
     type: Literal["Exact", "Present", "RegularExpression", "Absent", "Prefix"] = default("Exact")
     name: HeaderName
@@ -76,14 +85,17 @@ class HeaderMatch(Model, kw_only=True):
 
 
 class SpiffeIDMatch(Model):
-    """Matches the identity of the client."""
+    """Matches the identity of the client.
+
+    type: how it is compared. value: such as `spiffe://default/web`.
+    """
 
     type: Literal["Exact", "Prefix"]
     value: str
 
 
 class SNIMatch(Model):
-    """Matches the server name that the client requested."""
+    """Matches the server name that the client requested. type: how it is compared. value: the name."""
 
     type: Literal["Exact"]
     value: str
@@ -97,14 +109,14 @@ class Match(Model):
 
 
 class BackendResourceRef(Model):
-    """Names a MeshOpenTelemetryBackend by its labels."""
+    """Names a MeshOpenTelemetryBackend by its labels. kind, labels: of the resource."""
 
     kind: Literal["MeshOpenTelemetryBackend"]
     labels: Labels | None = None
 
 
 class OpenTelemetry(Model):
-    """An OpenTelemetry collector: an address, or a backend resource."""
+    """An OpenTelemetry collector: an address, or a backend resource. endpoint: the address."""
 
     endpoint: str = default("")
     backend_ref: BackendResourceRef | None = None

@@ -8,7 +8,10 @@ from mesh.kinds.base import Kds, Kind, Model, StringInt, UInt32
 
 
 class Zone(Model):
-    """A zone. While it is disabled, other zones do not receive its services."""
+    """A zone. While it is disabled, other zones do not receive its services.
+
+    enabled: whether it is offered to them.
+    """
 
     enabled: bool | None = None
 

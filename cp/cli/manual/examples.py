@@ -60,6 +60,7 @@ revoke dataplane-token --name web-1  # all that were issued for a proxy so far
 encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at rest
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have
+mesh rotate-ca --mesh shop  # replace its CA without a failed request
 config control-planes add --name prod --address http://cp-1:5681 --address http://cp-2:5681  # name each replica
 config control-planes switch --name prod  # for all further commands
 completion bash > /etc/bash_completion.d/raftmesh  # for all users

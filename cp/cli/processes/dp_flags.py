@@ -225,7 +225,11 @@ def _add_service_flags(parser: argparse.ArgumentParser) -> None:
         default=env("DATAPLANE_RUNTIME_METRICS_CERT_PATH"),
         help="for scrapes with TLS",
     )
-    add("--metrics-key-path", default=env("DATAPLANE_RUNTIME_METRICS_KEY_PATH"))
+    add(
+        "--metrics-key-path",
+        default=env("DATAPLANE_RUNTIME_METRICS_KEY_PATH"),
+        help="the key of --metrics-cert-path",
+    )
     add(
         "--spire-socket",
         default=env("DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH"),

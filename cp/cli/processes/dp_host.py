@@ -54,7 +54,7 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
         help="this host's address for other proxies (default: found)",
     )
     add.add_argument("--exclude-inbound-ports", default="", help="besides 22, such as 9100,9182")
-    add.add_argument("--exclude-outbound-ports", default="")
+    add.add_argument("--exclude-outbound-ports", default="", help="not redirected, such as 5432")
     add.add_argument("--no-cache", action="store_true", help="keep no configuration or certificate on disk")
     add.set_defaults(handler=_install)
     gone = actions.add_parser("uninstall", help="remove what `raftmesh dp install` has installed")

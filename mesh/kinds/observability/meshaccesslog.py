@@ -22,14 +22,18 @@ NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
 class JsonValue(Model):
-    """One field of a JSON log line."""
+    """One field of a JSON log line. key: its name. value: text with variables such as `%START_TIME%`."""
 
     key: str
     value: str
 
 
 class Format(Model):
-    """The format of a log line; `type` determines which field is used."""
+    """The format of a log line; `type` determines which field is used.
+
+    type: text or JSON. plain: text with variables such as `%START_TIME%`. omitEmptyValues: instead of writing `-`
+    or null.
+    """
 
     type: Literal["Plain", "Json"]
     plain: str | None = None
@@ -38,28 +42,28 @@ class Format(Model):
 
 
 class FileBackend(Model, kw_only=True):
-    """A file on the proxy's machine."""
+    """A file on the proxy's machine. path: such as `/dev/stdout`."""
 
     format: Format | None = None
     path: NonEmpty
 
 
 class TcpBackend(Model, kw_only=True):
-    """A log collector that is reached over TCP."""
+    """A log collector that is reached over TCP. address: `HOST:PORT`."""
 
     format: Format | None = None
     address: NonEmpty
 
 
 class Attribute(Model):
-    """An attribute of log records."""
+    """An attribute of log records. key: its name. value: text with variables such as `%START_TIME%`."""
 
     key: Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9]|[._][a-z0-9])*$")]
     value: str
 
 
 class OpenTelemetryBackend(Model):
-    """An OpenTelemetry collector."""
+    """An OpenTelemetry collector. body: of each record. endpoint: its address, instead of `backendRef`."""
 
     attributes: tuple[Attribute, ...] | None = None
     body: Any = None
@@ -68,7 +72,7 @@ class OpenTelemetryBackend(Model):
 
 
 class Backend(Model):
-    """One destination of logs; `type` determines which field is used."""
+    """One destination of logs; `type` determines which field is used. type: the field that applies."""
 
     type: Literal["Tcp", "File", "OpenTelemetry"]
     tcp: TcpBackend | None = None

@@ -19,14 +19,17 @@ from mesh.resource import Resource
 
 
 class Selector(Model):
-    """Selects metrics by their name."""
+    """Selects metrics by their name.
+
+    type: how it is compared. match: a name, a part of it, or an expression.
+    """
 
     type: Literal["Prefix", "Regex", "Exact", "Contains"]
     match: str
 
 
 class Profile(Model):
-    """A predefined selection of Envoy's metrics."""
+    """A predefined selection of Envoy's metrics. name: which one."""
 
     name: Literal["All", "Basic", "None"]
 
@@ -40,14 +43,17 @@ class Profiles(Model):
 
 
 class Sidecar(Model):
-    """Metrics of Envoy."""
+    """Metrics of Envoy. includeUnused: also those that have never changed."""
 
     profiles: Profiles | None = None
     include_unused: bool | None = None
 
 
 class Application(Model, kw_only=True):
-    """Metrics of an application."""
+    """Metrics of an application.
+
+    name: of the application. path, address, port: where the runner scrapes it.
+    """
 
     name: str | None = None
     path: str = default("/metrics")
@@ -56,13 +62,16 @@ class Application(Model, kw_only=True):
 
 
 class Tls(Model):
-    """How the metrics endpoint is protected."""
+    """How the metrics endpoint is protected. mode: whose certificate it has, if any."""
 
     mode: Literal["Disabled", "ProvidedTLS", "ActiveMTLSBackend"] = default("Disabled")
 
 
 class Prometheus(Model):
-    """An endpoint that Prometheus scrapes."""
+    """An endpoint that Prometheus scrapes.
+
+    clientId: only the Prometheus with this id discovers it. port, path: where the proxy publishes.
+    """
 
     client_id: str | None = None
     port: Int32 = default(5670)
@@ -71,7 +80,10 @@ class Prometheus(Model):
 
 
 class OpenTelemetryBackend(Model):
-    """A collector to which metrics are pushed."""
+    """A collector to which metrics are pushed.
+
+    endpoint: its address, instead of `backendRef`. refreshInterval: between two pushes.
+    """
 
     endpoint: str = default("")
     backend_ref: BackendResourceRef | None = None
@@ -79,7 +91,7 @@ class OpenTelemetryBackend(Model):
 
 
 class Backend(Model):
-    """One destination of metrics; `type` determines which field is used."""
+    """One destination of metrics; `type` determines which field is used. type: the field that applies."""
 
     type: Literal["Prometheus", "OpenTelemetry"]
     prometheus: Prometheus | None = None

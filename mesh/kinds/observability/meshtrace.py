@@ -18,7 +18,11 @@ from mesh.resource import Resource
 
 
 class Zipkin(Model):
-    """A Zipkin collector."""
+    """A Zipkin collector.
+
+    url: to which spans are sent. traceId128bit: instead of 64 bits. apiVersion: the encoding. sharedSpanContext:
+    client and server use the same span id.
+    """
 
     url: str
     trace_id128bit: bool = msgspec.field(default_factory=lambda: False, name="traceId128bit")
@@ -27,14 +31,17 @@ class Zipkin(Model):
 
 
 class Datadog(Model):
-    """A Datadog agent."""
+    """A Datadog agent.
+
+    url: to which spans are sent. splitService: a service name for each direction and destination.
+    """
 
     url: str
     split_service: bool = default(False)
 
 
 class Backend(Model):
-    """The destination of spans; `type` determines which field is used."""
+    """The destination of spans; `type` determines which field is used. type: the field that applies."""
 
     type: Literal["Zipkin", "Datadog", "OpenTelemetry"]
     zipkin: Zipkin | None = None
@@ -43,7 +50,10 @@ class Backend(Model):
 
 
 class Sampling(Model):
-    """Percentages of traced requests: overall, client-sampled, and random."""
+    """Percentages of traced requests: overall, client-sampled, and random.
+
+    overall: a limit after the other two. client: of those with `x-client-trace-id`. random: of all others.
+    """
 
     overall: IntOrString | None = None
     client: IntOrString | None = None
@@ -51,14 +61,14 @@ class Sampling(Model):
 
 
 class HeaderTag(Model):
-    """A tag whose value comes from a header."""
+    """A tag whose value comes from a header. name: of the header. default: if it is absent."""
 
     name: str
     default: str | None = None
 
 
 class Tag(Model):
-    """A tag that is added to spans."""
+    """A tag that is added to spans. name: of the tag. literal: a fixed value."""
 
     name: str
     literal: str | None = None

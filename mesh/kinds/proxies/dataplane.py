@@ -19,18 +19,24 @@ _ANY = "*"
 
 
 class MetricsBackend(Model):
+    """Overrides the metrics of the Mesh for this proxy. name, type: of the backend. conf: its settings."""
+
     name: str = ""
     type: str = ""
     conf: dict[str, Any] | None = None
 
 
 class ProbeEndpoint(Model):
+    """One probe. inboundPort, inboundPath: where the application answers it. path: where the proxy offers it."""
+
     inbound_port: UInt32 = 0
     inbound_path: str = ""
     path: str = ""
 
 
 class Probes(Model):
+    """Health checks of the application that need no mTLS. port: where the proxy offers them."""
+
     port: UInt32 = 0
     endpoints: tuple[ProbeEndpoint, ...] = ()
 

@@ -24,7 +24,11 @@ class Tcp(Model):
 
 
 class ServiceProbe(Model):
-    """How Envoy probes the application behind an inbound."""
+    """How Envoy probes the application behind an inbound.
+
+    interval: between two probes. timeout: of one. unhealthyThreshold: failures in a row that make it not ready.
+    healthyThreshold: successes in a row that make it ready.
+    """
 
     interval: Duration | None = None
     timeout: Duration | None = None
@@ -34,13 +38,18 @@ class ServiceProbe(Model):
 
 
 class Health(Model):
-    """Old form of an inbound's state."""
+    """Old form of an inbound's state. ready: whether it gets traffic."""
 
     ready: bool = False
 
 
 class Inbound(Model):
-    """A port on which the proxy receives traffic for the application."""
+    """A port on which the proxy receives traffic for the application.
+
+    port: at which other proxies reach it. servicePort: of the application, if it is another. serviceAddress: of the
+    application. address: instead of that of the proxy. tags: `kuma.io/service` names the service. state: only
+    `Ready` gets traffic. name: for `sectionName` and `targetPort`. protocol: of the application.
+    """
 
     port: UInt32 = 0
     service_port: UInt32 = 0
@@ -69,6 +78,8 @@ class Inbound(Model):
 
 
 class BackendRef(Model):
+    """The destination. kind, name: of its resource. port: one of its ports. labels: instead of `name`."""
+
     kind: str = ""
     name: str = ""
     port: UInt32 = 0
@@ -76,7 +87,10 @@ class BackendRef(Model):
 
 
 class Outbound(Model):
-    """A local port that leads to a service, for proxies without transparent proxying."""
+    """A local port that leads to a service, for proxies without transparent proxying.
+
+    address, port: where the proxy listens for the application. tags: of the destination, instead of `backendRef`.
+    """
 
     address: str = ""
     port: UInt32 = 0
@@ -89,7 +103,10 @@ class Outbound(Model):
 
 
 class Gateway(Model):
-    """Makes the proxy a gateway of the mesh: `DELEGATED` to another product, or `BUILTIN`."""
+    """Makes the proxy a gateway of the mesh: `DELEGATED` to another product, or `BUILTIN`.
+
+    tags: by which it is selected; `kuma.io/service` is its name. type: whether Envoy itself accepts the clients.
+    """
 
     tags: Tags | None = None
     type: Literal["DELEGATED", "BUILTIN"] = "DELEGATED"
@@ -100,6 +117,9 @@ class Gateway(Model):
 
 
 class ReachableRef(Model):
+    """A destination that the proxy can call. kind, name, namespace: of its resource. port: only this one. labels:
+    instead of `name`."""
+
     kind: str = ""
     name: str = ""
     namespace: str = ""
@@ -112,6 +132,11 @@ class ReachableBackends(Model):
 
 
 class TransparentProxying(Model):
+    """For a host whose traffic is redirected. redirectPortInbound: gets incoming connections. redirectPortOutbound:
+    gets outgoing ones. directAccessServices: those whose instances are called by their own addresses.
+    reachableServices: configure only these, by `kuma.io/service`. ipFamilyMode: which versions of IP are
+    redirected."""
+
     redirect_port_inbound: UInt32 = 0
     redirect_port_outbound: UInt32 = 0
     direct_access_services: tuple[str, ...] = ()
@@ -121,7 +146,11 @@ class TransparentProxying(Model):
 
 
 class Listener(Model):
-    """Makes the proxy a zone proxy of its mesh: an ingress or an egress at this address."""
+    """Makes the proxy a zone proxy of its mesh: an ingress or an egress at this address.
+
+    type: which of the two. address, port: where it listens. name: for `sectionName`. state: only `Ready` gets
+    traffic.
+    """
 
     type: Literal["ZoneIngress", "ZoneEgress"] | None = None
     address: str = ""
@@ -131,6 +160,9 @@ class Listener(Model):
 
 
 class Networking(Model):
+    """Addresses and ports of the proxy. address: where it listens. advertisedAddress: where others reach it, if
+    that differs."""
+
     address: str = ""
     advertised_address: str = ""
     gateway: Gateway | None = None

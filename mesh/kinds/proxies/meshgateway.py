@@ -19,7 +19,7 @@ from mesh.resource import EXTERNAL_SERVICE_TAG, PROTOCOL_TAG, SERVICE_TAG, ZONE_
 
 
 class Selector(Model):
-    """Selects gateway Dataplanes by tags."""
+    """Selects gateway Dataplanes by tags. match: tags that the gateway must have."""
 
     match: Tags | None = None
 
@@ -29,17 +29,25 @@ class TlsOptions(Model):
 
 
 class Tls(Model):
+    """TLS of clients. mode: whether the gateway decrypts it."""
+
     mode: Literal["NONE", "TERMINATE", "PASSTHROUGH"] = "NONE"
     certificates: tuple[DataSource, ...] = ()
     options: TlsOptions | None = None
 
 
 class Resources(Model):
+    """connectionLimit: open connections of this port."""
+
     connection_limit: UInt32 = 0
 
 
 class Listener(Model):
-    """A port of the gateway, for one host name or for all."""
+    """A port of the gateway, for one host name or for all.
+
+    hostname: may begin with `*.`. port, protocol: that clients use. tags: by which policies select it. crossMesh:
+    accept only proxies of other meshes.
+    """
 
     hostname: str = ""
     port: UInt32 = 0
@@ -57,7 +65,7 @@ class Conf(Model):
 
 
 class MeshGateway(Model):
-    """The listeners of the selected gateway Dataplanes."""
+    """The listeners of the selected gateway Dataplanes. tags: of all listeners."""
 
     selectors: tuple[Selector, ...] = ()
     tags: Tags | None = None

@@ -17,7 +17,11 @@ from mesh.resource import Resource
 
 
 class JsonPatch(Model):
-    """One RFC 6902 operation (without `test`)."""
+    """One RFC 6902 operation (without `test`).
+
+    op: the operation. path: a JSON pointer to its target. value: to add or replace. from: a pointer to what is
+    moved or copied.
+    """
 
     op: Literal["add", "remove", "replace", "move", "copy"]
     path: str
@@ -26,14 +30,14 @@ class JsonPatch(Model):
 
 
 class ClusterMatch(Model):
-    """Selects clusters."""
+    """Selects clusters. origin: what it was derived for, such as `inbound`. name: in Envoy."""
 
     origin: str | None = None
     name: str | None = None
 
 
 class ClusterMod(Model, kw_only=True):
-    """Adds, removes or changes clusters."""
+    """Adds, removes or changes clusters. operation: what is done. value: Envoy's Cluster, as YAML."""
 
     match: ClusterMatch | None = None
     operation: Literal["Add", "Remove", "Patch"]
@@ -42,7 +46,10 @@ class ClusterMod(Model, kw_only=True):
 
 
 class ListenerMatch(Model):
-    """Selects listeners."""
+    """Selects listeners.
+
+    origin: what it was derived for, such as `inbound`. name: in Envoy. tags: in its metadata.
+    """
 
     origin: str | None = None
     name: str | None = None
@@ -50,7 +57,7 @@ class ListenerMatch(Model):
 
 
 class ListenerMod(Model, kw_only=True):
-    """Adds, removes or changes listeners."""
+    """Adds, removes or changes listeners. operation: what is done. value: Envoy's Listener, as YAML."""
 
     match: ListenerMatch | None = None
     operation: Literal["Add", "Remove", "Patch"]
@@ -59,7 +66,10 @@ class ListenerMod(Model, kw_only=True):
 
 
 class FilterMatch(Model):
-    """Selects filters, by their name and that of the listener."""
+    """Selects filters, by their name and that of the listener.
+
+    origin, listenerName, listenerTags: select the listener. name: of the filter.
+    """
 
     origin: str | None = None
     name: str | None = None
@@ -68,7 +78,7 @@ class FilterMatch(Model):
 
 
 class FilterMod(Model, kw_only=True):
-    """Adds, removes or changes filters."""
+    """Adds, removes or changes filters. operation: what is done. value: Envoy's filter, as YAML."""
 
     match: FilterMatch | None = None
     operation: Literal["Remove", "Patch", "AddFirst", "AddBefore", "AddAfter", "AddLast"]
@@ -77,7 +87,10 @@ class FilterMod(Model, kw_only=True):
 
 
 class VirtualHostMatch(Model):
-    """Selects virtual hosts."""
+    """Selects virtual hosts.
+
+    origin: what it was derived for, such as `inbound`. name, routeConfigurationName: in Envoy.
+    """
 
     origin: str | None = None
     name: str | None = None
@@ -85,7 +98,10 @@ class VirtualHostMatch(Model):
 
 
 class VirtualHostMod(Model):
-    """Adds, removes or changes virtual hosts."""
+    """Adds, removes or changes virtual hosts.
+
+    operation: what is done. value: Envoy's VirtualHost, as YAML.
+    """
 
     match: VirtualHostMatch
     operation: Literal["Add", "Remove", "Patch"]

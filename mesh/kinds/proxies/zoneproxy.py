@@ -12,7 +12,10 @@ from mesh.resource import SERVICE_TAG, Resource
 
 
 class IngressNetworking(Model):
-    """The address at which the ingress listens, and the one at which other zones reach it."""
+    """The address at which the ingress listens, and the one at which other zones reach it.
+
+    address, port: where it listens. advertisedAddress, advertisedPort: where other zones reach it.
+    """
 
     address: str = ""
     advertised_address: str = ""
@@ -22,7 +25,10 @@ class IngressNetworking(Model):
 
 
 class AvailableService(Model):
-    """A set of tags that proxies of the zone have, with their number."""
+    """A set of tags that proxies of the zone have, with their number.
+
+    tags, mesh: of the proxies. instances: their number.
+    """
 
     tags: Tags | None = None
     instances: UInt32 = 0
@@ -35,7 +41,7 @@ class AvailableService(Model):
 
 
 class ZoneIngress(Model):
-    """Accepts traffic from other zones. An empty `zone` means the local one."""
+    """Accepts traffic from other zones. An empty `zone` means the local one. zone: in which it runs."""
 
     zone: str = ""
     networking: IngressNetworking | None = None
@@ -49,13 +55,18 @@ class ZoneIngress(Model):
 
 
 class EgressNetworking(Model):
+    """address, port: where it listens."""
+
     address: str = ""
     port: UInt32 = 0
     admin: EnvoyAdmin | None = None
 
 
 class ZoneEgress(Model):
-    """Forwards traffic to other zones and external services. An empty `zone` means the local one."""
+    """Forwards traffic to other zones and external services. An empty `zone` means the local one.
+
+    zone: in which it runs.
+    """
 
     zone: str = ""
     networking: EgressNetworking | None = None

@@ -34,13 +34,16 @@ AccessKind = Literal[
 
 
 class TagMatch(Model):
-    """Required tags; `*` in a value matches any text."""
+    """Required tags; `*` in a value matches any text. match: their names and values."""
 
     match: Tags | None = None
 
 
 class RefMatch(Model):
-    """An allowed targetRef; absent fields match any value."""
+    """An allowed targetRef; absent fields match any value.
+
+    kind, name, namespace, labels, sectionName, tags: what the targetRef must have in this field.
+    """
 
     kind: RefKind
     name: str | None = None
@@ -57,7 +60,7 @@ class RefSection(Model):
 
 
 class TokenTag(Model):
-    """A tag to which the token must be limited."""
+    """A tag to which the token must be limited. name, value: of the tag."""
 
     name: str
     value: str
@@ -83,7 +86,11 @@ class Qualifier(Model):
 
 class Rule(Model):
     """Grants `access` to resources of `types` (empty: all) called `names` (empty: all), in `mesh`
-    (empty: anywhere, `*`: in any mesh), when one of the qualifiers is met."""
+    (empty: anywhere, `*`: in any mesh), when one of the qualifiers is met.
+
+    access: the allowed operations. types: kinds of resources. names: only resources with these names. mesh: only
+    those of this mesh.
+    """
 
     access: tuple[AccessKind, ...]
     types: tuple[str, ...] = ()
@@ -99,14 +106,14 @@ class AccessRole(Model):
 
 
 class Subject(Model):
-    """A user, or all members of a group."""
+    """A user, or all members of a group. type: which of the two. name: as in tokens."""
 
     type: Literal["User", "Group"]
     name: str
 
 
 class AccessRoleBinding(Model):
-    """Gives roles to users and groups."""
+    """Gives roles to users and groups. roles: names of AccessRoles."""
 
     subjects: tuple[Subject, ...] = ()
     roles: tuple[str, ...] = ()

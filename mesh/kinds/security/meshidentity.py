@@ -34,31 +34,39 @@ class IdentitySelector(Model):
 
 
 class SpiffeId(Model):
-    """Templates for the parts of the SPIFFE ID."""
+    """Templates for the parts of the SPIFFE ID. trustDomain: the part after `spiffe://`. path: the rest."""
 
     trust_domain: str | None = None
     path: str | None = None
 
 
 class EnvVar(Model):
+    """name: of a variable of the replicas."""
+
     name: str
 
 
 class File(Model):
+    """path: on the machines of the replicas."""
+
     path: str
 
 
 class InsecureInline(Model):
+    """value: the data as text."""
+
     value: KeyMaterial
 
 
 class SecretRef(Model):
+    """kind, name: of the Secret."""
+
     kind: Literal["Secret"]
     name: SecretName
 
 
 class SecureDataSource(Model):
-    """The source of a key or certificate."""
+    """The source of a key or certificate. type: the field that applies."""
 
     type: Literal["File", "Secret", "EnvVar", "InsecureInline"]
     file: File | None = None
@@ -73,15 +81,23 @@ class Ca(Model):
 
 
 class Autogenerate(Model):
+    """enabled: the control plane creates the authority."""
+
     enabled: bool | None = None
 
 
 class CertificateParameters(Model):
+    """expiry: the lifetime of a certificate."""
+
     expiry: Duration | None = None
 
 
 class Bundled(Model):
-    """The control plane itself issues certificates."""
+    """The control plane itself issues certificates.
+
+    meshTrustCreation: whether a MeshTrust for the authority is created. insecureAllowSelfSigned: accept a
+    self-signed authority.
+    """
 
     mesh_trust_creation: Literal["Enabled", "Disabled"] | None = None
     insecure_allow_self_signed: bool | None = None
@@ -91,6 +107,8 @@ class Bundled(Model):
 
 
 class SpireAgent(Model):
+    """timeout: for connections to the agent."""
+
     timeout: Duration | None = None
 
 
@@ -101,11 +119,15 @@ class Spire(Model):
 
 
 class ProviderExtension(Model):
+    """name: of the extension. config: its settings."""
+
     name: str
     config: FreeForm = None
 
 
 class Provider(Model):
+    """The issuer of certificates. type: the field that applies."""
+
     type: Literal["Bundled", "Spire", "Extension"]
     bundled: Bundled | None = None
     spire: Spire | None = None
@@ -128,22 +150,29 @@ class MeshIdentityStatus(Model):
 
 
 class Pem(Model):
+    """value: the certificates."""
+
     value: FreeText
 
 
 class CaBundle(Model):
+    """type: the field that applies."""
+
     type: Literal["Pem"]
     pem: Pem | None = None
 
 
 class Origin(Model):
-    """The resource from which this one was generated."""
+    """The resource from which this one was generated. kri: its identifier."""
 
     kri: str | None = None
 
 
 class MeshTrust(Model, kw_only=True):
-    """Certificates of the trusted authorities of one trust domain."""
+    """Certificates of the trusted authorities of one trust domain.
+
+    trustDomain: the part of SPIFFE IDs after `spiffe://`.
+    """
 
     origin: Origin | None = None
     trust_domain: Annotated[str, Meta(max_length=253)]

@@ -28,14 +28,17 @@ CIPHERS = (
 
 
 class TlsVersion(Model):
-    """The minimum and maximum protocol version."""
+    """The minimum and maximum protocol version. min: the oldest. max: the newest."""
 
     min: Version = default("TLSAuto")
     max: Version = default("TLSAuto")
 
 
 class PolicyConfig(Model):
-    """Mode, versions and ciphers."""
+    """Mode, versions and ciphers.
+
+    tlsCiphers: for TLS 1.2. mode: `Permissive` also accepts clients without TLS.
+    """
 
     tls_version: TlsVersion | None = None
     tls_ciphers: tuple[str, ...] | None = None

@@ -19,7 +19,10 @@ Action = Literal["Allow", "Deny", "AllowWithShadowDeny"]
 
 
 class PolicyConfig(Model):
-    """The action for the traffic of some clients."""
+    """The action for the traffic of some clients.
+
+    action: `AllowWithShadowDeny` allows, and counts what `Deny` would deny.
+    """
 
     action: Action | None = None
 

@@ -16,7 +16,7 @@ from mesh.resource import Resource
 
 
 class SecretSpec(Model):
-    """Opaque bytes, base64-encoded."""
+    """Opaque bytes, base64-encoded. data: the value."""
 
     data: KeyBytes = ""
 

@@ -21,7 +21,10 @@ class Selector(Model):
 
 
 class HostnameGenerator(Model, kw_only=True):
-    """Gives each selected destination the host name that results from its template."""
+    """Gives each selected destination the host name that results from its template.
+
+    template: such as `{{ .DisplayName }}.svc.mesh.local`.
+    """
 
     selector: Selector | None = None
     template: str

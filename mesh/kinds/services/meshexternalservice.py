@@ -21,7 +21,10 @@ TlsVersionName = Literal["TLSAuto", "TLS10", "TLS11", "TLS12", "TLS13"]
 
 
 class Match(Model, kw_only=True):
-    """The port and protocol under which the mesh reaches the service."""
+    """The port and protocol under which the mesh reaches the service.
+
+    type: how it gets its host name. port, protocol: that callers use.
+    """
 
     type: Literal["HostnameGenerator"] = default("HostnameGenerator")
     port: Port
@@ -29,7 +32,10 @@ class Match(Model, kw_only=True):
 
 
 class Endpoint(Model):
-    """One address of the service: an IP or a DNS name. Lower priorities are used first."""
+    """One address of the service: an IP or a DNS name. Lower priorities are used first.
+
+    address, port: where it listens. priority: lower numbers are used first.
+    """
 
     address: Annotated[str, Meta(min_length=1)]
     port: Port
@@ -37,20 +43,28 @@ class Endpoint(Model):
 
 
 class TlsVersion(Model):
+    """min: the oldest version of TLS. max: the newest."""
+
     min: TlsVersionName = default("TLSAuto")
     max: TlsVersionName = default("TLSAuto")
 
 
 class SubjectAltName(Model, kw_only=True):
+    """A name that the certificate must have. type: how it is compared. value: the name."""
+
     type: Literal["Exact", "Prefix"] = default("Exact")
     value: str
 
 
 class InsecureInline(Model):
+    """value: the data as text."""
+
     value: KeyMaterial
 
 
 class SecretRef(Model):
+    """name, kind: of the Secret."""
+
     name: SecretName
     kind: Literal["Secret"] = default("Secret")
 
@@ -59,6 +73,9 @@ class DataSource(Model):
     """The source of data: a Secret of the mesh, base64 or text.
 
     `type`, `insecureInline` and `secretRef` are the form of Kuma 3.0, the others that of 2.14.
+
+    secret: its name. inline: the data in base64. inlineString: the data as text. type: the field that applies, in
+    the form of Kuma 3.0.
     """
 
     secret: SecretName | None = None
@@ -78,7 +95,10 @@ class DataSource(Model):
 
 
 class Verification(Model):
-    """How the server's certificate is verified, and the client certificate that the proxy presents."""
+    """How the server's certificate is verified, and the client certificate that the proxy presents.
+
+    mode: which checks are skipped; `Secured` for none. serverName: sent as SNI.
+    """
 
     mode: Literal["SkipSAN", "SkipCA", "Secured", "SkipAll"] = default("Secured")
     server_name: str | None = None
@@ -89,7 +109,10 @@ class Verification(Model):
 
 
 class Tls(Model):
-    """TLS that the proxy originates."""
+    """TLS that the proxy originates.
+
+    enabled: whether it does. allowRenegotiation: if the server asks for it.
+    """
 
     enabled: bool = default(False)
     version: TlsVersion | None = None

@@ -17,11 +17,16 @@ from mesh.resource import Resource
 
 
 class DataplaneRef(Model):
+    """name: of a Dataplane."""
+
     name: str | None = None
 
 
 class Selector(Model):
-    """The proxies behind the service: by name, by labels, or by the tags of their inbounds."""
+    """The proxies behind the service: by name, by labels, or by the tags of their inbounds.
+
+    dataplaneTags: that inbounds must have.
+    """
 
     dataplane_tags: Tags | None = None
     dataplane_ref: DataplaneRef | None = None
@@ -32,6 +37,8 @@ class Port(Model, kw_only=True):
     """A port of the service. `targetPort` is a port or the name of an inbound; absent, it is `port`.
 
     An `appProtocol` that the proxies do not know, such as "https" or "kubernetes.io/ws", is proxied as TCP.
+
+    name: for `sectionName`. port, appProtocol: that callers use. targetPort: the number or name of the inbound.
     """
 
     name: str | None = None
@@ -50,12 +57,14 @@ class Port(Model, kw_only=True):
 
 
 class Identity(Model):
+    """What callers expect in its certificates. type: how `value` is read. value: a service, or a SPIFFE ID."""
+
     type: Literal["ServiceTag", "SpiffeID"]
     value: str
 
 
 class MeshService(Model):
-    """A destination: ports served by the proxies that it selects."""
+    """A destination: ports served by the proxies that it selects. state: whether it has a healthy proxy."""
 
     state: Literal["Available", "Unavailable"] = default("Unavailable")
     selector: Selector = msgspec.field(default_factory=Selector)
@@ -84,6 +93,8 @@ class MeshServiceStatus(Model):
 
 
 class MultiZonePort(Model, kw_only=True):
+    """A port of the service. name: for `sectionName`. port, appProtocol: that callers use."""
+
     name: str | None = None
     port: Int32
     app_protocol: str = default("tcp")

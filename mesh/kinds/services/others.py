@@ -28,20 +28,29 @@ class WorkloadStatus(Model):
 
 
 class MeshZoneAddress(Model):
-    """The address at which other zones reach this zone's services of the mesh."""
+    """The address at which other zones reach this zone's services of the mesh.
+
+    address, port: as other zones see them.
+    """
 
     address: Annotated[str, Meta(min_length=1)]
     port: Port
 
 
 class OtelEndpoint(Model):
+    """address, port: where the collector listens. path: a prefix, for HTTP."""
+
     address: str | None = None
     port: Int32 | None = None
     path: str | None = None
 
 
 class OtelEnv(Model):
-    """Whether the proxy's OTEL_* environment variables are used, and which settings take precedence."""
+    """Whether the proxy's OTEL_* environment variables are used, and which settings take precedence.
+
+    mode: whether they may or must be set. precedence: whether they or this resource win. allowSignalOverrides: also
+    use those for one signal.
+    """
 
     mode: Literal["Disabled", "Optional", "Required"] = default("Optional")
     precedence: Literal["ExplicitFirst", "EnvFirst"] = default("EnvFirst")
@@ -49,7 +58,7 @@ class OtelEnv(Model):
 
 
 class MeshOpenTelemetryBackend(Model):
-    """An OpenTelemetry collector that policies refer to."""
+    """An OpenTelemetry collector that policies refer to. protocol: the transport of OTLP."""
 
     endpoint: OtelEndpoint | None = None
     protocol: Literal["grpc", "http"] | None = None

@@ -14,7 +14,11 @@ from mesh.resource import Resource
 
 
 class ConnectionLimits(Model):
-    """Limits per destination."""
+    """Limits per destination.
+
+    maxConnections: open connections. maxConnectionPools: pools of connections. maxPendingRequests: requests that
+    wait for a connection. maxRetries: retries at the same time. maxRequests: requests at the same time.
+    """
 
     max_connections: Int32 | None = None
     max_connection_pools: Int32 | None = None
@@ -24,13 +28,17 @@ class ConnectionLimits(Model):
 
 
 class Consecutive(Model):
-    """Ejects an endpoint after this many consecutive failures."""
+    """Ejects an endpoint after this many consecutive failures. consecutive: their number."""
 
     consecutive: Int32 | None = None
 
 
 class SuccessRate(Model):
-    """Ejects endpoints whose success rate is far below the average."""
+    """Ejects endpoints whose success rate is far below the average.
+
+    minimumHosts: endpoints with enough requests that are needed. requestVolume: requests per interval that are
+    enough. standardDeviationFactor: how many standard deviations below the mean.
+    """
 
     minimum_hosts: Int32 | None = None
     request_volume: Int32 | None = None
@@ -38,7 +46,11 @@ class SuccessRate(Model):
 
 
 class FailurePercentage(Model):
-    """Ejects endpoints with too large a share of failed requests."""
+    """Ejects endpoints with too large a share of failed requests.
+
+    minimumHosts: endpoints with enough requests that are needed. requestVolume: requests per interval that are
+    enough. threshold: the share, in percent.
+    """
 
     minimum_hosts: Int32 | None = None
     request_volume: Int32 | None = None
@@ -56,7 +68,12 @@ class Detectors(Model):
 
 
 class OutlierDetection(Model):
-    """When endpoints are ejected, and for how long."""
+    """When endpoints are ejected, and for how long.
+
+    disabled: eject none. interval: between two evaluations. baseEjectionTime: multiplied by the number of
+    ejections. maxEjectionPercent: of all endpoints. splitExternalAndLocalErrors: count failed connections apart
+    from error responses. healthyPanicThreshold: if fewer percent are healthy, all get traffic.
+    """
 
     disabled: bool | None = None
     interval: Duration | None = None

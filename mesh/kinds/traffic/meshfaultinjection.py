@@ -17,21 +17,24 @@ from mesh.resource import Resource
 
 
 class Abort(Model):
-    """Responds with a status instead of the service."""
+    """Responds with a status instead of the service. httpStatus: the status. percentage: of the requests."""
 
     http_status: Int32
     percentage: IntOrString
 
 
 class Delay(Model):
-    """Delays requests."""
+    """Delays requests. value: for how long. percentage: of the requests."""
 
     value: Duration
     percentage: IntOrString
 
 
 class ResponseBandwidth(Model):
-    """Limits the bandwidth of responses, e.g. to "50Mbps"."""
+    """Limits the bandwidth of responses, e.g. to "50Mbps".
+
+    limit: the bandwidth. percentage: of the responses.
+    """
 
     limit: str
     percentage: IntOrString

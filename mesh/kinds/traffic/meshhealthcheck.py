@@ -18,7 +18,10 @@ from mesh.resource import Resource
 
 
 class Tcp(Model):
-    """Opens a connection; optionally sends and expects bytes (base64)."""
+    """Opens a connection; optionally sends and expects bytes (base64).
+
+    disabled: do not use this probe. send: bytes in base64. receive: blocks in base64 that the answer must contain.
+    """
 
     disabled: bool | None = None
     send: str | None = None
@@ -33,7 +36,10 @@ class HeadersToAdd(Model):
 
 
 class Http(Model):
-    """Sends a request."""
+    """Sends a request.
+
+    disabled: do not use this probe. path: of the request. expectedStatuses: those that count as healthy.
+    """
 
     disabled: bool | None = None
     path: str | None = None
@@ -42,7 +48,10 @@ class Http(Model):
 
 
 class Grpc(Model):
-    """Calls the gRPC health service."""
+    """Calls the gRPC health service.
+
+    disabled: do not use this probe. serviceName: about which it asks. authority: the header `:authority`.
+    """
 
     disabled: bool | None = None
     service_name: str | None = None
@@ -50,7 +59,16 @@ class Grpc(Model):
 
 
 class PolicyConfig(Model):
-    """The probes, and how their results are interpreted."""
+    """The probes, and how their results are interpreted.
+
+    interval: between two probes. timeout: of one. unhealthyThreshold: failures in a row that make an endpoint
+    unhealthy. healthyThreshold: successes in a row that make it healthy. initialJitter: the longest random delay of
+    the first probe. intervalJitter: that of the others. intervalJitterPercent: the same, as a share of `interval`.
+    healthyPanicThreshold: if fewer percent are healthy, all get traffic. failTrafficOnPanic: fail all requests
+    instead. eventLogPath: a file for changes of health. alwaysLogHealthCheckFailures: log each failure there.
+    noTrafficInterval: between two probes of a destination that was never called. reuseConnection: keep it open
+    between probes.
+    """
 
     interval: Duration | None = None
     timeout: Duration | None = None

@@ -27,14 +27,14 @@ Hostname = Annotated[
 
 
 class PathMatch(Model):
-    """A condition on the path."""
+    """A condition on the path. value: a path, or an expression. type: how it is compared."""
 
     value: NonEmpty
     type: Literal["Exact", "PathPrefix", "RegularExpression"]
 
 
 class QueryParamsMatch(Model):
-    """A condition on one query parameter."""
+    """A condition on one query parameter. type: how it is compared. name, value: of the parameter."""
 
     type: Literal["Exact", "RegularExpression"]
     name: NonEmpty
@@ -42,7 +42,7 @@ class QueryParamsMatch(Model):
 
 
 class HttpMatch(Model):
-    """A condition on requests; all given fields must match."""
+    """A condition on requests; all given fields must match. method: of the request."""
 
     path: PathMatch | None = None
     method: Literal["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"] | None = (
@@ -53,7 +53,11 @@ class HttpMatch(Model):
 
 
 class PathRewrite(Model):
-    """How a path is rewritten."""
+    """How a path is rewritten.
+
+    type: the field that applies. replaceFullPath: the new path. replacePrefixMatch: replaces the prefix that
+    matched.
+    """
 
     type: Literal["ReplaceFullPath", "ReplacePrefixMatch"]
     replace_full_path: str | None = None
@@ -61,7 +65,7 @@ class PathRewrite(Model):
 
 
 class RequestRedirect(Model):
-    """Responds with a redirect."""
+    """Responds with a redirect. scheme, hostname, port: of the new location. statusCode: of the response."""
 
     scheme: Literal["http", "https"] | None = None
     hostname: Hostname | None = None
@@ -71,7 +75,10 @@ class RequestRedirect(Model):
 
 
 class URLRewrite(Model):
-    """Rewrites host and path before the request is forwarded."""
+    """Rewrites host and path before the request is forwarded.
+
+    hostname: the new header Host. hostToBackendHostname: take that of the endpoint instead.
+    """
 
     hostname: Hostname | None = None
     path: PathRewrite | None = None
@@ -79,14 +86,17 @@ class URLRewrite(Model):
 
 
 class RequestMirror(Model, kw_only=True):
-    """Sends a copy of a percentage of the requests to another destination."""
+    """Sends a copy of a percentage of the requests to another destination. percentage: of the requests."""
 
     percentage: int | str | None = None
     backend_ref: BackendRef
 
 
 class Filter(Model):
-    """One modification of requests or responses; `type` determines which field is set."""
+    """One modification of requests or responses; `type` determines which field is set.
+
+    type: the field that applies.
+    """
 
     type: Literal[
         "RequestHeaderModifier", "ResponseHeaderModifier", "RequestRedirect", "URLRewrite", "RequestMirror"
@@ -120,7 +130,7 @@ class PolicyConfig(Model):
 
 
 class To(Model, kw_only=True):
-    """Routes of one destination."""
+    """Routes of one destination. hostnames: of a gateway, only these."""
 
     hostnames: tuple[str, ...] | None = None
     target_ref: TargetRef

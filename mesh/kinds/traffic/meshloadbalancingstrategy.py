@@ -20,13 +20,16 @@ NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
 class Named(Model):
-    """A header or query parameter."""
+    """A header or query parameter. name: its name."""
 
     name: NonEmpty
 
 
 class Cookie(Model):
-    """A cookie; it is created if it is absent and has a TTL."""
+    """A cookie; it is created if it is absent and has a TTL.
+
+    name: its name. ttl, path: of one that is created.
+    """
 
     name: NonEmpty
     ttl: Duration | None = None
@@ -34,19 +37,22 @@ class Cookie(Model):
 
 
 class Connection(Model):
-    """The connection's source address."""
+    """The connection's source address. sourceIP: whether it is hashed."""
 
     source_ip: bool | None = msgspec.field(default=None, name="sourceIP")
 
 
 class FilterState(Model):
-    """A value that a filter has stored."""
+    """A value that a filter has stored. key: its name."""
 
     key: NonEmpty
 
 
 class HashPolicy(Model):
-    """The input of the hash; `type` determines which field is used."""
+    """The input of the hash; `type` determines which field is used.
+
+    type: the field that applies. terminal: if this one gives a hash, skip the following ones.
+    """
 
     type: Literal["Header", "Cookie", "Connection", "SourceIP", "QueryParameter", "FilterState"]
     terminal: bool | None = None
@@ -66,14 +72,21 @@ class Random(Model):
 
 
 class LeastRequest(Model):
-    """Selects the endpoint with the fewest requests among some random ones."""
+    """Selects the endpoint with the fewest requests among some random ones.
+
+    choiceCount: how many random endpoints are compared. activeRequestBias: how much open requests lower a weight.
+    """
 
     choice_count: Annotated[int, Meta(ge=2, le=2**31 - 1)] | None = None
     active_request_bias: IntOrString | None = None
 
 
 class RingHash(Model):
-    """Consistent hashing on a ring."""
+    """Consistent hashing on a ring.
+
+    hashFunction: places endpoints on the ring. minRingSize, maxRingSize: in entries; more spread the load more
+    evenly.
+    """
 
     hash_function: Literal["XXHash", "MurmurHash2"] | None = None
     min_ring_size: Annotated[int, Meta(ge=1, le=8_000_000)] | None = None
@@ -82,14 +95,14 @@ class RingHash(Model):
 
 
 class Maglev(Model):
-    """Consistent hashing by Google's Maglev; the table size must be prime."""
+    """Consistent hashing by Google's Maglev; the table size must be prime. tableSize: in entries."""
 
     table_size: Annotated[int, Meta(ge=1, le=5_000_011)] | None = None
     hash_policies: tuple[HashPolicy, ...] | None = None
 
 
 class LoadBalancer(Model):
-    """The algorithm; `type` determines which field is used."""
+    """The algorithm; `type` determines which field is used. type: its name."""
 
     type: Literal["RoundRobin", "LeastRequest", "RingHash", "Random", "Maglev"]
     round_robin: RoundRobin | None = None
@@ -100,7 +113,10 @@ class LoadBalancer(Model):
 
 
 class AffinityTag(Model):
-    """Prefers endpoints that have the client's value of this tag, by weight."""
+    """Prefers endpoints that have the client's value of this tag, by weight.
+
+    key: the name of the tag. weight: the share of these endpoints.
+    """
 
     key: str
     weight: Count | None = None
@@ -113,13 +129,13 @@ class LocalZone(Model):
 
 
 class FromZone(Model):
-    """The zones to whose clients a rule applies."""
+    """The zones to whose clients a rule applies. zones: their names."""
 
     zones: tuple[str, ...]
 
 
 class ToZone(Model):
-    """The zones to which traffic fails over."""
+    """The zones to which traffic fails over. type: how `zones` is read. zones: their names."""
 
     type: Literal["None", "Only", "Any", "AnyExcept"]
     zones: tuple[str, ...] | None = None
@@ -133,7 +149,7 @@ class Failover(Model, kw_only=True):
 
 
 class FailoverThreshold(Model):
-    """The percentage of healthy endpoints below which traffic fails over."""
+    """The percentage of healthy endpoints below which traffic fails over. percentage: from 0 to 100."""
 
     percentage: IntOrString
 
@@ -146,7 +162,7 @@ class CrossZone(Model):
 
 
 class LocalityAwareness(Model):
-    """Whether endpoints in the client's locality are preferred."""
+    """Whether endpoints in the client's locality are preferred. disabled: treat all zones alike."""
 
     disabled: bool | None = None
     local_zone: LocalZone | None = None

@@ -18,7 +18,10 @@ from mesh.resource import Resource
 
 
 class PassthroughMatch(Model):
-    """A destination outside the mesh."""
+    """A destination outside the mesh.
+
+    type: how `value` is read. value: a domain, an address, or a network. port, protocol: that callers use.
+    """
 
     type: Literal["Domain", "IP", "CIDR"]
     value: str
@@ -27,7 +30,7 @@ class PassthroughMatch(Model):
 
 
 class PolicyConfig(Model):
-    """The allowed traffic: all, what matches, or none."""
+    """The allowed traffic: all, what matches, or none. passthroughMode: which of the three."""
 
     passthrough_mode: Literal["All", "Matched", "None"] | None = None
     append_match: tuple[PassthroughMatch, ...] | None = None

@@ -18,21 +18,21 @@ from mesh.resource import Resource
 
 
 class Rate(Model):
-    """A number per interval."""
+    """A number per interval. num: how many each proxy allows. interval: in which time."""
 
     num: Count
     interval: Duration
 
 
 class OnRateLimit(Model):
-    """The response to requests over the limit."""
+    """The response to requests over the limit. status: instead of 429."""
 
     status: Count | None = None
     headers: HeadersToAdd | None = None
 
 
 class Http(Model):
-    """Limit of HTTP requests."""
+    """Limit of HTTP requests. disabled: no limit."""
 
     disabled: bool | None = None
     request_rate: Rate | None = None
@@ -40,7 +40,7 @@ class Http(Model):
 
 
 class Tcp(Model):
-    """Limit of connections."""
+    """Limit of connections. disabled: no limit."""
 
     disabled: bool | None = None
     connection_rate: Rate | None = None

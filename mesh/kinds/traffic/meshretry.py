@@ -21,28 +21,38 @@ GrpcStatus = Literal["Canceled", "DeadlineExceeded", "Internal", "ResourceExhaus
 
 
 class BackOff(Model):
-    """The pause between attempts; it doubles up to the maximum."""
+    """The pause between attempts; it doubles up to the maximum.
+
+    baseInterval: at first. maxInterval: the maximum.
+    """
 
     base_interval: Duration | None = None
     max_interval: Duration | None = None
 
 
 class ResetHeader(Model):
-    """A response header that contains the time until the next attempt."""
+    """A response header that contains the time until the next attempt.
+
+    name: of the header. format: of its value.
+    """
 
     name: HeaderName
     format: Literal["Seconds", "UnixTimestamp"]
 
 
 class RateLimitedBackOff(Model):
-    """The pause after the server has signalled a rate limit."""
+    """The pause after the server has signalled a rate limit. maxInterval: the longest that is accepted."""
 
     reset_headers: tuple[ResetHeader, ...] | None = None
     max_interval: Duration | None = None
 
 
 class HostSelection(Model):
-    """The endpoints that the next attempt avoids."""
+    """The endpoints that the next attempt avoids.
+
+    predicate: which ones. tags: for `OmitHostsWithTags`. updateFrequency: for `OmitPreviousPriorities`, attempts
+    per priority.
+    """
 
     predicate: Literal["OmitPreviousHosts", "OmitHostsWithTags", "OmitPreviousPriorities"]
     tags: Tags | None = None
@@ -50,13 +60,17 @@ class HostSelection(Model):
 
 
 class Tcp(Model):
-    """Connections."""
+    """Connections. maxConnectAttempt: how often the proxy tries to connect."""
 
     max_connect_attempt: Count | None = None
 
 
 class Http(Model):
-    """HTTP requests."""
+    """HTTP requests.
+
+    numRetries: attempts after the first. perTryTimeout: of one attempt. retryOn: conditions such as `GatewayError`,
+    or statuses. hostSelectionMaxAttempts: how often another endpoint is drawn.
+    """
 
     num_retries: Count | None = None
     per_try_timeout: Duration | None = None
@@ -70,7 +84,10 @@ class Http(Model):
 
 
 class Grpc(Model):
-    """gRPC calls."""
+    """gRPC calls.
+
+    numRetries: attempts after the first. perTryTimeout: of one attempt. retryOn: statuses such as `Unavailable`.
+    """
 
     num_retries: Count | None = None
     per_try_timeout: Duration | None = None

@@ -14,7 +14,12 @@ from mesh.resource import Resource
 
 
 class Http(Model):
-    """Timeouts of HTTP requests, streams and their connections.  Zero disables one."""
+    """Timeouts of HTTP requests, streams and their connections.  Zero disables one.
+
+    requestTimeout: from the end of a request to the end of its response, with retries. streamIdleTimeout: of a
+    request without activity. maxStreamDuration: of a request in all. maxConnectionDuration: after which a
+    connection is drained. requestHeadersTimeout: to receive the headers.
+    """
 
     request_timeout: Duration | None = None
     stream_idle_timeout: Duration | None = None
@@ -24,7 +29,10 @@ class Http(Model):
 
 
 class PolicyConfig(Model):
-    """Timeouts of connections and of HTTP."""
+    """Timeouts of connections and of HTTP.
+
+    connectionTimeout: to open a connection. idleTimeout: of a connection without traffic.
+    """
 
     connection_timeout: Duration | None = None
     idle_timeout: Duration | None = None
