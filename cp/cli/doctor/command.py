@@ -107,7 +107,7 @@ def _of_cluster(args: argparse.Namespace) -> list[Finding]:
             found += answered[client].findings
         except CommandError as error:
             found.append(_unanswered(address, "replicas", error, "warning" if may_be_stopped else "error"))
-    if answered:
+    if answered and not may_be_stopped:
         found += replicas.compare(list(answered.values()))
     if answered and args.part is None:
         newest = max(answered, key=lambda each: answered[each].status["appliedIndex"])
@@ -140,4 +140,6 @@ def _of_file(path: Path) -> tuple[str, list[Finding]]:
         return "", [Finding(str(path), "settings", "error", each) for each in error.problems]
     found = [Finding(str(path), "settings", "warning", each) for each in loaded.warnings]
     found += (Finding(str(path), *each) for each in checks_of_settings(loaded.config, View.empty()))
-    return f"http://localhost:{loaded.config.api_server.http.port}", found
+    http = loaded.config.api_server.http
+    host = "localhost" if http.interface in ("", "0.0.0.0", "::") else http.interface
+    return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", found
