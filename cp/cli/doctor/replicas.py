@@ -77,7 +77,7 @@ def compare(replicas: Sequence[Replica]) -> Iterator[Finding]:
             remedy = "give all replicas the same value, and restart those that change"
             yield Finding(CLUSTER, "settings", "warning", f"{path} differs: {values}; {remedy}")
     newest = max(replicas, key=lambda each: each.status["appliedIndex"])
-    yield from _members(newest.status["members"], {each.id for each in replicas})
+    yield from _members(newest.status["members"], {each.status["id"] for each in replicas})
 
 
 def _differences(values: Sequence[tuple[str, object]]) -> str:

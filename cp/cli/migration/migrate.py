@@ -45,7 +45,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         "--settings",
         type=Path,
         metavar="FILE",
-        help="save the source's settings for `raftmesh cp run --config`",
+        help="save the source's settings for `raftmesh cp run --config FILE`",
     )
     takeover.add_flags(parser)
     add("--verbose", action="store_true", help="list every resource, unchanged ones included")

@@ -20,7 +20,7 @@ DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str
 _INLINE = re.compile(r"`(?:[\w.\"$/=-]+=\S+ )*(raftmesh [^`]+)`")
 _SUBSTITUTED = re.compile(r"^.*[<$]\((raftmesh [^)]+)\).*$")
 _BLOCK = re.compile(r"^(?: {4,}|```.*)")
-_ENDS = re.compile(r"\s(?:\||>>?|<|&&|\|\|)\s.*|;.*|\s#.*")
+_ENDS = re.compile(r"\s(?:\||>>?|<|&&|\|\|)\s.*|;.*|\s(?:#|<<).*")
 REQUIRED = "the following arguments are required"
 
 

@@ -19,7 +19,12 @@ def test_bounds_defaults_and_descriptions() -> None:
     schema = components()["MeshExternalService"]
     match = schema["properties"]["spec"]["properties"]["match"]
     assert match["required"] == ["port"]
-    assert match["properties"]["port"] == {"type": "integer", "minimum": 1, "maximum": 65535}
+    assert match["properties"]["port"] == {
+        "type": "integer",
+        "minimum": 1,
+        "maximum": 65535,
+        "description": "that callers use.",
+    }
     protocol = match["properties"]["protocol"]
     assert protocol == {"type": "string", "enum": ["grpc", "http", "http2", "tcp"], "default": "tcp"}
     assert schema["description"].startswith("A destination outside the mesh")

@@ -122,6 +122,7 @@ WEB = {
 async def test_a_proxy_that_does_not_run(api: Api, cli: Cli) -> None:
     found = await checks(cli, api, "dataplane", "web-1", status=1)
     assert "no such Dataplane" in found["connection", "error"]
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
     await api.put("/meshes/default/dataplanes/web-1", WEB)
     found = await checks(cli, api, "dataplane", "web-1", status=1)
     assert "has never connected; start" in found["connection", "error"]
@@ -138,6 +139,7 @@ async def test_an_outbound_that_leads_nowhere(api: Api, cli: Cli) -> None:
             await api.put("/meshes/default/meshservices/backend", service)
         return (await checks(cli, api, "dataplane", "web-1", status=1)).get(("outbound", "error"), "")
 
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
     await api.put("/meshes/default/dataplanes/web-1", WEB)
     assert "there is no MeshService backend" in await fault(None)
     assert "has no port 80, only 81" in await fault(81)

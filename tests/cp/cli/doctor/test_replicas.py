@@ -13,7 +13,7 @@ def member(name: str, role: str = "follower", wanted: str = "") -> dict[str, Any
 
 def cluster(*members: dict[str, Any]) -> list[Replica]:
     status = {"clusterId": "c", "appliedIndex": 1, "members": members}
-    return [Replica(each["id"], "1.0", status, {}) for each in members]
+    return [Replica(each["id"], "1.0", status | {"id": each["id"]}, {}) for each in members]
 
 
 def faults(*replicas: Replica) -> list[str]:
