@@ -95,7 +95,7 @@ class Endpoint:
             return Answer(200, write(_labelled(self.collected(), labels, self.version)), joining.TEXT)
         headers = {name: asked.headers[name] for name in _PASSED_ON if name in asked.headers}
         envoy, *others = self._fetched(f"&{query}" if query else "", self.aggregated, headers)
-        answers = [] if envoy is None else [joining.Answer(write(merged(parse(envoy.text))), joining.TEXT)]
+        answers = [] if envoy is None else [joining.Answer(write(merged(parse(envoy.body))), joining.TEXT)]
         answers += [
             joining.Answer(each.text, each.headers.get("Content-Type", ""))
             for each in others
@@ -111,10 +111,10 @@ class Endpoint:
         query = "" if sidecar.include_unused else "&usedonly"
         envoy, *others = self._fetched(query, wanted.applications or (), {})
         if envoy is not None:
-            yield from selected(parse(envoy.text), sidecar.profiles)
+            yield from selected(parse(envoy.body), sidecar.profiles)
         for each in others:
             if each is not None:
-                yield from parse(each.text)
+                yield from parse(each.body)
         yield from self.own()
 
     def _fetched(

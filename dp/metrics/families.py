@@ -5,6 +5,7 @@ Numbers are written as Kuma's runner writes them, so that scrapers see no differ
 
 from __future__ import annotations
 
+import io
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -27,7 +28,7 @@ _SUFFIXES: Final = {
     "gaugehistogram": ("_bucket", "_gsum", "_gcount"),
     "info": ("_info",),
 }
-_END: Final = "# EOF"
+_END: Final = b"# EOF"
 # Labels whose values are numbers, and written as such.
 _NUMBERS: Final = {"histogram": "le", "summary": "quantile"}
 # Types that only OpenMetrics has.
@@ -57,13 +58,15 @@ class Family:
         return sample == self.name or any(sample == self.name + end for end in _SUFFIXES.get(self.type, ()))
 
 
-def parse(text: str) -> Iterator[Family]:
+def parse(text: str | bytes) -> Iterator[Family]:
     """The families in a text, in its order. Lines that cannot be read are left out, as a scraper cannot use them.
 
     OpenMetrics, which ends with `# EOF`, becomes what the text format can express.
     """
-    families = _parse(text)
-    return _as_text_format(families) if text.rstrip().endswith(_END) else families
+    body = text.encode() if isinstance(text, str) else text
+    # One line at a time: in a large mesh, the text has megabytes.
+    families = _parse(line.rstrip(b"\r\n").decode(errors="replace") for line in io.BytesIO(body))
+    return _as_text_format(families) if body[-64:].rstrip().endswith(_END) else families
 
 
 def _as_text_format(families: Iterable[Family]) -> Iterator[Family]:
@@ -82,9 +85,9 @@ def _as_text_format(families: Iterable[Family]) -> Iterator[Family]:
         yield from own.values()
 
 
-def _parse(text: str) -> Iterator[Family]:
+def _parse(lines: Iterable[str]) -> Iterator[Family]:
     family: Family | None = None
-    for line in text.splitlines():
+    for line in lines:
         if line.startswith("#"):
             _, keyword, name, *rest = [*line.split(None, 3), "", "", ""][:4]
             if keyword not in ("TYPE", "HELP") or not name:

@@ -66,6 +66,19 @@ def converted(families: Iterable[Family], own: Scope, extra: Mapping[str, str]) 
     return {scope: list(metrics.values()) for scope, metrics in found.items()}
 
 
+def batches(families: Iterable[Family], samples: int) -> Iterator[list[Family]]:
+    """Whole families, in lists that end as soon as they have so many samples."""
+    batch, count = [], 0
+    for family in families:
+        batch.append(family)
+        count += len(family.samples)
+        if count >= samples:
+            yield batch
+            batch, count = [], 0
+    if batch:
+        yield batch
+
+
 def _by_scope(samples: Iterable[Sample], own: Scope) -> dict[Scope, list[Sample]]:
     found: dict[Scope, list[Sample]] = {}
     for sample in samples:

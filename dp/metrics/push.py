@@ -10,12 +10,12 @@ import contextlib
 import logging
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from dp.http.client import Address
 from dp.metrics.endpoint import Endpoint, Published
-from dp.metrics.open_telemetry import Scope, converted
+from dp.metrics.open_telemetry import Scope, batches, converted
 from dp.metrics.otlp import encoded
 from dp.otel.environment import resource_attributes
 from mesh.formats.durations import parse_s
@@ -24,6 +24,8 @@ log = logging.getLogger("raftmesh.dp")
 
 EXPORT_S: Final = 30.0
 LAST_EXPORT_S: Final = 1.0
+# Of one request: collectors take 4 MiB, and the runner holds only one in memory.
+SAMPLES: Final = 500
 INTERVAL_S: Final = 60.0
 
 
@@ -73,7 +75,9 @@ class Pushes:
 
         async def export(timeout_s: float) -> str:
             try:
-                await channel.call(METHODS["metrics"], await asyncio.to_thread(self._request), {}, timeout_s)
+                requests = self._requests()
+                while request := await asyncio.to_thread(next, requests, b""):
+                    await channel.call(METHODS["metrics"], request, {}, timeout_s)
             except RpcError as error:
                 return str(error)
             return ""
@@ -91,9 +95,10 @@ class Pushes:
                 await export(LAST_EXPORT_S)
                 raise
 
-    def _request(self) -> bytes:
-        """Takes as long as the slowest application."""
-        labels = self._endpoint.published.extra_labels
-        metrics = converted(self._endpoint.collected(), Scope("kuma", self._endpoint.version), labels)
-        service = labels.get("kuma.workload") or labels.get("service", "")
-        return encoded(metrics, time.time_ns(), resource_attributes(os.environ, service))
+    def _requests(self) -> Iterator[bytes]:
+        """The first takes as long as the slowest application."""
+        labels, scope = self._endpoint.published.extra_labels, Scope("kuma", self._endpoint.version)
+        resource = resource_attributes(os.environ, labels.get("kuma.workload") or labels.get("service", ""))
+        now_ns = time.time_ns()
+        for batch in batches(self._endpoint.collected(), SAMPLES):
+            yield encoded(converted(batch, scope, labels), now_ns, resource)

@@ -2,7 +2,8 @@
 
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
-from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope
+from dp.metrics.families import parse
+from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope, batches
 from dp.metrics.otlp import encoded
 
 
@@ -28,3 +29,8 @@ def test_each_type_of_metric() -> None:
     assert ExportMetricsServiceRequest.FromString(found) == ExportMetricsServiceRequest(
         resource_metrics=[{"resource": attributes, "scope_metrics": [group]}]
     )
+
+
+def test_many_metrics_are_pushed_in_several_requests() -> None:
+    families = parse('a 1\nb{n="1"} 1\nb{n="2"} 1\nc 1\n')
+    assert [[each.name for each in batch] for batch in batches(families, 2)] == [["a", "b"], ["c"]]
