@@ -237,6 +237,7 @@ async def test_proxies_restart_without_a_control_plane(cp: str, tmp_path: Path) 
         proxies = []
         for number, name in enumerate(("web", "backend"), 50):
             flags = ["--keep-envoy", "--cache-dir", str(tmp_path / name / "cache")]
+            flags += ["--cp-address", "https://127.0.0.1:1"]  # a replica that never returns
             made = await runner(
                 "raftmesh", name, number, plane, api, tmp_path, backends.port, is_3=False, calls="backend", flags=flags
             )  # fmt: skip
