@@ -120,7 +120,7 @@ async def until_refused(world: Linked) -> None:
 
     async def refused() -> bool:
         log = world.top.process.log_path.read_text()
-        return all(f"zone '{zone}': a control plane was refused" in log for zone in world.zones)
+        return all(f"zone '{zone}': a control plane at 127.0.0.1 was refused" in log for zone in world.zones)
 
     await until("Global refuses zones that it does not know", refused, STEP_S)
 
