@@ -65,7 +65,7 @@ def run(report: Report) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     with scratch_directory() as scratch, a_zone(Path(scratch), "zone", None) as zone:
-        took_s, cpu_s = uvloop.run(_rotated(zone, count, turns))
+        took_s, cpu_s = uvloop.run(_rotated(zone, count))
     base = count / rates["rsa"], "openssl ca for as many"
     report.figure(f"rotate-ca of {count} proxies", took_s, "s", *base)
     report.figure(f"rotate-ca of {count} proxies, CPU of the replica", cpu_s, "s", *base)
@@ -108,24 +108,20 @@ def _openssl(folder: Path, arguments: str) -> str:
     ).stdout
 
 
-async def _rotated(zone: ControlPlane, count: int, turns: int) -> tuple[float, float]:
-    """The median seconds that the command takes, and that the replica computes meanwhile."""
+async def _rotated(zone: ControlPlane, count: int) -> tuple[float, float]:
+    """The seconds that the command takes, and that the replica computes meanwhile."""
     mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
     zone.call("PUT", f"/meshes/{MESH}", {"type": "Mesh", "name": MESH, "mtls": mtls})
     secrets = naming.identity_secret_name(MESH, unified=False), naming.ca_secret_name(MESH, unified=False)
     proxies = [Proxy(zone, f"proxy-{number}", secrets) for number in range(count)]
     command = python("cp.cli", "mesh", "rotate-ca", "--yes", "--no-config", f"--cp-address={zone.api}")
-    took_s, cpu_s = [], []
     try:
         for start in range(0, count, CONNECTING_AT_ONCE):
             await asyncio.gather(*(each.connect() for each in proxies[start : start + CONNECTING_AT_ONCE]))
-        for _ in range(turns):
-            keys = [each.expect(b"PRIVATE KEY") for each in proxies]
-            began, used_s = time.perf_counter(), zone.cpu_s()
-            await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
-            took_s.append(time.perf_counter() - began)
-            cpu_s.append(zone.cpu_s() - used_s)
-            assert all(each.done() for each in keys), "a proxy got no new certificate"
+        keys = [each.expect(b"PRIVATE KEY") for each in proxies]
+        began, used_s = time.perf_counter(), zone.cpu_s()
+        await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+        assert all(each.done() for each in keys), "a proxy got no new certificate"
+        return time.perf_counter() - began, zone.cpu_s() - used_s
     finally:
         await asyncio.gather(*(each.close() for each in proxies))
-    return statistics.median(took_s), statistics.median(cpu_s)

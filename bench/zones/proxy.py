@@ -37,7 +37,7 @@ class Proxy:
         """Register the proxy and connect; returns once it has its first configuration."""
         path = f"/meshes/{MESH}/dataplanes/{self._name}"
         await asyncio.to_thread(self.zone.call, "PUT", path, dataplane(self._name))
-        tls = ssl.create_default_context()
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default one reads all authorities of the system
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
         tls.set_alpn_protocols(["h2"])
         reader, self._writer = await asyncio.open_connection(HOST, self.zone.ports["DP_SERVER"], ssl=tls)
