@@ -18,6 +18,8 @@ from cp.cli.terminal import is_terminal
 
 Json = Mapping[str, Any]
 REFRESH_S = 2.0
+# Long tables are refreshed less often: a thousand edges cost the control plane a tenth of a second.
+ROWS_PER_S = 1_000
 COLUMNS = ("MESH", "SOURCE", "DESTINATION", "ZONE", "RATE", "ERRORS", "LATENCY", "OPEN", "SEEN")
 _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
 
@@ -47,7 +49,7 @@ def handle(args: argparse.Namespace) -> int:
     try:
         while True:
             print(_CLEAR + screen(lines, *shutil.get_terminal_size()), end="", flush=True)
-            time.sleep(REFRESH_S)
+            time.sleep(max(REFRESH_S, len(lines) / ROWS_PER_S))
             try:
                 lines = lines_of(client.call("GET", "/traffic", params=params).body)
             except CommandError as error:
