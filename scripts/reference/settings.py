@@ -36,7 +36,7 @@ class Row(NamedTuple):
 def sections(info: mi.Type = mi.type_info(Config), path: str = "") -> Iterator[tuple[str, str, list[Row]]]:
     """(path, description, settings) of a section, and of all within it."""
     assert isinstance(info, mi.StructType)
-    said, rows, inner = meanings(info), [], []
+    said, rows, inner = meanings(info), [], list[tuple[str, str, list[Row]]]()
     for field in info.fields:
         name = f"{path}.{field.encode_name}".removeprefix(".")
         leaf = LEAVES.get(name)

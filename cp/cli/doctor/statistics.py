@@ -75,11 +75,12 @@ SYMPTOMS = (
         "calls of {} exceeded a limit",
         "add instances, or raise connectionLimits of the MeshCircuitBreaker",
     ),
+    # Not upstream_cx_protocol_error, which also grows when a changed cluster closes its idle connections of HTTP/2.
     Symptom(
         "protocol",
-        _CLUSTER + "upstream_cx_protocol_error",
-        "responses of {} were in another protocol",
-        "correct kuma.io/protocol of its inbound",
+        _CLUSTER + "upstream_rq_502",
+        "requests to {} got status 502",
+        "check that the application speaks the protocol that its inbound names",
     ),
     Symptom("destination", _CLUSTER + "upstream_rq_5xx", "requests to {} got status 5xx", _OTHER_SIDE),
     Symptom(
