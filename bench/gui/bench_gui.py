@@ -17,10 +17,16 @@ from bench.gui import chromium
 from bench.gui.large_mesh import LargeMesh, insight, large_mesh
 from bench.harness import Report
 
-EVENTS_PER_COMMIT = 5  # the history keeps 20,000 commits
+EVENTS_PER_COMMIT = 20
 PAUSE_S = 0.7  # between changes
 _PAINTED = """window.painted = async (selector, text = "") => {
-  while (!document.querySelector(selector)?.textContent.includes(text)) await new Promise(requestAnimationFrame);
+  const deadline = performance.now() + 20000;
+  while (!document.querySelector(selector)?.textContent.includes(text)) {
+    if (performance.now() > deadline) {
+      throw new Error(`no ${selector} ${text} in: ${document.body.innerText.slice(0, 500)}`);
+    }
+    await new Promise(requestAnimationFrame);
+  }
   await new Promise((done) => setTimeout(done));
   return performance.now();
 };

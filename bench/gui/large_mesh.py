@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import cycle, islice
 from typing import Any
 
@@ -20,12 +20,22 @@ from cp.reconciliation.provisioning import ACTOR
 from cp.settings.loader import load
 from cp.view.history import History
 from mesh.documents.codec import rfc3339
+from raftstore.port import Member, Status
 from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Txn
 
 PROXIES, SERVICES, EVENTS = 2_000, 200, 100_000
 _DAY_MS = 86_400_000
+_PEER = Member("cp-2", "", "observer", connected=True)
 Json = dict[str, Any]
+
+
+class _StoreWithPeer(MemoryStore):
+    """Names another replica as the holder of all streams. The worker would close streams that nobody holds."""
+
+    async def status(self) -> Status:
+        status = await super().status()
+        return replace(status, members=(*status.members, _PEER))
 
 
 def callees(number: int) -> list[str]:
@@ -51,7 +61,7 @@ def insight(number: int, rejection: str = "") -> Json:
     rejections = [{"type": "Listener", "name": "inbound", "message": rejection}] if rejection else []
     version = {"kumaDp": {"version": "2.14.3"}, "envoy": {"version": "1.40.2"}}
     stream = {
-        "id": "1",
+        "id": f"{_PEER.id}/0/1",
         "connectTime": rfc3339(now_ms),
         "version": version,
         "status": {"rejections": rejections},
@@ -94,7 +104,7 @@ class LargeMesh:
 @contextlib.asynccontextmanager
 async def large_mesh(events_per_commit: int) -> AsyncIterator[LargeMesh]:
     """The running worker. Fewer events per commit make a longer history, and take longer to write."""
-    store = MemoryStore()
+    store = _StoreWithPeer()
     mesh = LargeMesh(
         Worker(load(None, LOOPBACK | NO_KEYS | NO_DEFAULTS).config, store, generate=False), store
     )
