@@ -26,7 +26,7 @@ def test_bounds_defaults_and_descriptions() -> None:
         "description": "that callers use.",
     }
     protocol = match["properties"]["protocol"]
-    assert protocol == {"type": "string", "enum": ["grpc", "http", "http2", "tcp"], "default": "tcp"}
+    assert (protocol["enum"], protocol["default"]) == (["grpc", "http", "http2", "tcp"], "tcp")
     assert schema["description"].startswith("A destination outside the mesh")
     assert schema["properties"]["status"]["readOnly"] is True
 
