@@ -9,6 +9,8 @@ REQUEST_BYTES_MAX = 16 << 20
 # The same before a stream's token is known to be valid: to process a message takes a tenth of a second per MiB, in
 # which the event loop is blocked. A node with the largest Dataplane (1 MiB) fits.
 UNVERIFIED_REQUEST_BYTES_MAX = (1 << 20) + (256 << 10)
+# Streams without a valid token that have more than one frame buffered: 80 MiB for a server.
+UNVERIFIED_CALLS_MAX = 64
 
 # The metadata of a node, without the Dataplane in it, which is one string. Envoy's are a few KiB.
 NODE_METADATA_BYTES_MAX = 128 << 10

@@ -28,10 +28,7 @@ from xds.config_source import (
     WatchToken,
     unwatched,
 )
-from xds.limits import (
-    FIRST_REQUEST_TIMEOUT_S,
-    UNVERIFIED_REQUEST_BYTES_MAX,
-)
+from xds.limits import FIRST_REQUEST_TIMEOUT_S
 from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect
 from xds.protocol.session import Session
@@ -45,6 +42,7 @@ from xds.server.pacing import Pacer
 from xds.server.quota import Quota, too_many
 from xds.server.stream import Observer, Stream
 from xds.server.stream_admission import Gate
+from xds.server.unverified_calls import HasValidToken, UnverifiedCalls
 
 log = logging.getLogger(__name__)
 
@@ -56,8 +54,6 @@ HEALTH_METHOD = "StreamHealthCheck"
 LOAD_SERVICE = "envoy.service.load_stats.v3.LoadReportingService"
 LOAD_METHOD = "StreamLoadStats"
 STOPPING = "the control plane is stopping"
-
-HasValidToken = Callable[[Mapping[str, str]], bool]
 
 
 def _always(headers: Mapping[str, str]) -> bool:
@@ -103,7 +99,7 @@ class AdsServer:
             authentication or self._admission, first_request_timeout, loads, watch_token
         )
         self._authentication = authentication if authentication is not None else AdmitAll()
-        self._has_valid_token = has_valid_token
+        self._unverified = UnverifiedCalls(has_valid_token)
         self._quota = Quota()
         self._doubts = Doubts()
         self._observers = (_QuotaObserver(self._quota), *observers)
@@ -182,6 +178,7 @@ class AdsServer:
             stream.end("UNAVAILABLE", STOPPING)
 
     def _accept(self, path: str, call: Call) -> None:
+        call.on_buffered = self._unverified.check
         task = asyncio.get_running_loop().create_task(self._serve(path, call))
         self._calls.add(task)
         task.add_done_callback(self._calls.discard)
@@ -199,6 +196,8 @@ class AdsServer:
         except Exception:
             log.exception("stream from %s: %s failed", call.address, path)
             call.end("INTERNAL", "internal error; search the control plane's log")
+        finally:
+            self._unverified.forget(call)
 
     async def _discover(self, session: type[Session], call: Call) -> None:
         """Pass requests to a stream until one side ends it."""
@@ -206,7 +205,7 @@ class AdsServer:
             raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
         stream = self._open(session, call)
         try:
-            while _take(stream, await call.read(), self._has_valid_token):
+            while _take(stream, await call.read()):
                 pass
             await call.drain()
         finally:
@@ -253,16 +252,9 @@ class _QuotaObserver:
         return  # counted until its handler ends, which may wait for a client that does not read
 
 
-def _take(stream: Stream, message: bytes | None, has_valid_token: HasValidToken) -> bool:
+def _take(stream: Stream, message: bytes | None) -> bool:
     """Pass a request to the stream. Returns False if there is none, or that failed and the stream was ended."""
     if message is None:
-        return False
-    if (
-        len(message) > UNVERIFIED_REQUEST_BYTES_MAX
-        and not stream.admitted
-        and not has_valid_token(stream.headers)
-    ):
-        stream.end("UNAUTHENTICATED", "request: too long for a stream without a valid token")
         return False
     try:
         stream.on_message(message)

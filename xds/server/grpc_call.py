@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import struct
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Protocol
 from urllib.parse import quote
 
@@ -39,11 +39,13 @@ class Call:
     """A Transport (stream.py), and an asynchronous iterator of the requests. address: of the client, "" if unknown.
 
     It keeps no message that was read or sent. The client may send one window more than has been read.
+    on_buffered: called after each received frame, until the first response, which only an admitted client gets.
     """
 
     def __init__(self, connection: Connection, number: int, headers: Mapping[str, str], address: str) -> None:
         self.headers = headers
         self.address = address
+        self.on_buffered: Callable[[Call], None] | None = None
         self._connection = connection
         self._number = number
         self._received = bytearray()
@@ -52,6 +54,11 @@ class Call:
         self._readable: asyncio.Future[None] | None = None
         self._drained: asyncio.Future[None] | None = None
         self._has_responded = self._is_half_closed = self._is_closed = False
+
+    @property
+    def buffered_bytes(self) -> int:
+        """What was received, and not read yet."""
+        return len(self._received)
 
     # --- for the handler -----------------------------------------------------------------------
 
@@ -87,6 +94,7 @@ class Call:
 
     def send(self, data: bytes) -> None:
         """Write a response, or queue it while the client does not read. The caller limits how many are queued."""
+        self.on_buffered = None
         if not self._is_closed:
             # Only the first frame is copied: many calls may share a long message.
             first, whole = FRAME_BYTES - _PREFIX.size, memoryview(data)
@@ -129,6 +137,8 @@ class Call:
         """Accept the content of a frame."""
         self._received += data
         self._unacknowledged += window_bytes
+        if self.on_buffered is not None:
+            self.on_buffered(self)
         _wake(self._readable)
 
     def half_closed(self) -> None:

@@ -27,19 +27,20 @@ def virtual(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Non
 
 
 class Client(asyncio.Transport):
-    """The server's transport, and the client behind it, with one call."""
+    """The server's transport, and the client behind it, with one call unless it is given a server."""
 
-    def __init__(self) -> None:
+    def __init__(self, server: GrpcConnection | None = None) -> None:
         super().__init__()
         self.h2, self.closed, self.is_paused, self.unread = H2Connection(), False, False, 0
         self.events: list[Any] = []
         self.calls: list[Call] = []
-        self.server = GrpcConnection(lambda _, call: self.calls.append(call), lambda _: None)
+        self.server = server or GrpcConnection(lambda _, call: self.calls.append(call), lambda _: None)
         self.h2.initiate_connection()
-        self.h2.send_headers(1, [*HEADERS, ("authorization", "the-token")])
         self.server.connection_made(self)
-        self.flush()
-        self.call = self.calls[0]
+        if server is None:
+            self.h2.send_headers(1, [*HEADERS, ("authorization", "the-token")])
+            self.flush()
+            self.call = self.calls[0]
 
     def flush(self) -> None:
         if data := self.h2.data_to_send():
