@@ -28,10 +28,11 @@ from mesh.kinds.security.meshidentity import (
     bundled_of,
     creates_trust,
     generated_names,
+    origin_name,
     origin_of,
 )
 from mesh.kinds.security.secrets import in_use
-from mesh.naming import kri_of, parse_kri
+from mesh.naming import kri_of
 from mesh.proxies.identity import trust_domain
 from mesh.reader import Reader
 from mesh.resource import MANAGED_BY, Resource
@@ -152,7 +153,7 @@ def _left_over(reader: Reader, mesh: str, now_s: float) -> Iterator[Resource]:
     untrusted: set[str] = set()
     for trust in reader.list("MeshTrust", mesh):
         if origin_of(trust) and trust.origin != "global" and not reader.get("MeshIdentity", mesh, trust.name):
-            untrusted.update(generated_names(parse_kri(origin_of(trust)).name))
+            untrusted.update(generated_names(origin_name(trust)))
             yield trust
     for each in generated_secrets(reader, mesh):
         is_due = each.name in untrusted or now_s >= each.modified_ms / 1000 + UNUSED_KEY_S

@@ -9,9 +9,9 @@ from cp.cli.identity.steps import MeshState, zone_trusts
 from cp.controllers.generators.proxies import one_behind
 from cp.proxy_lifecycle.presence import is_open, newest
 from cp.write.lost_identities import some_of
-from mesh.kinds.security.meshidentity import origin_of
+from mesh.kinds.security.meshidentity import origin_name, origin_of
 from mesh.kinds.security.transition import Transition
-from mesh.naming import kri_of, parse_kri
+from mesh.naming import kri_of
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.proxies.identity import valid_id
 from mesh.resource import Resource
@@ -120,5 +120,5 @@ def _left_trusts(state: MeshState, transition: Transition) -> Iterator[str]:
     gone = {each["name"] for each in transition.old.identities}
     alive = {kri_of(each) for each in state.all("MeshIdentity")}
     for trust in state.all("MeshTrust"):
-        if (origin := origin_of(trust)) and origin not in alive and parse_kri(origin).name in gone:
+        if (origin := origin_of(trust)) and origin not in alive and origin_name(trust) in gone:
             yield f"zone {state.zone_of(trust)} has not deleted the old MeshTrust yet"

@@ -216,9 +216,21 @@ def authority_secrets(identity: Resource) -> tuple[str, str]:
     return certificate, key
 
 
+def uses_key_of_replicas(identity: Resource) -> bool:
+    """Whether the key of an identity's authority is in a file or variable, which belongs to no mesh."""
+    bundled = bundled_of(identity)
+    key = bundled.ca.private_key if bundled and bundled.ca else None
+    return key is not None and key.type in ("File", "EnvVar")
+
+
 def origin_of(trust: Resource) -> str:
     """The KRI of the MeshIdentity for which a zone wrote a MeshTrust; "" if a user did."""
     return (trust.status and trust.status.origin and trust.status.origin.kri) or ""
+
+
+def origin_name(trust: Resource) -> str:
+    """The display name in `origin_of`. Unlike `parse_kri`, it accepts the underscores that labels may put in a KRI."""
+    return origin_of(trust).removesuffix("_").rpartition("_")[2]
 
 
 # An example proxy for checking the templates.

@@ -121,3 +121,10 @@ def test_an_edit_keeps_the_trust_domain_and_the_old_authority() -> None:
     (made,) = view.list("MeshTrust")
     assert made.spec.trust_domain == view.list("MeshIdentity")[0].status.trust_domain == DOMAIN
     assert [each.pem.value.encode() for each in made.spec.ca_bundles] == [ROOT.certificate, other.certificate]
+
+
+@pytest.mark.parametrize("label", ["k8s.kuma.io/namespace", "kuma.io/display-name"])
+def test_the_trust_goes_with_an_identity_whose_kri_cannot_be_parsed(label: str) -> None:
+    view = judged(identity(bundled=inline(ROOT)) | {"labels": {label: "a_b"}})
+    without, _ = view.with_changes(9, [(view.list("MeshIdentity")[0].key, None)])
+    assert view.list("MeshTrust") and not reconciled(without).list("MeshTrust")
