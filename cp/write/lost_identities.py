@@ -7,6 +7,7 @@ they would use plain text, unless a MeshTLS allows that.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache, partial
 from typing import NamedTuple
 
 from mesh.errors import FieldError
@@ -16,6 +17,8 @@ from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 
 NAMED_MAX = 5
+# Each becomes a guard, of which a transaction has a limited number.
+RELIED_ON_MAX = 200
 _FIELDS = {"Mesh": "mtls", "MeshIdentity": "spec.selector", "Dataplane": "labels"}
 _PERMISSIVE = (
     "{{type: MeshTLS, mesh: {0}, name: permissive, spec: {{rules: [{{default: {{mode: Permissive}}}}]}}}}"
@@ -35,6 +38,19 @@ def may_matter(before: Reader, key: ResourceKey) -> bool:
     if key.kind == "Dataplane":
         return has_issuing_identity(before, key.mesh)
     return key.kind in _FIELDS
+
+
+def relied_on(before: Reader, written: Iterable[ResourceKey]) -> list[Resource]:
+    """The issuers that must not change while one of them is edited or deleted: two writes at once could each remove
+    the one that the other counts on."""
+    meshes = {key.mesh or key.name for key in written if key.kind != "Dataplane" and before.get(*key)}
+    return [
+        each
+        for mesh in sorted(meshes)
+        if has_issuing_identity(before, mesh)
+        for each in (before.get("Mesh", "", mesh), *before.list("MeshIdentity", mesh))
+        if each is not None
+    ][:RELIED_ON_MAX]
 
 
 def without_identity(
@@ -70,13 +86,15 @@ def plain_text_faults(
         gaps = (gap_of(before, each, on_global=on_global) for each in compared)
         return not any(gap and gap.is_plain for gap in gaps)
 
+    is_allowed = cache(partial(allows_plain_text, after))
     by_cause: dict[ResourceKey, list[str]] = {}
     for each in found:
-        if each.gap.is_plain and was_encrypted(each.proxy):
+        zone = each.proxy.zone if on_global else ""
+        if each.gap.is_plain and not is_allowed(each.proxy.mesh, zone) and was_encrypted(each.proxy):
             by_cause.setdefault(each.cause, []).append(each.proxy.display_name)
     for cause, names in by_cause.items():
         mesh = cause.mesh or cause.name
-        if _has_identities(before, after, mesh) and not allows_plain_text(after, mesh):
+        if _has_identities(before, after, mesh):
             yield FieldError(
                 _FIELDS[cause.kind],
                 f"{some_of(names)} would have no identity, and use plain text; select them with a MeshIdentity, "

@@ -35,6 +35,7 @@ from cp.write.lost_identities import (
     identity_warnings,
     may_matter,
     plain_text_faults,
+    relied_on,
     without_identity,
 )
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order, located
@@ -46,6 +47,7 @@ from mesh.admission.labels import check_delete, only_sent
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import decode, encode_value
 from mesh.errors import FieldError
+from mesh.kinds.security.meshidentity import uses_key_of_replicas
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies import mtls_rollout
 from mesh.redaction import HIDDEN, hidden_fields, secret_references
@@ -208,12 +210,19 @@ class _Planner:
         if fields := hidden_fields(resource):
             raise not_valid(PROCESS, [FieldError(field, STILL_HIDDEN) for field in fields])
         mesh = resource.name if resource.kind == "Mesh" else resource.mesh
-        for field, name in secret_references(resource):
+        needed = [
+            (ResourceKey("Secret", mesh, name), f'{field} refers to the Secret "{name}"')
+            for field, name in secret_references(resource)
+        ]
+        # It may be the key of another mesh, and the author chooses the trust domain for which it signs.
+        if resource.kind == "MeshIdentity" and uses_key_of_replicas(resource):
+            reason = "spec.provider.bundled.ca.privateKey refers to a key of the replicas; use a Secret"
+            needed.append((ResourceKey("GlobalSecret", "", ""), reason))
+        for key, reason in needed:
             try:
-                self._allowed(KINDS["Secret"], ResourceKey("Secret", mesh, name))
+                self._allowed(KINDS[key.kind], key)
             except Problem as refused:
-                detail = f'{refused.detail}: {field} refers to the Secret "{name}"'
-                raise Problem(refused.status, refused.title, detail) from None
+                raise Problem(refused.status, refused.title, f"{refused.detail}: {reason}") from None
 
     def check_authorities(self, result: Result) -> None:
         """Check the provided authorities of a written Mesh, whose Secrets the same transaction may write."""
@@ -233,6 +242,8 @@ class _Planner:
         made.unidentified = without_identity(self._base, made.view, written, on_global=on_global)
         if faults := list(plain_text_faults(self._base, made.view, made.unidentified, on_global=on_global)):
             raise not_valid(PROCESS, faults)
+        for each in relied_on(self._base, written):
+            made.guard(VersionIs(Key(*each.key), each.version))
         warnings = identity_warnings(made.unidentified)
         made.results = [
             replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in made.results

@@ -8,6 +8,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from mesh.formats.go_templates import TemplateError
+from mesh.policy.matching.proxy import item_of
+from mesh.policy.merging.inbound import inbound_rules
+from mesh.policy.precedence import sort_policies
 from mesh.proxies.identity import selecting, spiffe_id
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -65,12 +68,15 @@ def has_issuing_identity(reader: Reader, mesh: str) -> bool:
     return any(identity.spec.provider is not None for identity in reader.list("MeshIdentity", mesh))
 
 
-def allows_plain_text(reader: Reader, mesh: str) -> bool:
-    """Whether a MeshTLS for the whole mesh has the mode Permissive."""
-    return any(
-        rule.default.mode == "Permissive"
+def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
+    """Whether the MeshTLS policies for the whole mesh merge to the mode Permissive. zone: on Global, the only zone
+    whose own policies count."""
+    policies = [
+        item_of(policy)
         for policy in reader.list("MeshTLS", mesh)
         if policy.labels.get("kuma.io/effect") != "shadow"
+        if policy.origin != "zone" or zone in ("", policy.zone)
         if (ref := policy.spec.target_ref) is None or (ref.kind == "Mesh" and not ref.proxy_types)
-        for rule in (*policy.spec.rules, *policy.spec.from_)
-    )
+    ]
+    rule = inbound_rules("MeshTLS", sort_policies(policies)).catch_all()
+    return rule is not None and rule.config.get("mode") == "Permissive"

@@ -8,9 +8,11 @@ from chaos.stored_resources import resource, view_of
 from cp.problems import Problem
 from cp.settings.loader import load
 from cp.write.denied_traffic import with_warnings
+from cp.write.lost_identities import plain_text_faults, without_identity
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.planner import Plan, plan
 from cp.write.writer import allow_everything
+from raftstore.types import VersionIs
 from tests.identity.documents import MTLS, PERMISSIVE, Document, identity, mesh, secret, sidecar, trust
 
 WEB, API = sidecar("web"), sidecar("api")
@@ -85,3 +87,26 @@ def test_advice() -> None:
     assert "migrate-identity" in warned(planned([mesh(**MTLS), API], PutOp(identity())))
     empty = b"-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
     assert "caBundles[0].pem.value: is no certificate" in warned(planned([mesh()], PutOp(trust("a", empty))))
+
+
+@pytest.mark.parametrize(("name", "is_refused"), [("a-strict", True), ("z-strict", False)])
+def test_only_the_mode_in_force_allows_plain_text(name: str, is_refused: bool) -> None:
+    strict = PERMISSIVE | {"name": name, "spec": {"rules": [{"default": {"mode": "Strict"}}]}}
+    stored, deletion = [mesh(), API, identity(), PERMISSIVE, strict], DeleteOp(resource(identity()).key)
+    assert refusal(stored, deletion) if is_refused else planned(stored, deletion).unidentified
+
+
+@pytest.mark.parametrize(("zone", "is_refused"), [("west", True), ("east", False)])
+def test_a_zone_allows_plain_text_only_for_its_own_proxies(zone: str, is_refused: bool) -> None:
+    main = resource(identity(), "east")
+    before = view_of([mesh(), API, main, resource(PERMISSIVE, zone)], "east")
+    after, _ = before.with_changes(9, [(main.key, None)])
+    found = without_identity(before, after, [main.key], on_global=True)
+    assert bool(list(plain_text_faults(before, after, found, on_global=True))) == is_refused
+
+
+def test_two_writes_at_once_do_not_each_rely_on_what_the_other_removes() -> None:
+    stored = [mesh(**MTLS), API, identity()]
+    for operation in (PutOp(mesh()), DeleteOp(resource(identity()).key)):
+        guards = planned(stored, operation).guards
+        assert {each.key.kind for each in guards if isinstance(each, VersionIs)} == {"Mesh", "MeshIdentity"}
