@@ -18,7 +18,7 @@ from cp.auth.tokens import InvalidToken
 from mesh.proxies.identity import PATH
 from mesh.proxies.types import SIDECAR, TYPE_OF_KIND
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import SERVICE_TAG, WORKLOAD, ZONE, Resource
 
 Claims = Mapping[str, Any]
 
@@ -69,6 +69,17 @@ def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:
                 f"the label {WORKLOAD} decides SPIFFE IDs in this mesh, and {workload!r} is no service of the "
                 f"token; generate a token with --workload {workload}"
             )
+
+
+def check_zone_label(zone: str, dataplane: Resource) -> None:
+    """Check that a Dataplane does not pass for one of another zone, also in its SPIFFE ID. Raises InvalidToken.
+
+    A write checks the label, too, but not if the resource says that it came from Global.
+    """
+    if dataplane.origin == "global" and dataplane.zone not in ("", zone):
+        raise InvalidToken(
+            f"the label {ZONE} is {dataplane.zone!r}; remove it: this control plane's zone is {zone!r}"
+        )
 
 
 def check_scope(claims: Claims, kind: str, zone: str) -> None:

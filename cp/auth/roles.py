@@ -20,7 +20,7 @@ from mesh.kinds.base import Kind
 from mesh.kinds.security.accessrole import AccessRole, AccessRoleBinding, Qualifier, RefMatch, Rule
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import SERVICE_TAG, WORKLOAD, Resource, ResourceKey
 
 ROLE_KINDS = ("AccessRole", "AccessRoleBinding")
 WRITES = frozenset({"CREATE", "UPDATE", "DELETE"})
@@ -213,6 +213,8 @@ def _fits_token(qualifier: Qualifier, tags: Mapping[str, Sequence[str]]) -> bool
     allowed: dict[str, list[str]] = {}
     for tag in qualifier.dp_token.tags:
         allowed.setdefault(tag.name, []).append(tag.value)
+    if WORKLOAD in tags and SERVICE_TAG in allowed:  # with a MeshIdentity, the workload is the proxy's name
+        allowed.setdefault(WORKLOAD, allowed[SERVICE_TAG])
     return all(
         bool(tags.get(name)) and all(any(_matches(each, value) for each in values) for value in tags[name])
         for name, values in allowed.items()

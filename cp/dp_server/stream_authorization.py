@@ -9,7 +9,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Mapping
 
-from cp.auth.proxy_claims import check_dataplane, check_names, check_scope, check_workload, check_zone_proxy
+from cp.auth.proxy_claims import (
+    check_dataplane,
+    check_names,
+    check_scope,
+    check_workload,
+    check_zone_label,
+    check_zone_proxy,
+)
 from cp.auth.token_keys import verifier
 from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, token_in, unverified_claims
 from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
@@ -77,6 +84,7 @@ class TokenAdmission:
         check_names(claims, proxy.mesh, proxy.name)
         for dataplane in self._as_brought_and_stored(proxy):
             check_dataplane(claims, dataplane)
+            check_zone_label(self._zone, dataplane)
             check_workload(claims, dataplane, self._live.view)
 
     def _check_zone_proxy(self, proxy: NodeIdentity, token: str) -> None:

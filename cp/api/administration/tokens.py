@@ -34,6 +34,7 @@ from cp.settings.federation import is_federated
 from mesh.errors import FieldError
 from mesh.formats.durations import parse_s
 from mesh.proxies.types import KIND_OF_TYPE, ZONE_PROXY_TYPES
+from mesh.resource import WORKLOAD
 from mesh.view import View
 
 T = TypeVar("T")
@@ -72,7 +73,9 @@ class _Tokens:
         if not mesh:
             body.fault("mesh", "cannot be empty")
         body.check()
-        self._context.access.authorize_token(user, "GENERATE_DATAPLANE_TOKEN", mesh, tags)
+        # Beside tags, a workload widens the token (proxy_claims.check_workload), so a role must allow it, too.
+        named = {WORKLOAD: [workload, *tags.get(WORKLOAD, ())]} if tags and workload else {}
+        self._context.access.authorize_token(user, "GENERATE_DATAPLANE_TOKEN", mesh, {**tags, **named})
         claims = dataplane_claims(name, mesh, tags, kind or "dataplane", workload)
         return await self._issued(of_dataplanes(mesh), claims, valid_s or TEN_YEARS_S)
 

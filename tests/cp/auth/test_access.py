@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.cp.conftest import OPEN, Answer, Api, ApiFactory
+from tests.identity.documents import identity
 
 REMOTE = {"X-Forwarded-For": "10.0.0.1"}
 SETTINGS = {
@@ -306,3 +307,38 @@ async def test_rules_by_kind_name_mesh_and_access_for_users_and_groups(api: Api)
             assert deleted.status == (200 if may_change else 403), (rule, name, key, deleted.text)
             if not may_change:
                 assert (await api.delete(path)).status == 200
+
+
+@pytest.mark.parametrize(("listed", "status"), [([], 403), (["bank"], 200)])
+async def test_a_role_for_one_service_makes_no_token_of_another_workload(
+    api: Api, listed: list[str], status: int
+) -> None:
+    await until_there(api, "Secret", "dataplane-token-signing-key-default-1", "default")
+    jane, tags = await user(api, "jane"), {"kuma.io/service": ["web"]}
+    allowed = [{"name": "kuma.io/service", "value": "web"}]
+    named = [{"name": "kuma.io/workload", "value": each} for each in listed]
+    when = [{"dpToken": {"tags": each}} for each in (allowed, allowed + named)]
+    rule = {"access": ["GENERATE_DATAPLANE_TOKEN"], "when": when}
+    await apply(api, ONLY_ADMINS, role("r", rule), binding("b", "jane", "r"))
+    for fields, expected in (
+        ({"workload": "web"}, 200),
+        ({"workload": "bank"}, status),
+        ({"tags": tags | {"kuma.io/workload": ["bank"]}}, status),
+        ({"workload": "db"}, 403),
+    ):
+        body = {"mesh": "default", "tags": tags, **fields}
+        assert (await api.call("POST", "/tokens/dataplane", body, headers=jane)).status == expected, fields
+
+
+async def test_the_owner_of_one_mesh_cannot_sign_with_the_keys_of_the_replicas(api: Api) -> None:
+    jane, rule = await user(api, "jane"), {"mesh": "default", "access": ["CREATE", "UPDATE"]}
+    await apply(api, role("r", rule), binding("b", "jane", "r"))
+    assert (await apply(api, identity(), headers=jane)).status == 200
+    for source in (
+        {"type": "EnvVar", "envVar": {"name": "MESH_CA_BANK"}},
+        {"type": "File", "file": {"path": "/etc/raftmesh/bank.pem"}},
+    ):
+        document = identity(bundled={"ca": {"certificate": source, "privateKey": source}})
+        answer = await apply(api, document, headers=jane)
+        assert answer.status == 403 and "spec.provider.bundled.ca.privateKey" in answer.text
+        assert (await apply(api, document)).status == 200

@@ -109,3 +109,11 @@ async def admitted(claims: Json, proxy: str) -> bool:
 async def test_a_token_admits_what_the_table_says(claims: Json, admits: set[str]) -> None:
     """All keys are the same here, so that the claims alone decide, as with keys that a user configured."""
     assert {proxy for proxy in PROXIES if await admitted(claims, proxy)} == admits
+
+
+def test_a_proxy_cannot_claim_another_zone() -> None:
+    """The label is `.Zone` in the path of its SPIFFE ID."""
+    document = dataplane({"kuma.io/origin": "global", "kuma.io/zone": "west"}, inbound=[inbound()])
+    node = NodeInfo("default.p", metadata={"dataplane.resource": json.dumps(document)})
+    with pytest.raises(StreamRefused, match="'west'"):
+        admission().check(node, {"authorization": sign(PEM, "1", of_mesh(), NOW, 60)})
