@@ -111,7 +111,8 @@ async def test_limits_end_the_connection(what: str, monkeypatch: pytest.MonkeyPa
 
 
 @virtual
-async def test_the_window_opens_only_while_the_handler_reads() -> None:
+async def test_the_window_opens_only_while_the_handler_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CONNECTION_SLICE_S", 3600)  # it is measured in real time
     client, message = Client(), grpc_message(bytes(limits.FRAME_BYTES - 5))
     assert client.h2.remote_settings.max_concurrent_streams == limits.STREAMS_PER_CONNECTION_MAX
     for _ in range(limits.STREAM_WINDOW_BYTES // len(message)):
