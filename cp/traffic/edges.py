@@ -100,10 +100,12 @@ class Part(msgspec.Struct):
     workers: of its replica. started: since when it counts. dropped_at: the newest time of a call that it had no room
     for. rows: by position in `targets`. observed: when each service reported. proxies: how many of each report now.
     series: (rates, error rates) of each edge of the query; empty for all zeros.
+    has_restarted: an earlier process of this worker knew traffic, and its counts are lost.
     """
 
     workers: int = 1
     started: float = 0.0
+    has_restarted: bool = False
     dropped_at: float = 0.0
     targets: list[Target] = []
     rows: list[tuple[Source, list[tuple[int, Values]]]] = []

@@ -58,6 +58,7 @@ class Traffic:
         self._workers = workers
         self._number = number
         self._saves = saves
+        self._has_restarted = False
         self._file = Path(config.raft.data_dir) / "traffic" / f"worker-{number}.calls"
         self._writing = threading.Lock()
         self._asking = asyncio.Semaphore(_QUERIES_AT_ONCE)
@@ -71,6 +72,7 @@ class Traffic:
         ):
             try:
                 self.collector.table.merge(decode_part(path.read_bytes()))
+                self._has_restarted |= path == self._file
             except (OSError, ValueError) as error:
                 log.warning(
                     "traffic: %s cannot be read, and its calls count as not observed: %s", path, error
@@ -93,7 +95,7 @@ class Traffic:
     def answer(self, query: bytes) -> bytes:
         """This worker's encoded Part for an encoded Query. Raises msgspec.DecodeError."""
         part = self.collector.answer(msgspec.msgpack.decode(query, type=Query))
-        part.workers = self._config.workers
+        part.workers, part.has_restarted = self._config.workers, self._has_restarted
         return encode_part(part)
 
     async def save(self) -> None:

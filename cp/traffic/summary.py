@@ -15,12 +15,14 @@ from cp.traffic.edges import INBOUND, Edge, Part, Query, Source, Span, Values, d
 class Summary:
     """The traffic of a zone between `since` and `now` (Unix seconds); the other fields are those of a Part.
 
-    started: since when all workers count. warnings: why edges may be missing, as sentences for users.
+    started: since when all workers count. restarted: when one last lost its counts.
+    warnings: why edges may be missing, as sentences for users.
     """
 
     since: float
     now: float
     started: float = 0.0
+    restarted: float = 0.0
     dropped_at: float = 0.0
     edges: dict[Edge, Values] = field(default_factory=dict)
     observed: dict[Source, list[Span]] = field(default_factory=dict)
@@ -31,6 +33,8 @@ class Summary:
     def add(self, query: Query, part: Part) -> None:
         """Add the answer of one worker."""
         self.started = max(self.started, part.started)
+        if part.has_restarted:
+            self.restarted = max(self.restarted, part.started)
         self.dropped_at = max(self.dropped_at, part.dropped_at)
         self.proxies.update(dict(part.proxies))
         for source, target, values in part.edges():

@@ -56,7 +56,7 @@ class _Handlers:
         query = Query(now - HOUR_S, self._mesh(request), request.query.get("service", ""), window_s, at, live)
         summary = await self._summary(request, query)
         body: dict[str, object] = {"windowSeconds": window_s, "latency": self._context.config.traffic.latency}
-        counted_since, start = max(summary.started, now - HOUR_S), (at or now) - window_s
+        counted_since, start = max(summary.restarted, now - HOUR_S), (at or now) - window_s
         if start < counted_since and any(
             span[0] < counted_since for each in summary.observed.values() for span in each
         ):

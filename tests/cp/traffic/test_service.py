@@ -101,6 +101,7 @@ async def test_calls_outlive_their_replica_and_downtime_is_not_observed(
     found = await alone.summary(NOW)
     assert [values.first_seen for values in found.edges.values()] == [START - 30]
     assert found.observed_s() == 60
+    assert (found.restarted, (await workers[0].summary(NOW)).restarted) == (START + 3600, 0)
 
 
 async def test_a_corrupt_file_counts_as_not_observed(
