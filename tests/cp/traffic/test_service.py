@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -56,6 +57,7 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
                 stack.push_async_callback(store.close)
                 workers.append(worker(tmp_path / name, store, number))
                 workers[-1].start(tasks)
+                tasks.keep("queries", partial(store.answer_queries, workers[-1].answer))
         stack.push_async_callback(tasks.stop)
         await replicas.leader()
         await until(
