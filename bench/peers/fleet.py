@@ -61,18 +61,17 @@ class _Connection(asyncio.Protocol):
     def __init__(self, fleet: Fleet, number: int) -> None:
         self.envoy = Envoy(f"{MESH}.dp-{number}", ack_only=False, secrets=set())
         self._fleet, self._number = fleet, number
-        self._tail = b""  # a marker may be divided between two reads
+        self.envoy.on_response = self._look_for_marker
+
+    def _look_for_marker(self, response: bytes) -> None:
+        if self._fleet.marker and self._fleet.marker in response:
+            self._fleet.reached.setdefault(self._number, time.perf_counter())
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._transport.write(self.envoy.hello())
 
     def data_received(self, data: bytes) -> None:
-        fleet = self._fleet
-        fleet.bytes += len(data)
-        if fleet.marker:
-            if fleet.marker in self._tail + data:
-                fleet.reached.setdefault(self._number, time.perf_counter())
-            self._tail = data[1 - len(fleet.marker) :]
+        self._fleet.bytes += len(data)
         if answers := self.envoy.receive(data):
             self._transport.write(answers)

@@ -22,7 +22,7 @@ import select
 import socket
 import struct as structs
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from bench import wire
 from bench.wire import Frames, Messages, field, fields, frame, grpc_message, payload
@@ -81,6 +81,7 @@ class Envoy:
         metadata = serialize(struct({"features": FEATURES}))
         self._node = field(1, node_id.encode()) + field(2, b"bench") + field(3, metadata)
         self._ack_only = ack_only
+        self.on_response: Callable[[bytes], None] = lambda message: None
         self._versions: dict[str, dict[str, bytes]] = {}
         self._subscribed: dict[str, set[str]] = {ENDPOINT: set(), ROUTE: set(), SECRET: secrets}
         self._references: dict[tuple[str, str], tuple[tuple[str, str], ...]] = {}
@@ -117,6 +118,7 @@ class Envoy:
         return b"".join(out)
 
     def _answer(self, message: bytes) -> bytes:
+        self.on_response(message)
         type_url, nonce = "", b""
         resources: list[bytes] = []
         removed: list[str] = []
