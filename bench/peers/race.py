@@ -142,7 +142,8 @@ class Race:
                 received, before = self.fleet.bytes, self._plane.cpu_s()
                 await asyncio.sleep(window_s)
                 busy_s = self._plane.cpu_s() - before - 1.5 * self._idle * window_s
-                if self.fleet.bytes == received and busy_s < QUIET_CPU_S:
+                # One that polls never stops computing.
+                if self.fleet.bytes == received and (self._plane.refresh_s or busy_s < QUIET_CPU_S):
                     return
 
 
