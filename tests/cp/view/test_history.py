@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from bench.peers.documents import dataplane
+from chaos.stored_resources import resource, value_of
 from cp.view.history import History
 from cp.view.live import LiveView
-from mesh.documents.codec import decode, encode_value
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.errors import Compacted
@@ -68,7 +68,7 @@ def test_bytes_are_bounded_too_but_the_last_commit_stays() -> None:
 
 
 def test_the_limit_in_bytes_is_one_of_memory_also_if_each_view_is_listed() -> None:
-    limit, stored = 1_000_000, [decode(dataplane(number, 1_000)) for number in range(1_000)]
+    limit, stored = 1_000_000, [resource(dataplane(number, 1_000)) for number in range(1_000)]
     live = LiveView(MemoryStore())
     live.view, live.ready = View.of(stored), True
     live.history = History(live.view, bytes_max=limit)
@@ -76,7 +76,7 @@ def test_the_limit_in_bytes_is_one_of_memory_also_if_each_view_is_listed() -> No
     try:
         for index in range(1, 400):
             changed = stored[index % 10]
-            event = replace(commit(index).events[0], key=Key(*changed.key), value=encode_value(changed))
+            event = replace(commit(index).events[0], key=Key(*changed.key), value=value_of(changed))
             live.fold(Commit(index, (event,)))
             live.view.list("Dataplane", changed.mesh)
         _, most = tracemalloc.get_traced_memory()
