@@ -16,6 +16,8 @@ MINUTES ?= 30
 CHAOS_IN_TEST ?= kill-leader deaf-leader power-loss
 COMPOSE_IN_TEST ?= kill-leader disconnect-leader full-volume
 ARGS ?=
+# Images for CI often set it; each of the many processes of the tests would then compile all modules anew.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## this list
