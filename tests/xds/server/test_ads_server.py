@@ -139,12 +139,18 @@ async def test_a_change_reaches_every_proxy() -> None:
             await connection.until(lambda e: e.resources[ENDPOINT]["backend"] == update[1].body)
 
 
+async def acknowledged(server: AdsServer) -> None:
+    """Wait until no response is in flight: the next stream would repeat it."""
+    await eventually(lambda: all(stream.session.quiet() for stream in server.streams()))
+
+
 async def test_a_proxy_that_reconnects_is_sent_nothing() -> None:
     source = mesh()
-    async with serving(AdsServer(source)) as connect:
+    async with serving(server := AdsServer(source)) as connect:
         envoy = FakeEnvoy("default.dp-1")
         first = connect(envoy)
         await first.until(complete)
+        await acknowledged(server)
         await first.close()
         await eventually(lambda: source.handles[0].closed)
         envoy.received.clear()
@@ -157,10 +163,11 @@ async def test_a_proxy_that_reconnects_is_sent_nothing() -> None:
 
 async def test_a_proxy_that_reconnects_to_a_replica_without_its_configuration_keeps_it() -> None:
     source = mesh()
-    async with serving(AdsServer(source)) as connect:
+    async with serving(server := AdsServer(source)) as connect:
         envoy = FakeEnvoy("default.dp-1")
         first = connect(envoy)
         await first.until(complete)
+        await acknowledged(server)
         await first.close()
         source.known = False
         second = connect(envoy)
