@@ -65,7 +65,9 @@ class Auditor:
             return []
         node, view, have = connection.stream.node, self._source.engine.view, held(snapshot)
         try:
-            found = await asyncio.to_thread(audit, view, node, self._zone, have)
+            found = await asyncio.to_thread(
+                audit, view, node, self._zone, have, self._source.restrict_outbound
+            )
         except Exception:
             log.exception("cannot audit the configuration of %s", node.id)
             return []

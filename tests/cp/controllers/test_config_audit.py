@@ -101,6 +101,15 @@ async def connected(
         await server.stop(0)
 
 
+async def test_the_rebuild_has_the_settings_of_the_worker() -> None:
+    of_3_0, connections = resource(mesh(compatibility="3.0")), Connections()
+    view, _ = world().with_changes(2, [(of_3_0.key, of_3_0)])
+    source = DerivedConfigSource(view, later=asyncio.get_running_loop().call_soon, restrict_outbound=False)
+    assert audit(view, node("web"), "", snapshot_of(DerivedConfigSource(view, restrict_outbound=False)))
+    async with connected(source, connections):
+        assert await Auditor(source, connections, "", Metrics(), 1.0).check_next() == []
+
+
 async def test_a_derivation_that_misses_an_event_is_caught(caplog: pytest.LogCaptureFixture) -> None:
     """A derivation that reads what is not recorded does not hear of it: as if it were not told."""
     view, metrics, connections = world(), Metrics(), Connections()

@@ -32,13 +32,15 @@ def held(snapshot: Snapshot) -> Held:
     }
 
 
-def audit(view: Reader, node: NodeInfo, zone: str, have: Held) -> list[Difference] | None:
+def audit(
+    view: Reader, node: NodeInfo, zone: str, have: Held, restrict_outbound: bool | None = None
+) -> list[Difference] | None:
     """The differences; None if the Dataplane does not exist any more, or a derivation fails.
 
     In both cases a proxy keeps its configuration, as intended. Secrets that come from an authority are not
-    derived, and not compared.
+    derived, and not compared. zone, restrict_outbound: as given to the source that derived `have`.
     """
-    source = DerivedConfigSource(view, zone=zone)
+    source = DerivedConfigSource(view, zone=zone, restrict_outbound=restrict_outbound)
     fresh = source.connect(node, lambda deltas: None).snapshot()
     if fresh is None or source.failures:
         return None

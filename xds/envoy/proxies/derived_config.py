@@ -99,7 +99,7 @@ class DerivedConfigSource:
         self._disconnects = 0
         self._zone = zone
         self._shadow = shadow
-        self._restrict_outbound = restrict_outbound
+        self.restrict_outbound = restrict_outbound
         self._proxies: dict[Query, ConnectedProxy] = {}
         # Proxies by the key of their Dataplane.
         self._by_dataplane: dict[Key, dict[ConnectedProxy, None]] = {}
@@ -131,7 +131,7 @@ class DerivedConfigSource:
         """
         mesh, _, name = node.id.partition(".")
         client = client_of(
-            node, zone=self._zone, shadow=self._shadow, restrict_outbound=self._restrict_outbound
+            node, zone=self._zone, shadow=self._shadow, restrict_outbound=self.restrict_outbound
         )
         query = plan_of(node)(mesh, name, client)
         proxy = self._proxies.get(query)
