@@ -13,6 +13,8 @@ from hypothesis import settings
 
 from dp.ports import PART
 
+# readline exports it to the workers of xdist, and tables would be cut to that width.
+os.environ.pop("COLUMNS", None)
 if worker := os.environ.get("PYTEST_XDIST_WORKER"):
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     os.environ[PART] = f"{int(worker.removeprefix('gw')) % workers}/{workers}"

@@ -68,14 +68,18 @@ class Served:
             found: Json = await response.json()
             return found
 
-    async def watched(self, after: int, names: set[str]) -> dict[str, Json]:
+    async def watched(self, after: int, names: dict[str, str]) -> dict[str, Json]:
         """The resources of these names, by kind, as soon as each was told of."""
         found: dict[str, Json] = {}
         async with self._session.get(f"{self._base}/history?watch=true&since={after}") as response:
             async for line in response.content:
                 if line.startswith(b"data: "):
                     events = orjson.loads(line.removeprefix(b"data: ")).get("events", ())
-                    found |= {event["type"]: event["resource"] for event in events if event["name"] in names}
+                    found |= {
+                        event["type"]: event["resource"]
+                        for event in events
+                        if event["name"] == names.get(event["type"])
+                    }
                 if len(found) == len(names):
                     return found
         raise AssertionError("the watch ended")
@@ -102,12 +106,13 @@ async def told(served: Served, documents: dict[str, Json]) -> dict[str, Json]:
 async def survives(documents: dict[str, Json], directory: Path) -> None:
     async with Served.on(directory / "a") as served:
         begun = await served.put(KINDS["Mesh"], MESH)
-        for name, document in documents.items():
-            await served.put(KINDS[name], document)
+        # After a MeshIdentity, a Dataplane that it does not select would be refused.
+        for name in sorted(documents, key=lambda name: name == "MeshIdentity"):
+            await served.put(KINDS[name], documents[name])
         found = await told(served, documents)
         for name, document in documents.items():
             assert decode(found[name]).spec == resource(written(document), "default").spec
-        names = {document["name"] for document in documents.values()}
+        names = {kind: document["name"] for kind, document in documents.items()}
         watched = await asyncio.wait_for(served.watched(begun, names), 60.0)
         for name, each in watched.items():
             # What secrets hold, and other keys, are not in the log of changes.

@@ -29,7 +29,10 @@ def documents() -> list[Json]:
     ]
     return [
         *meshes,
-        *(sample(kind) for kind in kinds if kind.name != "Mesh"),
+        *(sample(kind) for kind in kinds if kind.name not in ("Mesh", "MeshIdentity")),
+        # With a provider, each control plane would generate keys at a time of its own.
+        sample(KINDS["MeshIdentity"])
+        | {"spec": {"spiffeID": {"trustDomain": "example.org", "path": "/web"}}},
         sample(KINDS["MeshTimeout"], "other") | {"mesh": "secure", "labels": {"team": "x"}},
     ]
 

@@ -71,7 +71,8 @@ async def test_a_settings_file_is_checked_before_the_first_start(cli: Cli, tmp_p
 )
 def test_certificates_expire(tmp_path: Path, days: int, status: str, said: str) -> None:
     create_ca(tmp_path, days=100)
-    found = certificate_check(tmp_path / "ca.pem", "raft.tlsDir", NOW + datetime.timedelta(days=days))
+    then = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days, minutes=-1)
+    found = certificate_check(tmp_path / "ca.pem", "raft.tlsDir", then)
     assert (found.status, said in found.message) == (status, True), found
 
 
