@@ -23,7 +23,7 @@ TlsVersionName = Literal["TLSAuto", "TLS10", "TLS11", "TLS12", "TLS13"]
 class Match(Model, kw_only=True):
     """The port and protocol under which the mesh reaches the service.
 
-    type: how it gets its host name. port, protocol: that callers use.
+    type: how it gets its host name. port, protocol: what callers use.
     """
 
     type: Literal["HostnameGenerator"] = default("HostnameGenerator")

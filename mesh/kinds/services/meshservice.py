@@ -38,7 +38,7 @@ class Port(Model, kw_only=True):
 
     An `appProtocol` that the proxies do not know, such as "https" or "kubernetes.io/ws", is proxied as TCP.
 
-    name: for `sectionName`. port, appProtocol: that callers use. targetPort: the number or name of the inbound.
+    name: for `sectionName`. port, appProtocol: what callers use. targetPort: the number or name of the inbound.
     """
 
     name: str | None = None
@@ -93,7 +93,7 @@ class MeshServiceStatus(Model):
 
 
 class MultiZonePort(Model, kw_only=True):
-    """A port of the service. name: for `sectionName`. port, appProtocol: that callers use."""
+    """A port of the service. name: for `sectionName`. port, appProtocol: what callers use."""
 
     name: str | None = None
     port: Int32

@@ -20,7 +20,7 @@ from mesh.resource import Resource
 class PassthroughMatch(Model):
     """A destination outside the mesh.
 
-    type: how `value` is read. value: a domain, an address, or a network. port, protocol: that callers use.
+    type: how `value` is read. value: a domain, an address, or a network. port, protocol: what callers use.
     """
 
     type: Literal["Domain", "IP", "CIDR"]
