@@ -177,13 +177,15 @@ def _policy_meta(kri: str, mesh: str) -> Meta:
     """The origin of a route, on which its references depend: names refer to resources of the same origin."""
     if not kri:
         return Meta("MeshHTTPRoute", mesh, "", {})
-    parsed = naming.parse_kri(kri)
-    labels = {"kuma.io/display-name": parsed.name}
-    if parsed.zone:
-        labels |= {"kuma.io/zone": parsed.zone, "kuma.io/origin": "zone"}
-    if parsed.namespace:
-        labels["k8s.kuma.io/namespace"] = parsed.namespace
-    return Meta("MeshHTTPRoute", mesh, parsed.name, labels)
+    # Not parse_kri: names of meshes and display names may contain underscores.
+    zone, namespace, rest = kri.split("_", 2)[2].removeprefix(f"{mesh}_").split("_", 2)
+    name = rest.rpartition("_")[0]
+    labels = {"kuma.io/display-name": name}
+    if zone:
+        labels |= {"kuma.io/zone": zone, "kuma.io/origin": "zone"}
+    if namespace:
+        labels["k8s.kuma.io/namespace"] = namespace
+    return Meta("MeshHTTPRoute", mesh, name, labels)
 
 
 # --- destinations that are resources ---------------------------------------------------------------
