@@ -23,7 +23,7 @@ def test_bounds_defaults_and_descriptions() -> None:
         "type": "integer",
         "minimum": 1,
         "maximum": 65535,
-        "description": "that callers use.",
+        "description": "what callers use.",
     }
     protocol = match["properties"]["protocol"]
     assert (protocol["enum"], protocol["default"]) == (["grpc", "http", "http2", "tcp"], "tcp")
