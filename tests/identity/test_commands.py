@@ -8,7 +8,7 @@ import json
 import pytest
 
 from cp.cli import main
-from tests.identity.documents import MTLS, Document, as_flags, identity, mesh, permission, root
+from tests.identity.documents import MTLS, PERMISSIVE, Document, as_flags, identity, mesh, permission, root
 from tests.identity.harness import apply, carry_out, command
 from tests.policies.harness import World
 
@@ -64,3 +64,14 @@ async def test_to_another_trust_domain(world: World, capsys: Output) -> None:
     second = identity("second", spiffeID={"trustDomain": "corp"})
     await carry_out(world.api, "migrate-identity", "--from=main", as_file(world, second))
     assert [each.spec.trust_domain for each in world.worker.live.view.list("MeshTrust")] == ["corp"]
+
+
+async def test_status_and_the_way_back_name_the_mode(world: World, capsys: Output) -> None:
+    await carry_out(world.api, "migrate-identity")
+    assert await command(world.api, "status") == 0
+    assert "plain text" not in capsys.readouterr().out
+    await apply(world, PERMISSIVE)
+    assert await command(world.api, "status") == 0
+    assert "plain text is accepted" in capsys.readouterr().out
+    assert await command(world.api, "migrate-identity", "--back") == 0
+    assert "gets the mode STRICT" in capsys.readouterr().out

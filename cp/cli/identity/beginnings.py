@@ -60,7 +60,8 @@ def to_identity(
         return None
     if backend is None:
         raise CommandError(
-            f"mesh {state.mesh!r} uses plain text; enable mtls in the Mesh first (no request fails), then repeat"
+            f"mesh {state.mesh!r} uses plain text; enable mtls in the Mesh first, then repeat. "
+            "STRICT turns away clients without a proxy: see docs/howto/switch-mtls-on.md"
         )
     identities = () if is_covered else (_new(state, identity or _default_identity(state, left)),)
     return Transition(MIGRATE, Side(backend), Side(backend if keep_mtls else None, identities=identities))

@@ -22,7 +22,7 @@ from mesh.formats.durations import parse_s
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.security.transition import RECORD, Side, Transition, transition_of
 from mesh.limits import CERTIFICATES_BYTES_MAX
-from mesh.proxies.coverage import gap_of
+from mesh.proxies.coverage import allows_plain_text, gap_of
 from mesh.proxies.identity import is_ready
 from mesh.redaction import redacted
 
@@ -205,6 +205,8 @@ def _plan_lines(state: MeshState, transition: Transition) -> Iterator[str]:
         [f"    {', '.join(old)} -> {', '.join(new)}" for old, new, _ in renamings(state, transition)]
     )
     yield from (f"{number}. {TITLES[step]}" for number, step in enumerate(transition.steps, 1))
+    if transition.new.backend and not transition.old.backend and not transition.aborted:
+        yield "The backend gets the mode STRICT, whatever it had before: only a MeshTLS allows plain text."
     if not transition.roots:
         yield "Inbound listeners are replaced: TCP connections that last longer than the drain time are closed."
 
@@ -227,7 +229,7 @@ def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
 
 
 def status(args: argparse.Namespace) -> int:
-    print(*_status_lines(Driver(client_of(args), args.mesh).read(())), sep="\n")
+    print(*_status_lines(Driver(client_of(args), args.mesh).read(("MeshTLS",))), sep="\n")
     return 0
 
 
@@ -236,6 +238,8 @@ def _status_lines(state: MeshState) -> Iterator[str]:
     yield (
         f'Mesh.mtls: {backend.type} backend "{backend.name}", {backend.mode}' if backend else "Mesh.mtls: off"
     )
+    if allows_plain_text(state.view, state.mesh):
+        yield "MeshTLS: Permissive; plain text is accepted, too"
     for identity in state.all("MeshIdentity"):
         unknown = "each zone has its status" if state.on_global else "not checked yet"
         verdict = "ready" if is_ready(identity) else fault_of(identity) or unknown
