@@ -85,9 +85,10 @@ PYTEST := $(BIN)/python -m pytest --ignore tests/conformance --dist loadfile
 test-fast: setup ## run the tests that start no processes
 	$(PYTEST) -n 2 -m 'not process and not envoy and not sim and not compose' $(ARGS)
 
+# In the usual folders of xdist, the paths of sockets would be too long. The files stay if a test fails.
 .PHONY: test-process
 test-process: setup ## run the tests with real processes and real Envoys
-	$(PYTEST) -n 3 -m 'process or envoy' $(ARGS)
+	tmp=$$(mktemp -d /tmp/test-XXXX); $(PYTEST) -n 3 --basetemp $$tmp -m 'process or envoy' $(ARGS) && rm -rf $$tmp
 
 .PHONY: conformance
 conformance: setup ## run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]
