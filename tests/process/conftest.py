@@ -70,6 +70,7 @@ async def cluster(mesh: LocalMesh, api: Api) -> LocalMesh:
     for replica in mesh.replicas:
         await replica.process.start()
     await ready(api, mesh.replicas)
+    await default_mesh(api, mesh)
     return mesh
 
 
@@ -96,6 +97,21 @@ async def ready(api: Api, replicas: list[Replica]) -> None:
 
     await until("all replicas are ready", all_ready)
     await until("a leader", led(api, replicas))
+
+
+async def default_mesh(api: Api, cluster: LocalMesh) -> None:
+    """Wait until all replicas have it: a new cluster is ready a moment earlier."""
+
+    async def there() -> bool:
+        try:
+            for replica in cluster.running_replicas():
+                await api.get(replica.api, "/meshes/default")
+        except ApiError as error:
+            assert error.status == 404
+            return False
+        return True
+
+    await until("the default mesh", there)
 
 
 def led(api: Api, replicas: list[Replica]) -> Callable[[], Awaitable[bool]]:

@@ -13,7 +13,7 @@ from cp.up.client import Api, ApiError
 from cp.up.cluster import Replica
 from cp.up.local import LocalMesh
 from cp.up.scenario import until
-from tests.process.conftest import led, ready
+from tests.process.conftest import default_mesh, led, ready
 
 pytestmark = pytest.mark.process
 
@@ -34,18 +34,6 @@ def timeout_policy(name: str, seconds: int = 5) -> dict[str, Any]:
 
 def path(name: str) -> str:
     return f"/meshes/default/meshtimeouts/{name}"
-
-
-async def default_mesh(api: Api, cluster: LocalMesh) -> None:
-    async def there() -> bool:
-        try:
-            await api.get(cluster.replicas[0].api, "/meshes/default")
-        except ApiError as error:
-            assert error.status == 404
-            return False
-        return True
-
-    await until("the default mesh", there)
 
 
 async def test_every_replica_takes_writes_and_every_other_reads_them(cluster: LocalMesh, api: Api) -> None:

@@ -20,8 +20,8 @@ from cp.cli.following import Follower
 from cp.up.client import Api
 from cp.up.local import LocalMesh
 from dp.ports import free_ports
-from tests.process.conftest import ready, views_are_right
-from tests.process.test_cluster_api import default_mesh, path, timeout_policy
+from tests.process.conftest import default_mesh, ready, views_are_right
+from tests.process.test_cluster_api import path, timeout_policy
 
 pytestmark = [pytest.mark.process, pytest.mark.asyncio(loop_scope="module")]
 

@@ -25,7 +25,7 @@ from cp.up.processes import stop_all
 from cp.up.scenario import until
 from cp.up.traffic import Traffic
 from dp.ports import free_ports
-from tests.process.conftest import ready
+from tests.process.conftest import default_mesh, ready
 
 pytestmark = pytest.mark.process
 
@@ -175,6 +175,7 @@ async def test_no_secret_is_found_after_encryption_was_switched_on(
         configure(replica, log=VERBOSE, raft=configure(replica)["raft"] | {"electionTimeout": "1s"})
     await restart(*replicas)
     await ready(api, replicas)
+    await default_mesh(api, mesh)
     old, new = new_master_key(), new_master_key()
     known = await fill(api, first)
     async with await start_traffic(mesh, api) as traffic:

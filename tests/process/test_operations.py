@@ -23,8 +23,8 @@ from cp.up.processes import Process, python
 from cp.up.scenario import until
 from dp.ports import free_ports
 from tests.process.cluster import corrupt
-from tests.process.conftest import led, ready
-from tests.process.test_cluster_api import default_mesh, path, timeout_policy
+from tests.process.conftest import default_mesh, led, ready
+from tests.process.test_cluster_api import path, timeout_policy
 
 pytestmark = pytest.mark.process
 

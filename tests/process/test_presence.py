@@ -16,8 +16,7 @@ from cp.up.cluster import Replica
 from cp.up.local import LocalMesh
 from cp.up.scenario import until
 from tests.cp.proxyworld import node
-from tests.process.conftest import ready
-from tests.process.test_cluster_api import default_mesh
+from tests.process.conftest import default_mesh, ready
 from xds.types import CLUSTER
 
 pytestmark = pytest.mark.process

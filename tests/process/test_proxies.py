@@ -20,7 +20,7 @@ from cp.up.proxies import Service
 from cp.up.scenario import ROUTE_PATH, route_to, until
 from cp.up.traffic import Traffic
 from dp.ports import free_ports
-from tests.process.conftest import ready, views_are_right
+from tests.process.conftest import default_mesh, ready, views_are_right
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 
@@ -41,6 +41,7 @@ async def started(tmp_path_factory: pytest.TempPathFactory, client: Api) -> Asyn
         replica.config_path.write_text(yaml.safe_dump(config))
         await replica.process.start()
     await ready(client, mesh.replicas)
+    await default_mesh(client, mesh)
     for service in mesh.services:
         await mesh.start_service(service, client)
     try:

@@ -16,7 +16,7 @@ from cp.up.cluster import HOST
 from cp.up.local import LocalMesh
 from cp.up.proxies import MESH
 from cp.up.scenario import until
-from tests.process.conftest import ready
+from tests.process.conftest import default_mesh, ready
 from tests.process.telemetry import telemetry_arrives
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
@@ -56,6 +56,7 @@ async def test_what_a_runner_says_and_how_it_ends(mesh: LocalMesh, api: Api, tmp
     for replica in mesh.replicas:
         await replica.process.start()
     await ready(api, mesh.replicas)
+    await default_mesh(api, mesh)
     service, token = mesh.services[0], tmp_path / "token"
 
     token.write_text(await api.dataplane_token(mesh.replicas[0].api, MESH, "somebody-else"))

@@ -18,7 +18,7 @@ from cp.up.scenario import until
 from cp.up.traffic import Traffic
 from dp.envoy.admin import Admin
 from dp.http.client import Address
-from tests.process.conftest import ready
+from tests.process.conftest import default_mesh, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
@@ -53,6 +53,7 @@ async def start(mesh: LocalMesh, api: Api) -> None:
         replica.config_path.write_text(yaml.safe_dump(config))
         await replica.process.start()
     await ready(api, mesh.replicas)
+    await default_mesh(api, mesh)
     await api.delete(mesh.replicas[0].api, "/meshes/default/meshretries/mesh-retry-all-default")
     for service in mesh.services:
         path = mesh.directory / f"{service.name}.yaml"
