@@ -197,7 +197,10 @@ async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_pat
         policy("MeshProxyPatch", {"targetRef": {"kind": "Dataplane", "name": "web"}, "default": patch})
     )
     await world.until_data(firing("ConfigurationRejected", 'dataplane="web"'))
-    await world.put(policy("MeshProxyPatch", {"default": patch}))  # rates need a change between two scrapes
+    # Rates need a rejection and an acknowledgement between two scrapes. Those of the start may be before the first.
+    await world.put(policy("MeshProxyPatch", {"default": patch}))
+    rules = [{"default": {"http": {"requestTimeout": "7s"}}}]
+    await world.put(policy("MeshTimeout", {"targetRef": {"kind": "Dataplane", "name": "web"}, "rules": rules}))
     every = list(dict.fromkeys(queries(tmp_path)))
     assert len(every) > 80
     await world.until_data(*every)
