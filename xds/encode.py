@@ -52,8 +52,10 @@ def encode(type_url: str, name: str, message: Any | bytes) -> Encoded:
     body = message if isinstance(message, bytes) else serialize(message)
     version = version_of(body)
     # Resource{version = 1, resource = 2, name = 3} inside DeltaDiscoveryResponse.resources = 2.
-    resource = field(1, version.encode()) + field(2, any_bytes(type_url, body)) + field(3, name.encode())
-    return Encoded(name, version, body, field(2, resource))
+    named = field(3, name.encode())
+    frame = field(2, field(1, version.encode()) + field(2, any_bytes(type_url, body)) + named)
+    end = len(frame) - len(named)
+    return Encoded(name, version, frame, end - len(body), end)
 
 
 def any_bytes(type_url: str, body: bytes) -> bytes:

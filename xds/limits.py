@@ -36,6 +36,8 @@ STREAMS_PER_CONNECTION_MAX = 2_000
 STREAM_WINDOW_BYTES = 512 << 10
 # The frames that every client of HTTP/2 accepts, and the size of a record of TLS.
 FRAME_BYTES = 16 << 10
+# Requests of one stream that are processed in one event-loop iteration: Envoy sends one or two for each type.
+REQUESTS_AT_ONCE = 8
 # The text of a status: escaped, it fits the 8 KiB of trailers that clients of gRPC accept.
 STATUS_BYTES_MAX = 2_500
 # Of a connection: bytes that are unsent although its streams wait, and received bytes that have had no effect.

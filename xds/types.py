@@ -22,15 +22,21 @@ class Encoded(NamedTuple):
     """One Envoy resource, encoded once and shared by every stream that subscribes to it.
 
     version: hash of the content, so equal on all replicas for equal content.
-    body: the resource message itself (e.g. a Cluster), deterministically serialised.
     frame: the bytes of one `resources` entry of a DeltaDiscoveryResponse (tag, length and
     a `Resource{name, version, Any}`), ready to be concatenated into a response.
+    body_start, body_end: where `body` is in the frame.
     """
 
     name: str
     version: str
-    body: bytes
     frame: bytes
+    body_start: int
+    body_end: int
+
+    @property
+    def body(self) -> bytes:
+        """A copy of the resource message itself (e.g. a Cluster), deterministically serialised."""
+        return self.frame[self.body_start : self.body_end]
 
 
 class Delta(NamedTuple):

@@ -20,6 +20,8 @@ class Fleet:
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
         self._tls.set_alpn_protocols(["h2"])
+        # One that every Envoy offers. OpenSSL may be set to prefer P-384, whose handshake takes ten times as long.
+        self._tls.set_ecdh_curve("prime256v1")
         self._open: dict[int, tuple[asyncio.Transport, _Connection]] = {}
         self.marker = b""
         # When each proxy first received the marker (time.perf_counter), and all bytes that they received.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 
+from cp.process.garbage_collection import configure_worker_gc
 from cp.process.locked import run_workers
 from cp.process.store import store_config, unusable_store
 from cp.process.worker import Worker
@@ -21,6 +22,7 @@ async def run_embedded(config: Config) -> None:
 
     Raises Unusable, or the error that ended the store: without it, the worker could only refuse requests.
     """
+    configure_worker_gc(asyncio.get_running_loop())
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)

@@ -118,13 +118,12 @@ class Registrar:
 
     async def _admitted(self, registration: Registration) -> None:
         """Wait until a stream may open. Raises StreamRefused."""
-        judged = asyncio.Event()
-        registration.judged = judged.set
         while not self._served.is_admitted(registration, self._live.view, self._loop.time()):
+            judged = asyncio.Event()
+            registration.judged = judged.set
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(registration.begun_at + ADMISSION_S):
                     await judged.wait()
-            judged.clear()
 
     def _begin(self, node: NodeInfo) -> Registration:
         if self._stopping:

@@ -190,7 +190,7 @@ class Client:
     def is_open(self) -> bool:
         return self.stream.admitted and self.ended is None
 
-    def send(self, data: bytes) -> None:
+    def send(self, *messages: bytes) -> None:
         """It has nothing to say to what it is sent."""
 
     def accept(self) -> None:

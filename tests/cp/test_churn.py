@@ -56,9 +56,9 @@ class Proxy:
         data = msg(DISCOVERY + "Request")(**fields).SerializeToString()
         asyncio.get_running_loop().call_soon(self.stream.on_message, data)
 
-    def send(self, data: bytes) -> None:
-        response = msg(DISCOVERY + "Response").FromString(data)
-        self._request(type_url=response.type_url, response_nonce=response.nonce)
+    def send(self, *messages: bytes) -> None:
+        for response in map(msg(DISCOVERY + "Response").FromString, messages):
+            self._request(type_url=response.type_url, response_nonce=response.nonce)
 
     def end(self, code: str, detail: str) -> None:
         raise AssertionError(f"{code}: {detail}")

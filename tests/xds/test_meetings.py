@@ -54,8 +54,9 @@ class Wire:
         for data in kept:
             self._deliver(data)
 
-    def send(self, data: bytes) -> None:
-        asyncio.get_running_loop().call_soon(self._deliver, data)
+    def send(self, *messages: bytes) -> None:
+        for data in messages:
+            asyncio.get_running_loop().call_soon(self._deliver, data)
 
     def end(self, code: str, detail: str) -> None:
         self.ends.append(code)

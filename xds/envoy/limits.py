@@ -4,6 +4,9 @@
 # sets of subscribers (about 100 KB per proxy in a mesh of a thousand services).
 PROXIES_MAX = 10_000
 
+# Lists of destinations that are remembered so that equal Dataplanes share them: one or two kB each.
+SHARED_FACTS_MAX = 1_024
+
 # Derivations per slice, after which the event loop runs other tasks: at 0.1 to 0.5 ms each a few milliseconds.
 SLICE = 16
 

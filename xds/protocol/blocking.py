@@ -35,9 +35,9 @@ class Blocked:
 
     def __call__(self, resource: Encoded) -> bool:
         """Whether the resource has to wait."""
-        body = resource.body
+        _, _, frame, start, end = resource
         for pattern, at in self._patterns:
-            if pattern in body:
+            if frame.find(pattern, start, end) >= 0:
                 self.found = True
                 self.retry_at = min(self.retry_at, at)
                 return True

@@ -44,14 +44,18 @@ class DeltaSession(Session):
                 raise ProtocolError(
                     "RESOURCE_EXHAUSTED", f"{field}: more than {NAMES_PER_TYPE_MAX} names of one type"
                 )
-        names = set(request.resource_names_subscribe)
+        known = self._resources(subscription.type_url)
+        # The strings of the resources, which all streams share.
+        names = {
+            found.name if (found := known.get(name)) else name for name in request.resource_names_subscribe
+        }
         dropped = set(request.resource_names_unsubscribe)
         first = not subscription.started
         if first:
             subscription.start(request.initial_resource_versions)
             self.status.of(subscription.type_url).presented = len(subscription.has)
         if WILDCARD in names or (first and not names and subscription.type_url in WILDCARD_TYPES):
-            subscription.subscribe_wildcard(self._resources(subscription.type_url))
+            subscription.subscribe_wildcard(known)
         if first:
             subscription.resume(names - {WILDCARD})
         else:

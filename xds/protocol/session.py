@@ -1,6 +1,7 @@
 """One xDS stream as a pure state machine: requests and changes in, effects out.
 
-    receive(data, now)               a request's bytes arrived
+    receive(data, now)               a request's bytes arrived; or, to answer it later,
+    record(data, now)
     update(snapshot, deltas, now)    what the proxy should have has changed; or, to send it later,
     note(snapshot, deltas)
     tick(now)                        the time of `deadline()` has come, or noted changes are to be sent
@@ -76,7 +77,11 @@ class Session(ABC):
     # --- events --------------------------------------------------------------------------------
 
     def receive(self, data: bytes, now: float) -> list[Effect]:
-        """Process a request."""
+        """Process a request, and send what may be sent: `record`, then `tick`."""
+        return self.record(data, now) + self._flush(now)
+
+    def record(self, data: bytes, now: float) -> list[Effect]:
+        """Process a request. What it makes due is sent with the next event."""
         if self._closed:
             return []
         try:
@@ -96,7 +101,7 @@ class Session(ABC):
         except ProtocolError as error:
             self._closed = True
             return [Refuse(error.code, error.detail)]
-        return effects + self._flush(now)
+        return effects
 
     def update(
         self, snapshot: Snapshot, deltas: Sequence[Delta], now: float, pending_secrets: Collection[str] = ()

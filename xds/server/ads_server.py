@@ -205,7 +205,7 @@ class AdsServer:
             raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
         stream = self._open(session, call)
         try:
-            while _take(stream, await call.read()):
+            while _take(stream, await call.read_several()):
                 pass
             await call.drain()
         finally:
@@ -252,12 +252,12 @@ class _QuotaObserver:
         return  # counted until its handler ends, which may wait for a client that does not read
 
 
-def _take(stream: Stream, message: bytes | None) -> bool:
-    """Pass a request to the stream. Returns False if there is none, or that failed and the stream was ended."""
-    if message is None:
+def _take(stream: Stream, requests: list[bytes]) -> bool:
+    """Pass requests to the stream. Returns False if there are none, or that failed and the stream was ended."""
+    if not requests:
         return False
     try:
-        stream.on_message(message)
+        stream.on_message(*requests)
     except Exception:
         log.exception("stream of %s: processing a request failed", stream.node_id)
         stream.end("INTERNAL", "internal error while processing a request; search the control plane's log")

@@ -17,9 +17,11 @@ from grpclib.const import Status
 from h2.connection import H2Connection
 from h2.exceptions import ProtocolError
 
-from xds.limits import FRAME_BYTES, REQUEST_BYTES_MAX, STATUS_BYTES_MAX, STREAM_WINDOW_BYTES
+from xds.limits import FRAME_BYTES, REQUEST_BYTES_MAX, REQUESTS_AT_ONCE, STATUS_BYTES_MAX, STREAM_WINDOW_BYTES
 
 _PREFIX = struct.Struct(">BI")
+# With its header, a frame fills one record of TLS, which is one system call.
+_DATA_BYTES = FRAME_BYTES - 9
 _HEADERS = ((":status", "200"), ("content-type", "application/grpc"))
 _UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
@@ -67,21 +69,36 @@ class Call:
         if self._received:
             await asyncio.sleep(0)  # a client with many small requests must not block the event loop
         while not self._is_closed:
-            if len(self._received) >= _PREFIX.size:
-                is_compressed, length = _PREFIX.unpack_from(self._received)
-                if is_compressed:
-                    self.end("UNIMPLEMENTED", "request: compression is not supported; switch it off")
-                elif length > bytes_max:
-                    self.end("RESOURCE_EXHAUSTED", f"request: exceeds {bytes_max} bytes")
-                elif len(self._received) >= (end := _PREFIX.size + length):
-                    message = bytes(memoryview(self._received)[_PREFIX.size : end])
-                    del self._received[:end]
-                    return message
+            if (message := self._next(bytes_max)) is not None:
+                return message
             if self._is_half_closed or self._is_closed:
                 break
             self._readable = asyncio.get_running_loop().create_future()
             self._open_window()
             await self._readable
+        return None
+
+    async def read_several(self) -> list[bytes]:
+        """The next request, and a few that have arrived with it if they are short; [] where `read` returns None."""
+        messages, message = [], await self.read()
+        while message is not None:
+            messages.append(message)
+            has_more = 0 < len(self._received) <= FRAME_BYTES and len(messages) < REQUESTS_AT_ONCE
+            message = self._next(REQUEST_BYTES_MAX) if has_more else None
+        return messages
+
+    def _next(self, bytes_max: int) -> bytes | None:
+        """Take the first request out of the buffer; None if it is incomplete, or has ended the call."""
+        if len(self._received) >= _PREFIX.size:
+            is_compressed, length = _PREFIX.unpack_from(self._received)
+            if is_compressed:
+                self.end("UNIMPLEMENTED", "request: compression is not supported; switch it off")
+            elif length > bytes_max:
+                self.end("RESOURCE_EXHAUSTED", f"request: exceeds {bytes_max} bytes")
+            elif len(self._received) >= (end := _PREFIX.size + length):
+                message = bytes(memoryview(self._received)[_PREFIX.size : end])
+                del self._received[:end]
+                return message
         return None
 
     def __aiter__(self) -> Call:
@@ -92,15 +109,12 @@ class Call:
             raise StopAsyncIteration
         return message
 
-    def send(self, data: bytes) -> None:
-        """Write a response, or queue it while the client does not read. The caller limits how many are queued."""
+    def send(self, *messages: bytes) -> None:
+        """Write responses, or queue them while the client does not read. The caller limits how many are queued."""
         self.on_buffered = None
         if not self._is_closed:
-            # Only the first frame is copied: many calls may share a long message.
-            first, whole = FRAME_BYTES - _PREFIX.size, memoryview(data)
-            self._unsent.append(memoryview(_PREFIX.pack(0, len(data)) + whole[:first]))
-            if len(data) > first:
-                self._unsent.append(whole[first:])
+            parts = [part for data in messages for part in (_PREFIX.pack(0, len(data)), data)]
+            self._unsent.append(memoryview(b"".join(parts)))
             self.resume()
 
     async def write(self, data: bytes) -> None:
@@ -160,7 +174,7 @@ class Call:
         """Write as much of the queue as the client's windows and the socket accept."""
         try:
             while self._unsent and self._connection.is_writable and self._send_frame():
-                self._connection.flush()  # each frame, because the buffer of TLS keeps its largest size
+                self._connection.flush()  # each frame, so that a full socket stops this loop
         except ProtocolError:
             self.closed()
         if self._unsent:
@@ -171,7 +185,7 @@ class Call:
 
     def _send_frame(self) -> bool:
         h2, data = self._connection.h2, self._unsent[0]
-        size = min(h2.local_flow_control_window(self._number), FRAME_BYTES)
+        size = min(h2.local_flow_control_window(self._number), _DATA_BYTES)
         if size <= 0:
             return False
         if not self._has_responded:

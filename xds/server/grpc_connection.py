@@ -27,11 +27,15 @@ log = logging.getLogger(__name__)
 logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain headers, and so tokens
 
 _CONFIG = H2Configuration(client_side=False)
-_SETTINGS = {
-    SettingCodes.INITIAL_WINDOW_SIZE: limits.STREAM_WINDOW_BYTES,
-    SettingCodes.MAX_CONCURRENT_STREAMS: limits.STREAMS_PER_CONNECTION_MAX,
-    SettingCodes.MAX_HEADER_LIST_SIZE: H2Connection.DEFAULT_MAX_HEADER_LIST_SIZE,
-}
+# They never change, so all connections share them: 5 kB.
+_SETTINGS = Settings(
+    client=False,
+    initial_values={
+        SettingCodes.INITIAL_WINDOW_SIZE: limits.STREAM_WINDOW_BYTES,
+        SettingCodes.MAX_CONCURRENT_STREAMS: limits.STREAMS_PER_CONNECTION_MAX,
+        SettingCodes.MAX_HEADER_LIST_SIZE: H2Connection.DEFAULT_MAX_HEADER_LIST_SIZE,
+    },
+)
 # The windows of streams limit what is buffered; that of the connection must not let one stream block the others.
 _WINDOW_BYTES = 1 << 30
 # A loop that was busy runs a timer before it reads the answer to a ping, so it checks more than once.
@@ -40,6 +44,10 @@ _PING_CHECKS = 2
 
 class _H2(H2Connection):
     MAX_CLOSED_STREAMS = limits.STREAMS_PER_CONNECTION_MAX  # that are remembered; the default takes megabytes
+
+    def release(self) -> None:
+        """Break the cycle of references through its own methods: only a full garbage collection would free it."""
+        self._frame_dispatch_table.clear()
 
 
 class GrpcConnection(asyncio.Protocol):
@@ -67,7 +75,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        self.h2.local_settings = Settings(client=False, initial_values=_SETTINGS)
+        self.h2.local_settings = _SETTINGS
         self.h2.initiate_connection()
         self.h2.increment_flow_control_window(_WINDOW_BYTES)
         self.flush()
@@ -89,6 +97,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._detach()
+        self.h2.release()
         self._on_lost(self)
 
     # --- for the server and the calls ----------------------------------------------------------

@@ -1,6 +1,6 @@
 """Connects one session to its transport, its source of configuration and the clock.
 
-The transport calls `on_message(bytes)` and `on_close()`; the stream calls `send(bytes)` and
+The transport calls `on_message(bytes, …)` and `on_close()`; the stream calls `send(bytes, …)` and
 `end(code, detail)`. Neither side waits for the other; everything runs on the event loop. Only admission
 is asynchronous, because it may ask the store: requests that arrive meanwhile are processed, and answered
 once the source has a snapshot.
@@ -41,8 +41,8 @@ _ids = itertools.count(1)
 class Transport(Protocol):
     """The interface through which a stream writes to its client."""
 
-    def send(self, data: bytes) -> None:
-        """Write one message; never blocks."""
+    def send(self, *messages: bytes) -> None:
+        """Write messages; never blocks."""
 
     def end(self, code: str, detail: str) -> None:
         """Finish the call with this gRPC status."""
@@ -127,12 +127,15 @@ class Stream:
 
     # --- from the transport --------------------------------------------------------------------
 
-    def on_message(self, data: bytes) -> None:
-        """Process a request. One that arrives after the end, e.g. in the iteration in which a timer ended the stream,
-        is ignored: what it opened would never be closed."""
+    def on_message(self, *requests: bytes) -> None:
+        """Process requests that arrived together, then answer them. Those that arrive after the end, e.g. in the
+        iteration in which a timer ended the stream, are ignored: what they opened would never be closed."""
         if self._closed:
             return
-        self._do(self.session.receive(data, self._loop.time()))
+        now, effects = self._loop.time(), []
+        for data in requests:
+            effects += self.session.record(data, now)
+        self._do(effects + self.session.tick(now))
 
     def on_close(self) -> None:
         """Release everything; called when either side has ended the stream. Idempotent."""
@@ -194,21 +197,22 @@ class Stream:
     # --- effects -------------------------------------------------------------------------------
 
     def _do(self, effects: Sequence[Effect]) -> None:
+        responses = []
         for effect in effects:
             if self._closed:  # an observer ended it
                 return
-            match effect:
-                case Opened(node, resumed):
-                    self._opening = self._loop.create_task(self._open(node, resumed))
-                case Send():
-                    self._transport.send(effect.data)
-                case Refuse(code, detail):
-                    log.warning("stream of %s: protocol violation: %s", self.node_id, detail)
-                    self.end(code, detail)
-                    return
-            if not isinstance(effect, Opened):
+            if isinstance(effect, Opened):
+                self._opening = self._loop.create_task(self._open(effect.node, effect.resumed))
+            elif isinstance(effect, Refuse):
+                log.warning("stream of %s: protocol violation: %s", self.node_id, effect.detail)
+                self.end(effect.code, effect.detail)
+            else:
+                if isinstance(effect, Send):
+                    responses.append(effect.data)
                 for observer in self._observers:
                     observer.stream_effect(self, effect)
+        if responses and not self._closed:
+            self._transport.send(*responses)  # together: a write costs more than a response
         self._arm()
 
     # --- the clock -----------------------------------------------------------------------------

@@ -21,7 +21,7 @@ NACKED = Nacked(CLUSTER, ("a",), "bad")
 class Silent:
     """A transport that nobody is at the other end of."""
 
-    def send(self, data: bytes) -> None:
+    def send(self, *messages: bytes) -> None:
         """Nobody reads it."""
 
     def end(self, code: str, detail: str) -> None:

@@ -20,8 +20,8 @@ class Wire:
         self.sent: list[bytes] = []
         self.ends: list[tuple[str, str]] = []
 
-    def send(self, data: bytes) -> None:
-        self.sent.append(data)
+    def send(self, *messages: bytes) -> None:
+        self.sent += messages
 
     def end(self, code: str, detail: str) -> None:
         self.ends.append((code, detail))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from mesh.naming import kri_of
@@ -17,6 +18,7 @@ from mesh.proxies import mtls_rollout
 from mesh.proxies.host_addresses import at_ips
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from xds.engine import Context, derivation
+from xds.envoy.limits import SHARED_FACTS_MAX
 
 Pairs = tuple[tuple[str, str], ...]
 """A mapping of strings as a hashable value, sorted by key."""
@@ -370,8 +372,7 @@ class ListenerFacts:
     ready: bool
 
 
-@dataclass(frozen=True, slots=True)
-class OutboundFacts:
+class OutboundFacts(NamedTuple):
     """A declared outbound: a local port, and the tags or the resource of its destination."""
 
     address: str
@@ -485,14 +486,20 @@ def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None
         address=networking.address,
         labels=pairs(resource.labels),
         inbounds=tuple(_inbound(inbound, networking) for inbound in networking.inbound),
-        outbounds=tuple(_outbound(outbound) for outbound in networking.outbound),
-        redirection=_transparent(networking.transparent_proxying),
+        outbounds=_shared(tuple(_outbound(outbound) for outbound in networking.outbound)),
+        redirection=_shared(_transparent(networking.transparent_proxying)),
         listeners=tuple(_listener(listener, networking.address) for listener in networking.listeners),
         gateway="" if gateway is None else (gateway.type or "DELEGATED"),
         gateway_tags=() if gateway is None else pairs(gateway.tags),
         admin_port=(networking.admin.port or 0) if networking.admin else 0,
         probes=_probes(resource.spec.probes),
     )
+
+
+@lru_cache(maxsize=SHARED_FACTS_MAX)
+def _shared(facts: Any) -> Any:
+    """An earlier equal value, if there is one: the instances of a service declare the same destinations."""
+    return facts
 
 
 def _probes(found: Any) -> Probes | None:

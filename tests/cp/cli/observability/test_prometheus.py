@@ -200,7 +200,9 @@ async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_pat
     # Rates need a rejection and an acknowledgement between two scrapes. Those of the start may be before the first.
     await world.put(policy("MeshProxyPatch", {"default": patch}))
     rules = [{"default": {"http": {"requestTimeout": "7s"}}}]
-    await world.put(policy("MeshTimeout", {"targetRef": {"kind": "Dataplane", "name": "web"}, "rules": rules}))
+    await world.put(
+        policy("MeshTimeout", {"targetRef": {"kind": "Dataplane", "name": "web"}, "rules": rules})
+    )
     every = list(dict.fromkeys(queries(tmp_path)))
     assert len(every) > 80
     await world.until_data(*every)
