@@ -6,6 +6,9 @@ them whenever their number has grown by a quarter (gc.get_threshold), and blocks
 A full collection runs when the process has become twice as large as after the last one. So memory stays bounded, and
 a process that does not grow is never blocked.
 
+CPython counts new objects minus freed ones. Where each new object replaces an old one, as in a full history, it would
+collect the young ones seldom, and then block for 70 ms. So a timer collects them, too.
+
 The store process has its own configuration (raftstore/replica/garbage_collection.py), because Raft tolerates even
 shorter pauses.
 """
@@ -19,22 +22,25 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from cp.limits import HISTORY_BYTES_MAX
+
 # New objects before a collection of generation 0, and such collections before one of generation 1: some 3 ms.
 YOUNG, OLDER_EVERY = 2_000, 10
-NEVER = 1_000_000
-CHECK_S = 5.0
+NEVER = 1 << 30
+CHECK_S = 1.0
 GROWTH = 2.0
-# A process that has just started is smaller, and a full collection would free nothing.
-LEAST_BYTES = 128 << 20
+# A process grows to this size while its history fills, and a full collection would free nothing.
+LEAST_BYTES = (128 << 20) + HISTORY_BYTES_MAX
 
 
 def configure_worker_gc(loop: asyncio.AbstractEventLoop) -> None:
-    """Configure the garbage collector of a worker process, and schedule its full collections."""
+    """Configure the garbage collector of a worker process, and schedule its collections."""
     gc.set_threshold(YOUNG, OLDER_EVERY, NEVER)
     growth = Growth(resident_bytes)
 
     def check() -> None:
         loop.call_later(CHECK_S, check)
+        gc.collect(1)
         with contextlib.suppress(OSError):  # e.g. no free file descriptor: retry at the next check
             if growth.is_large():
                 gc.collect()

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import chain, islice
 from typing import Any
 
 from mesh.documents.codec import rfc3339
@@ -109,9 +110,10 @@ class Connections:
         connections = self._by_node.get(node.id, ())
         return next((each for each in connections if each.stream.node is node), None)
 
-    def take_changed(self, limit: int) -> list[Connection]:
+    def take_changed(self, limit: int, *, only_urgent: bool = False) -> list[Connection]:
         """The newest stream of each node whose status has changed since the last call, the urgent ones first."""
-        taken = [*self._urgent, *(each for each in self._changed if each not in self._urgent)][:limit]
+        others = () if only_urgent else (each for each in self._changed if each not in self._urgent)
+        taken = list(islice(chain(self._urgent, others), limit))
         for node_id in taken:
             self._urgent.pop(node_id, None)
             self._changed.pop(node_id, None)

@@ -4,8 +4,8 @@
 
 The counters change with every change of a mesh, for each of its proxies. Writing them each time would fill the
 log, and the history of resources, with numbers. So they are written at intervals, for at most
-REPORTS_PER_FLUSH_MAX proxies at a time; a proxy whose rejections have changed comes first, without waiting for
-the interval. A report is retried until it is written (cp/proxy_lifecycle/served_proxies.py).
+REPORTS_PER_FLUSH_MAX proxies at a time; a proxy whose rejections have changed does not wait for the interval, and
+takes no others along. A report is retried until it is written (cp/proxy_lifecycle/served_proxies.py).
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from xds.config_source import NodeInfo
 
 # Insights written by one flush: at one flush in ten seconds and 1 KB each, 50 KB/s of the log.
 REPORTS_PER_FLUSH_MAX = 500
+# They are reported in slices: each takes some milliseconds to encode, and again to apply to the view.
+REPORTS_PER_SLICE, SLICE_PAUSE_S = 50, 0.05
 # Rejections are written at once, but at most one flush per second, for meshes in which all proxies reject something.
 URGENT_INTERVAL_S = 1.0
 INTERVAL_S_MIN = 0.1
@@ -53,20 +55,31 @@ class Reporter:
 
     async def run(self) -> None:
         """Report until cancelled."""
-        urgent = self._connections.urgent
+        clock = asyncio.get_running_loop().time
+        due_at = clock() + self._interval_s
         while True:
+            is_due = True
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._interval_s):
-                    await urgent.wait()
-            self.flush()
-            await asyncio.sleep(min(URGENT_INTERVAL_S, self._interval_s))
+                async with asyncio.timeout_at(due_at):
+                    await self._connections.urgent.wait()
+                is_due = clock() >= due_at
+            begun_at = clock()
+            if is_due:
+                due_at = begun_at + self._interval_s
+            for _ in range(REPORTS_PER_FLUSH_MAX // REPORTS_PER_SLICE):
+                if self.flush(REPORTS_PER_SLICE, only_urgent=not is_due) < REPORTS_PER_SLICE:
+                    break
+                await asyncio.sleep(SLICE_PAUSE_S)
+            await asyncio.sleep(begun_at + min(URGENT_INTERVAL_S, self._interval_s) - clock())
 
-    def flush(self) -> None:
-        """Report the streams whose status has changed."""
-        for connection in self._connections.take_changed(REPORTS_PER_FLUSH_MAX):
+    def flush(self, limit: int = REPORTS_PER_FLUSH_MAX, *, only_urgent: bool = False) -> int:
+        """Report up to `limit` streams whose status has changed. Returns their number."""
+        taken = self._connections.take_changed(limit, only_urgent=only_urgent)
+        for connection in taken:
             node = connection.stream.node
             if node is not None:
                 self._report(node, self._report_of(node, connection))
+        return len(taken)
 
     def _report_of(self, node: NodeInfo, connection: Connection) -> Report:
         mesh, _, name = node.id.partition(".")

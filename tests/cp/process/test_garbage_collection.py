@@ -41,10 +41,28 @@ assert died, "the young are searched"
     )
 
 
+def test_young_objects_are_collected_although_as_many_old_ones_are_freed() -> None:
+    run(
+        """
+garbage_collection.CHECK_S = 0.01
+kept = [[n] for n in range(50_000)]
+garbage_collection.configure_worker_gc(loop)
+for n in range(len(kept)):
+    kept[n] = [n]
+assert len(gc.get_objects(0)) >= len(kept), "CPython does not count them"
+async def until_collected():
+    async with asyncio.timeout(30):
+        while len(gc.get_objects(0)) + len(gc.get_objects(1)) > garbage_collection.YOUNG:
+            await asyncio.sleep(0.01)
+loop.run_until_complete(until_collected())
+"""
+    )
+
+
 def test_a_cycle_that_died_old_is_found_when_the_process_has_grown() -> None:
     run(
         """
-garbage_collection.LEAST_BYTES, garbage_collection.LOOK_S = garbage_collection.resident_bytes(), 0.01
+garbage_collection.LEAST_BYTES, garbage_collection.CHECK_S = garbage_collection.resident_bytes(), 0.01
 garbage_collection.configure_worker_gc(loop)
 old = Cycle()
 gc.collect(1)
@@ -72,7 +90,7 @@ def resident_bytes():
     if len(sizes) < 3:
         raise OSError("too many open files")
     return 1
-garbage_collection.resident_bytes, garbage_collection.LOOK_S = resident_bytes, 0.01
+garbage_collection.resident_bytes, garbage_collection.CHECK_S = resident_bytes, 0.01
 garbage_collection.configure_worker_gc(loop)
 async def until_read():
     async with asyncio.timeout(30):

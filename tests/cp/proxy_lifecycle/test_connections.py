@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Mapping
 
 from cp.proxy_lifecycle.connections import Connections
+from cp.proxy_lifecycle.reporting import REPORTS_PER_FLUSH_MAX, Reporter
+from tests.virtualtime import run
 from tests.xds.fixtures import StaticSource
 from xds.config_source import AdmitAll, NodeInfo
 from xds.protocol.delta import DeltaSession
@@ -83,6 +86,26 @@ async def test_news_are_taken_once_and_refusals_first() -> None:
     assert not connections.urgent.is_set()
     assert [each.stream for each in connections.take_changed(2)] == [second]
     assert connections.take_changed(2) == []
+
+
+def test_urgent_reports_take_no_others_along_and_do_not_postpone_them() -> None:
+    """With a new proxy every second, the counters of all others were written every second."""
+
+    async def story() -> None:
+        connections, reported = Connections(), Counter[str]()
+        urgent, *others = opened(connections, *map(str, range(1 + REPORTS_PER_FLUSH_MAX)))
+        reporter = Reporter(connections, lambda node, _: reported.update([node.id]), 10.0, lambda: "")
+        reporting = asyncio.create_task(reporter.run())
+        for _ in range(25):
+            for each in others:
+                connections.stream_effect(each, ACKED)
+            connections.report_soon(urgent.node_id)
+            await asyncio.sleep(1.0)
+        reporting.cancel()
+        assert reported.pop(urgent.node_id) >= 24
+        assert len(reported) == len(others) and max(reported.values()) == 2
+
+    run(story())
 
 
 async def test_refusals_that_are_left_over_stay_urgent() -> None:

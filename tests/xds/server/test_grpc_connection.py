@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
+import weakref
 from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any
@@ -158,6 +160,31 @@ async def test_a_busy_connection_pauses_and_loses_nothing(monkeypatch: pytest.Mo
     paused = [client.is_paused]
     assert [await client.call.read() for _ in messages] == messages
     assert [*paused, client.is_paused] == [True, False]
+
+
+@virtual
+async def test_short_messages_are_read_and_written_together() -> None:
+    client, requests = Client(), [bytes([number]) for number in range(limits.REQUESTS_AT_ONCE + 1)]
+    client.h2.send_data(1, b"".join(map(grpc_message, requests)) + grpc_message(b"incomplete")[:-1])
+    client.flush()
+    assert [await client.call.read_several() for _ in range(2)] == [requests[:-1], requests[-1:]]
+    client.call.send(b"a", b"b")
+    assert [each.data for each in client.got(events.DataReceived)] == [
+        grpc_message(b"a") + grpc_message(b"b")
+    ]
+
+
+@virtual
+async def test_a_lost_connection_is_freed_without_the_garbage_collector() -> None:
+    client = Client(GrpcConnection(lambda path, call: None, lambda lost: None))
+    remains = weakref.ref(client.server.h2)
+    gc.disable()
+    try:
+        client.server.connection_lost(None)
+        del client
+        assert remains() is None
+    finally:
+        gc.enable()
 
 
 @virtual

@@ -7,8 +7,8 @@ the engine reports changed results, the layers that hold them are updated and th
 a changed plan needs for the first time is derived before (precompute.py), then all of it is applied at once. A
 proxy that connects, or whose own Dataplane changes, does not queue behind a change of the whole mesh.
 
-Work is done in slices: `advance` returns after the first one, and `later` (the event loop's call_soon)
-runs the next. A slice ends after a fixed number of derivations. If changes never stop, the source moves to newer
+Work is done in slices, each run by `later` (the event loop's call_soon), so the writer of a change is answered before
+the first one. A slice ends after a fixed number of derivations. If changes never stop, the source moves to newer
 views at a pace at which older changes are finished (xds/engine/pending_views.py), and every few slices are
 reserved for proxies without priority: so every proxy is notified within a bounded number of slices.
 
@@ -229,10 +229,11 @@ class DerivedConfigSource:
         """Move to a newer view, at once or after older changes. Proxies are notified slice by slice, those whose own
         resource changed first."""
         self._pending_views.offer(view, changes)
-        if self._slice_scheduled:  # that slice handles this change, too
-            self._move_to_newest()
-        else:
+        self._move_to_newest()
+        if self._later is None:
             self._run()
+        elif not self._slice_scheduled:
+            self._arm()
 
     def when_derived(self, call: Callable[[], object]) -> None:
         """Call a function once the newest view is derived. Until then a proxy that connects may get an older state."""
