@@ -144,14 +144,15 @@ format: setup ## format the code, and fix lint errors where ruff can
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-BENCH = $(if $(PROXIES),RAFTMESH_BENCH_PROXIES=$(PROXIES)) $(BIN)/python -m bench $(ARGS)
+BENCH = $(if $(PROXIES),RAFTMESH_BENCH_PROXIES=$(PROXIES)) \
+	$(if $(filter command line,$(origin MINUTES)),RAFTMESH_BENCH_MINUTES=$(MINUTES)) $(BIN)/python -m bench $(ARGS)
 
 .PHONY: reference
 reference: setup ## make docs/reference again, after a change of settings, kinds or commands
 	$(BIN)/python -m scripts.reference
 
 .PHONY: bench
-bench: setup ## run benchmarks: [NAME=peers] [PROXIES=300,1000]; results are also saved in bench/results/
+bench: setup ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [MINUTES=n]; results are also saved in bench/results/
 	$(BENCH) $(NAME)
 
 # The former build runs with the dependencies of this one.

@@ -29,9 +29,10 @@ class Fleet:
         self.bytes = 0
 
     async def connect(self, number: int) -> None:
-        """Open the stream of one proxy. Raises OSError."""
+        """Open the stream of one proxy, from an address of its own. Raises OSError."""
+        address = f"127.1.{number >> 8 & 255}.{number & 255}"
         self._open[number] = await asyncio.get_running_loop().create_connection(
-            lambda: _Connection(self, number), HOST, self._port, ssl=self._tls
+            lambda: _Connection(self, number), HOST, self._port, ssl=self._tls, local_addr=(address, 0)
         )
 
     def disconnect(self, number: int) -> None:

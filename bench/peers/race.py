@@ -7,6 +7,7 @@ import statistics
 import time
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from bench.harness import timed
@@ -47,12 +48,13 @@ class Race:
         self._proxies = proxies
         self._turns = turns
         self._status_s = QUIET_S if quick else STATUS_S
-        self._idle = 0.0
+        self._idle = self._empty_mb = self._registered_mb = 0.0
 
     async def run(self) -> Samples:
         """Measure everything. Raises TimeoutError if a change does not arrive, ConnectionError, OSError."""
         try:
             await self.connect()
+            await self.rest()
             await self._requests()
             for turn in range(self._turns):
                 await self.measure("endpoint changed", documents.endpoint(turn, self._proxies))
@@ -63,9 +65,10 @@ class Race:
         return self.samples
 
     async def connect(self) -> None:
-        """Write the mesh, connect its proxies, and measure them at rest."""
+        """Write the mesh, and connect its proxies."""
         plane, services = self._plane, self._proxies // INSTANCES
-        self.samples["memory without proxies", "MB"].append(empty_mb := plane.memory_mb())
+        self._empty_mb = plane.memory_mb()
+        self.samples["memory without proxies", "MB"].append(self._empty_mb)
         for document in documents.settings():
             await self.write("PUT", document)
         for number in range(self._proxies):
@@ -73,29 +76,32 @@ class Race:
         await self._until(
             lambda: plane.call("GET", f"/meshes/{MESH}/meshservices?size=1")["total"] == services
         )
-        registered_mb, before = plane.memory_mb(), plane.cpu_s()
+        self._registered_mb, before = plane.memory_mb(), plane.cpu_s()
         for number in range(self._proxies):
             await self.fleet.connect(number)
         await self._until(
             lambda: self.fleet.have(ENDPOINT, min(UPSTREAMS, services)) and self.fleet.have(SECRET, 2)
         )
         self.samples["all proxies connect, CPU", "ms"].append((plane.cpu_s() - before) * 1e3)
+
+    async def rest(self, workers: int = 1) -> None:
+        """Wait until the statuses of the proxies are written, then measure the control plane at rest."""
+        plane = self._plane
         # Twice: the first status makes services ready for TLS, which changes their clients.
-        await asyncio.sleep(2 * self._status_s * -(-self._proxies // STATUSES))
+        await asyncio.sleep(2 * self._status_s * -(-self._proxies // workers // STATUSES))
         start, before = time.perf_counter(), plane.cpu_s()
         await asyncio.sleep(self._status_s)
         self._idle = (plane.cpu_s() - before) / (time.perf_counter() - start)
         self.samples["idle", "% of a core"].append(self._idle * 100)
-        for name, since_mb in (("", registered_mb), (", with its Dataplane", empty_mb)):
+        for name, since_mb in (("", self._registered_mb), (", with its Dataplane", self._empty_mb)):
             self.samples[f"memory per proxy{name}", "kB"].append(
                 (plane.memory_mb() - since_mb) * 1024 / self._proxies
             )
 
-    async def write(self, method: str, document: Json) -> None:
-        """PUT or DELETE a resource."""
-        await asyncio.to_thread(
-            self._plane.call, method, _path(document), document if method == "PUT" else None
-        )
+    async def write(self, method: str, document: Json) -> float:
+        """PUT or DELETE a resource. Returns the seconds until the answer."""
+        request = partial(self._plane.call, method, _path(document), document if method == "PUT" else None)
+        return (await asyncio.to_thread(timed, request, 1))[0]
 
     async def _requests(self) -> None:
         call, spares = self._plane.call, map(documents.spare, range(REQUESTS))
@@ -122,9 +128,10 @@ class Race:
         """Make a change; note the time until the last proxy has it, and the CPU time until all is quiet."""
         self.fleet.expect(change.marker)
         start, before = time.perf_counter(), self._plane.cpu_s()
-        await self.write("PUT", change.document)
+        answered_s = await self.write("PUT", change.document)
         await self._until(lambda: len(self.fleet.reached) >= change.proxies)
         await self._quiet()
+        self.samples[f"{name}, PUT answered", "ms"].append(answered_s * 1e3)
         if change.proxies:
             self.samples[f"{name}, last proxy", "ms"].append((max(self.fleet.reached.values()) - start) * 1e3)
         self.samples[f"{name}, CPU", "ms"].append((self._plane.cpu_s() - before) * 1e3)

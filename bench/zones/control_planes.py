@@ -68,6 +68,11 @@ class ControlPlane:
         for root in filter(None, (self.process.pid, self.database)):
             yield from _tree(root)
 
+    def children(self) -> dict[str, int]:
+        """The pids of a replica of raftmesh with several processes, by role: "store", "worker-0", …"""
+        pids = list(_tree(self.process.pid))[1:]
+        return {Path(f"/proc/{pid}/cmdline").read_text().split("\0")[-2]: pid for pid in pids}
+
     def cpu_s(self) -> float:
         """CPU time so far, in seconds; of processes that have ended, as of the last call."""
         for pid in self.pids():
@@ -77,7 +82,7 @@ class ControlPlane:
 
     def memory_mb(self) -> float:
         """Proportional set size: memory that processes share counts once."""
-        return sum(_pss_kb(pid) for pid in self.pids()) / 1024
+        return sum(pss_kb(pid) for pid in self.pids()) / 1024
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         """One request to its API. Raises urllib.error.HTTPError."""
@@ -96,29 +101,29 @@ def _tree(pid: int) -> Iterator[int]:
                 yield from _tree(int(child))
 
 
-def _pss_kb(pid: int) -> int:
+def pss_kb(pid: int) -> int:
+    """The proportional set size of a process."""
     lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith("Pss:"))
 
 
 def a_global(home: Path, program: str = "") -> AbstractContextManager[ControlPlane]:
     """A global control plane: of Kuma, with a PostgreSQL, if `program` is the path of a kuma-cp, else of raftmesh."""
-    return _durable(home, "global", program, None)
+    return _durable(home, "global", program, {})
 
 
 def a_durable_zone(
-    home: Path, program: str = "", source: Path | None = None
+    home: Path, program: str = "", source: Path | None = None, **settings: str
 ) -> AbstractContextManager[ControlPlane]:
-    """A zone on its own, stored like `a_global`. source: the checkout of raftmesh to run, if not this one."""
-    return _durable(home, "zone", program, source)
+    """A zone on its own, stored like `a_global`. source: the checkout of raftmesh to run, if not this one.
+    settings: its environment variables."""
+    return _durable(home, "zone", program, settings | ({"PYTHONPATH": str(source)} if source else {}))
 
 
 @contextmanager
-def _durable(home: Path, mode: str, program: str, source: Path | None) -> Iterator[ControlPlane]:
+def _durable(home: Path, mode: str, program: str, given: Mapping[str, str]) -> Iterator[ControlPlane]:
     with ExitStack() as stack:
-        settings, database = {"KUMA_MODE": mode}, 0
-        if source is not None:
-            settings["PYTHONPATH"] = str(source)
+        settings, database = {"KUMA_MODE": mode, **given}, 0
         if program:
             postgres = stack.enter_context(Postgres())
             database = postgres.pid
