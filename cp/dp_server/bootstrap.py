@@ -46,7 +46,7 @@ from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
 from xds.config_source import Admission, AdmitAll, NodeInfo, StreamRefused
-from xds.envoy.inputs.facts import LATENCY_FEATURE
+from xds.envoy.inputs.client import LATENCY_FEATURE
 
 PORT_MAX = 65535
 CP_ADDRESSES_MAX = 64

@@ -20,7 +20,7 @@ from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.facts import Client
+from xds.envoy.inputs.client import Client
 from xds.envoy.observability.health_checks import CheckDefaults, health_check_specifier
 from xds.envoy.proxies.node_metadata import client_of
 from xds.proto import serialize

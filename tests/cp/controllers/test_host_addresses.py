@@ -18,7 +18,8 @@ from raftstore.types import Put
 from tests.cp.conftest import Api
 from tests.xds.envoy.worlds import resource, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.facts import Client, dataplane_facts
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.other_zones import ingresses, zone_egresses
 from xds.envoy.plans.zone_egress import egress_plan
 from xds.envoy.plans.zone_ingress import ingress_plan

@@ -9,7 +9,7 @@ from typing import Any
 from mesh import naming
 from xds import proto
 from xds.engine import DerivationFailed, Engine
-from xds.envoy.inputs.facts import Client
+from xds.envoy.inputs.client import Client
 from xds.envoy.plans.sidecar import sidecar_plan
 from xds.redaction import redacted
 from xds.types import LISTENER, SECRET, Encoded, Snapshot

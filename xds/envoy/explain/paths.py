@@ -14,7 +14,8 @@ from xds import proto
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
 from xds.envoy import policies
-from xds.envoy.inputs.facts import Client, dataplane_facts
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.model.inbound import Inbound
 from xds.envoy.model.outbound import Backend, Outbound
 from xds.envoy.plans.patched import patched_resource

@@ -12,8 +12,9 @@ from dataclasses import replace
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.identity.spiffe import spiffe_ids_of, spiffe_of
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.endpoints import Selector, candidates, multi_zone_members, service_selector
-from xds.envoy.inputs.facts import Destination, Pairs, dataplane_facts, destination
+from xds.envoy.inputs.facts import Destination, Pairs, destination
 
 
 @derivation

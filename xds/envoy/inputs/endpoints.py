@@ -16,7 +16,8 @@ from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
 from xds.encode import merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy.draft import Fields, serialized
-from xds.envoy.inputs.facts import DestinationPort, InboundFacts, Pairs, dataplane_facts, destination, pairs
+from xds.envoy.inputs.dataplanes import InboundFacts, dataplane_facts
+from xds.envoy.inputs.facts import DestinationPort, Pairs, destination, pairs
 
 LB_ENDPOINT = "envoy.config.endpoint.v3.LbEndpoint"
 LB_METADATA = "envoy.lb"

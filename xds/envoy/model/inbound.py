@@ -6,7 +6,7 @@ import msgspec
 
 from mesh import naming
 from xds.envoy.identity.tls import Security
-from xds.envoy.inputs.facts import InboundFacts
+from xds.envoy.inputs.dataplanes import InboundFacts
 from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.model.telemetry import TelemetrySource
 

@@ -10,7 +10,7 @@ from typing import Any
 from mesh import naming
 from mesh.proxies.service_checks import ServiceCheck, service_checks
 from xds.envoy.draft import Draft, socket_address
-from xds.envoy.inputs.facts import Client
+from xds.envoy.inputs.client import Client
 from xds.envoy.messages.cluster import source_address
 from xds.proto import duration, msg
 

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 from mesh.proxies.scraping import prometheus_of
 from xds.engine import Context, derivation
 from xds.envoy.identity import tls
-from xds.envoy.inputs.facts import Client, DataplaneFacts
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import DataplaneFacts
 from xds.envoy.observability.metrics import (
     MetricListener,
     metric_cluster,

@@ -13,7 +13,8 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named, serialized, socket_address, wrapped
 from xds.envoy.identity import tls
-from xds.envoy.inputs.facts import Client, DataplaneFacts
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import DataplaneFacts
 from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.collectors import otel_collector

@@ -16,7 +16,8 @@ from typing import Any, NamedTuple
 from mesh.formats.durations import canonical
 from mesh.kinds.services.others import OtelEnv
 from xds.engine import Context, derivation
-from xds.envoy.inputs.facts import Client, OtelSettings, Pairs
+from xds.envoy.inputs.client import Client, OtelSettings
+from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.otel_backends import BACKEND, OVER_HTTP, address_of
 from xds.envoy.inputs.policy_config import KindConfigs, config_of
 

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrapped
-from xds.envoy.inputs.facts import DataplaneFacts, Probes
+from xds.envoy.inputs.dataplanes import DataplaneFacts, Probes
 from xds.envoy.messages import hcm
 from xds.types import LISTENER, Encoded
 

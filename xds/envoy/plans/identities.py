@@ -11,7 +11,8 @@ from xds.engine import Context, derivation
 from xds.envoy.draft import duration, serialized
 from xds.envoy.identity.spiffe import Spiffe, trust_bundle
 from xds.envoy.identity.tls import SPIRE_CLUSTER, Security
-from xds.envoy.inputs.facts import Client, DataplaneFacts
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import DataplaneFacts
 from xds.envoy.inputs.identity_provider import Identity
 from xds.envoy.messages import cluster
 from xds.envoy.resources.backends import Item

@@ -13,15 +13,9 @@ from mesh.policy.metadata import Meta
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
 from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
-from xds.envoy.inputs.facts import (
-    Client,
-    DataplaneFacts,
-    MeshFacts,
-    OutboundFacts,
-    Pairs,
-    TransparentProxy,
-    destination,
-)
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import DataplaneFacts, OutboundFacts, TransparentProxy
+from xds.envoy.inputs.facts import MeshFacts, Pairs, destination
 from xds.envoy.inputs.names import NOTHING, Reach
 from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.inputs.policy_sets import PolicySet, faults_exist

@@ -20,14 +20,9 @@ from xds.envoy.identity import tls
 from xds.envoy.identity.admin_tls import admin_tls
 from xds.envoy.identity.spiffe import security_of, spiffe_of
 from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.facts import (
-    Client,
-    DataplaneFacts,
-    MeshFacts,
-    Pairs,
-    dataplane_facts,
-    mesh_facts,
-)
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import DataplaneFacts, dataplane_facts
+from xds.envoy.inputs.facts import MeshFacts, Pairs, mesh_facts
 from xds.envoy.inputs.identity_provider import Identity
 from xds.envoy.inputs.names import NOTHING, Names
 from xds.envoy.inputs.policy_config import KindConfigs

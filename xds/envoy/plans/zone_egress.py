@@ -18,7 +18,8 @@ from xds.engine import Context, derivation
 from xds.envoy.identity import tls
 from xds.envoy.identity.spiffe import security_of, trust_bundle
 from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.facts import Client, Pairs, destination, destinations
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.facts import Pairs, destination, destinations
 from xds.envoy.inputs.identity_provider import Identity
 from xds.envoy.inputs.localities import ClientLocality, locality_assignment
 from xds.envoy.inputs.other_zones import (

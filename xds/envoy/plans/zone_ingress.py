@@ -16,7 +16,8 @@ from mesh.proxies.host_addresses import ip_of
 from mesh.resource import ORIGIN, SERVICE_TAG, Resource
 from xds.engine import Context, derivation
 from xds.envoy.identity import tls
-from xds.envoy.inputs.facts import Client, Destination, Pairs, destination, destinations, mesh_facts, pairs
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.facts import Destination, Pairs, destination, destinations, mesh_facts, pairs
 from xds.envoy.inputs.localities import ClientLocality
 from xds.envoy.inputs.services import services_of
 from xds.envoy.messages.cluster_names import tagged_cluster_name

@@ -32,7 +32,7 @@ from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes, PendingViews
 from xds.envoy.explain.config_dump import derived, render
 from xds.envoy.explain.dependencies import Explanation, explain
-from xds.envoy.inputs.facts import Client
+from xds.envoy.inputs.client import Client
 from xds.envoy.inputs.identity_provider import IdentityProvider, NoIdentities
 from xds.envoy.limits import APPLY_COST, OTHERS_EVERY, PROXIES_MAX, SLICE
 from xds.envoy.plans.sidecar import ProxyPlan, sidecar_plan

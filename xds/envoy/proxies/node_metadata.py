@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.facts import Client, OtelSettings, Redirect
+from xds.envoy.inputs.client import Client, OtelSettings, Redirect
 
 DEFAULT_WORK_DIR = "/tmp"
 OTEL_FEATURE = "feature-otel-via-kuma-dp"

@@ -22,11 +22,11 @@ from xds.envoy.identity import tls
 from xds.envoy.identity.server_identities import answering, service_certified, service_ids
 from xds.envoy.identity.server_names import server_names
 from xds.envoy.inputs import policy_config, policy_sets
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.facts import (
     Destination,
     DestinationPort,
     Pairs,
-    dataplane_facts,
     destination,
     is_http,
     mesh_facts,

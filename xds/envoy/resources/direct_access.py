@@ -13,8 +13,8 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrapped
 from xds.envoy.identity.tls import Security, member_socket
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.endpoints import Selector, selected_endpoints
-from xds.envoy.inputs.facts import dataplane_facts
 from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.model.telemetry import TelemetrySource

@@ -5,7 +5,7 @@ from __future__ import annotations
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named, seconds, serialized, wrapped
-from xds.envoy.inputs.facts import Client
+from xds.envoy.inputs.client import Client
 from xds.envoy.inputs.names import Names, addresses_by_name
 from xds.envoy.messages import hcm
 from xds.envoy.resources.backends import Item

@@ -18,7 +18,9 @@ from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrapped
-from xds.envoy.inputs.facts import SOCKET_STEM_CHARS_MAX, DataplaneFacts, Pairs
+from xds.envoy.inputs.client import SOCKET_STEM_CHARS_MAX
+from xds.envoy.inputs.dataplanes import DataplaneFacts
+from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.names import Names, addresses_by_name
 from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import hcm

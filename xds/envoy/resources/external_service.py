@@ -21,8 +21,9 @@ from xds.envoy import policies
 from xds.envoy.draft import Draft, Fields, named, serialized, socket_address, wrapped
 from xds.envoy.identity.spiffe import spiffe_ids_of
 from xds.envoy.identity.tls import SOCKET, TLS
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, endpoint_rest
-from xds.envoy.inputs.facts import Pairs, dataplane_facts, destination
+from xds.envoy.inputs.facts import Pairs, destination
 from xds.envoy.inputs.other_zones import ingress_endpoints, zone_egresses
 from xds.envoy.inputs.secret_material import secret_value, without_private_keys
 from xds.envoy.messages import cluster, latency

@@ -11,7 +11,8 @@ from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, copied, seconds, serialized, wrapped
 from xds.envoy.identity.tls import downstream_socket
-from xds.envoy.inputs.facts import InboundFacts, Pairs, is_http
+from xds.envoy.inputs.dataplanes import InboundFacts
+from xds.envoy.inputs.facts import Pairs, is_http
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.model.inbound import Inbound
 from xds.proto import msg

@@ -18,16 +18,9 @@ from xds.envoy import policies
 from xds.envoy.draft import ADS, Draft, named, seconds, serialized, wrapped
 from xds.envoy.identity import tls
 from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.facts import (
-    Client,
-    DataplaneFacts,
-    Destination,
-    DestinationPort,
-    ListenerFacts,
-    destination,
-    destinations,
-    is_http,
-)
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import DataplaneFacts, ListenerFacts
+from xds.envoy.inputs.facts import Destination, DestinationPort, destination, destinations, is_http
 from xds.envoy.inputs.localities import ClientLocality
 from xds.envoy.inputs.policy_config import KindConfigs, Matched
 from xds.envoy.messages import cluster, hcm

@@ -8,7 +8,7 @@ import pytest
 
 from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, node, rendered, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.facts import dataplane_facts
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER
 

@@ -85,7 +85,7 @@ def test_one_changed_proxy_encodes_one_endpoint() -> None:
     view, changes = view.with_changes(2, [(changed.key, changed)])
     engine.advance(view, changes)
     assert engine.runs == {
-        "facts.dataplane_facts": 1,
+        "dataplanes.dataplane_facts": 1,
         "endpoints.dataplane_endpoints": 1,
         "endpoints.selected_endpoints": 1,
     }

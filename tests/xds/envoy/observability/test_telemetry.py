@@ -12,7 +12,7 @@ import pytest
 from tests.xds.envoy.policies.sidecar import Sidecar
 from tests.xds.envoy.worlds import dataplane, mesh, mesh_service, policy, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.facts import dataplane_facts
+from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.resources.dynamic_config import metric_document
 from xds.types import CLUSTER, LISTENER
 

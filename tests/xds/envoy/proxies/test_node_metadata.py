@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.facts import Redirect
+from xds.envoy.inputs.client import Redirect
 from xds.envoy.proxies.node_metadata import client_of
 
 

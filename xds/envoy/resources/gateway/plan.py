@@ -12,7 +12,8 @@ import msgspec
 from mesh.policy.merging.merge import hash_matches
 from xds.engine import Context
 from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.facts import Client, DataplaneFacts
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import DataplaneFacts
 from xds.envoy.inputs.policy_config import KindConfigs, Matched
 from xds.envoy.messages import routes
 from xds.envoy.model.gateway import GatewayListener

@@ -1,0 +1,128 @@
+"""The facts of a proxy that come from the metadata of its node, not from a resource."""
+
+from __future__ import annotations
+
+import posixpath
+from dataclasses import dataclass
+from typing import NamedTuple
+
+# Unix sockets have paths of at most 107 bytes; Kuma cuts what comes before ".sock" here.
+SOCKET_STEM_CHARS_MAX = 98
+READINESS_SOCKET = "kuma-readiness-reporter.sock"
+LATENCY_FEATURE = "feature-latency-reports"
+
+
+@dataclass(frozen=True, slots=True)
+class Redirect:
+    """The ports to which a host redirects traffic, as its runner reports them. outbound_port 0: no redirection."""
+
+    inbound_port: int
+    outbound_port: int
+    ipv6: bool
+
+
+class OtelSettings(NamedTuple):
+    """Which variables of OpenTelemetry a host has for a signal ("traces", "logs", "metrics"). present: any that applies
+    to it. overrides: settings that it has of its own. missing: settings that are invalid."""
+
+    signal: str
+    present: bool
+    overrides: tuple[str, ...]
+    missing: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Client:
+    """What a proxy's configuration depends on of the metadata that its node reports.
+
+    features: names of supported features, e.g. "feature-reuse-port". admin_port 0: no admin listener. admin_socket:
+    the Unix socket of Envoy's admin interface, if it has no port. free_admin_port: the runner chose the admin port, so
+    no other proxy of its host has it. metrics_certificate: files of the certificate and key for the metrics listener.
+    probe_proxy: whether the runner answers probes for the application. zone: of the control plane to which it is
+    connected. redirect: how its host redirects traffic, if reported. otel: of all signals, if its runner passes
+    telemetry on, and its host has any such variable.
+    """
+
+    features: frozenset[str] = frozenset()
+    admin_address: str = "127.0.0.1"
+    admin_port: int = 0
+    admin_socket: str = ""
+    free_admin_port: bool = False
+    readiness_port: int = 0
+    dns_port: int = 0
+    work_dir: str = "/tmp"
+    metrics_socket: str = ""
+    metrics_certificate: tuple[str, str] = ("", "")
+    system_ca_path: str = ""
+    ipv6: bool = True
+    zone: str = ""
+    shadow: bool = False
+    probe_proxy: bool = False
+    redirect: Redirect | None = None
+    restrict_outbound: bool | None = None
+    otel: tuple[OtelSettings, ...] = ()
+    spire_socket: str = ""
+
+    @property
+    def unified(self) -> bool:
+        """Whether the proxy uses the unified naming scheme."""
+        return "feature-unified-resource-naming" in self.features
+
+    @property
+    def dynamic_routes(self) -> bool:
+        """Whether outbound routes are sent as separate resources (RDS), see ADR 5."""
+        return "feature-dynamic-routes" in self.features
+
+    @property
+    def embedded_dns(self) -> bool:
+        """Whether the runner has a DNS server for names of the mesh, and requests its data."""
+        return "feature-embedded-dns" in self.features
+
+    @property
+    def resolves_names(self) -> bool:
+        """Whether names of the mesh lead to this proxy: the runner answers DNS queries, or Envoy has a port for them;
+        and outbounds have virtual addresses, not some of the host's own."""
+        return bool(self.dns_port or self.embedded_dns) and "feature-bind-outbounds" not in self.features
+
+    @property
+    def collects_logs(self) -> bool:
+        """Whether the runner sends log records to TCP backends. Envoy writes them to a pipe of the runner; without one
+        it would create a file in its place, which grows until the disk is full."""
+        return "feature-tcp-accesslog-via-named-pipe" in self.features
+
+    @property
+    def kafka_filter(self) -> bool:
+        """Whether this Envoy has the Kafka filter, which not every build includes."""
+        return "feature-no-kafka-filter" not in self.features
+
+    @property
+    def readiness_address(self) -> tuple[str, int] | None:
+        """The address and port (or socket and 0) of the runner's readiness reporter; None if it has none."""
+        if "feature-readiness-unix-socket" in self.features:
+            return f"{self.work_dir}/{READINESS_SOCKET}", 0
+        return (self.admin_address, self.readiness_port) if self.readiness_port else None
+
+    def socket(self, stem: str) -> str:
+        """The path of a socket of the runner, truncated to the maximum length in the same way as by the runner."""
+        return posixpath.join(self.work_dir, stem)[:SOCKET_STEM_CHARS_MAX] + ".sock"
+
+    def listens_for_admin(self, address: str, own_port: int) -> bool:
+        """Whether the proxy at an address has a listener for its admin interface. own_port: that its resource names.
+
+        On the address of the interface itself, another proxy of the host may have the same port.
+        """
+        free = self.free_admin_port or (bool(self.admin_socket) and own_port != 0)
+        return free or address != self.admin_address
+
+    @property
+    def latency(self) -> bool:
+        """Whether its load reports contain latencies: its bootstrap was made with `traffic.latency`."""
+        return LATENCY_FEATURE in self.features
+
+    @property
+    def reuse_port(self) -> bool:
+        return "feature-reuse-port" in self.features
+
+    @property
+    def strict_inbound_ports(self) -> bool:
+        return "feature-strict-inbound-ports" in self.features

@@ -1,0 +1,247 @@
+"""The facts (facts.py) of a Dataplane: its inbounds, outbounds and redirection."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from mesh.naming import kri_of
+from mesh.proxies.host_addresses import at_ips
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
+from xds.engine import Context, derivation
+from xds.envoy.inputs.client import Redirect
+from xds.envoy.inputs.facts import Pairs, pairs, protocol_of
+from xds.envoy.limits import SHARED_FACTS_MAX
+
+
+@dataclass(frozen=True, slots=True)
+class InboundFacts:
+    """An inbound of a proxy: the address of Envoy's listener, the address and port of the application, and the
+    advertised address for other proxies.
+
+    service_address: "" if the application listens on the same address as Envoy.
+    """
+
+    address: str
+    port: int
+    service_address: str
+    service_port: int
+    protocol: str
+    section: str
+    named: bool
+    tags: Pairs
+    ready: bool
+    advertised: str = ""
+
+    @property
+    def service(self) -> str:
+        return dict(self.tags).get(SERVICE_TAG, "")
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerFacts:
+    """A listener that makes a proxy a zone ingress or egress. kind: "ZoneIngress" or "ZoneEgress"."""
+
+    kind: str
+    address: str
+    port: int
+    section: str
+    ready: bool
+
+
+class OutboundFacts(NamedTuple):
+    """A declared outbound: a local port, and the tags or the resource of its destination."""
+
+    address: str
+    port: int
+    tags: Pairs = ()
+    kind: str = ""
+    name: str = ""
+    labels: Pairs = ()
+    ref_port: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class TransparentProxy:
+    """The ports to which the host redirects all traffic of the application; outbound_port 0: no redirection."""
+
+    inbound_port: int
+    outbound_port: int
+    ipv6: bool
+    direct_access: tuple[str, ...] = ()
+    reachable: tuple[tuple[str, str, Pairs, int], ...] | None = None
+    reachable_services: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Probes:
+    """A port for probes without mTLS. endpoints: (path on this port, port of the application, path there)."""
+
+    port: int
+    endpoints: tuple[tuple[str, int, str], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class DataplaneFacts:
+    """What the configuration of a proxy depends on of its Dataplane."""
+
+    mesh: str
+    name: str
+    kri: str
+    zone: str
+    address: str
+    labels: Pairs
+    inbounds: tuple[InboundFacts, ...]
+    outbounds: tuple[OutboundFacts, ...]
+    redirection: TransparentProxy | None
+    listeners: tuple[ListenerFacts, ...] = ()
+    gateway: str = ""
+    gateway_tags: Pairs = ()
+    admin_port: int = 0
+    probes: Probes | None = None
+
+    @property
+    def transparent(self) -> TransparentProxy | None:
+        """The transparent proxying settings; None without redirection."""
+        return self.redirection if self.redirection is not None and self.redirection.outbound_port else None
+
+    def redirected(self, reported: Redirect | None) -> DataplaneFacts:
+        """The facts with the redirection that the runner reports, which takes precedence over the Dataplane."""
+        if reported is None:
+            return self
+        known = self.redirection or TransparentProxy(0, 0, True)
+        return replace(
+            self,
+            redirection=replace(
+                known,
+                inbound_port=reported.inbound_port,
+                outbound_port=reported.outbound_port,
+                ipv6=reported.ipv6,
+            ),
+        )
+
+    @property
+    def is_zone_proxy(self) -> bool:
+        """Whether it only connects zones, without an application beside it."""
+        return bool(self.listeners) and not self.inbounds
+
+    @property
+    def service(self) -> str:
+        """The service as which the proxy acts as a client: that of its first inbound."""
+        if self.gateway_tags:
+            return dict(self.gateway_tags).get(SERVICE_TAG, "")
+        return self.inbounds[0].service if self.inbounds else ""
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        """All its services, sorted and without duplicates; its workload if it names none in tags."""
+        gateway = [dict(self.gateway_tags).get(SERVICE_TAG, "")]
+        found = {*gateway, *(inbound.service for inbound in self.inbounds)} - {""}
+        return tuple(sorted(found or {dict(self.labels).get(WORKLOAD, "")} - {""}))
+
+    @property
+    def tags(self) -> Pairs:
+        """All its tags, sorted; a key may have several values."""
+        return tuple(
+            sorted({pair for found in self.inbounds for pair in found.tags} | set(self.gateway_tags))
+        )
+
+
+@derivation
+def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None:
+    """The facts of a Dataplane; None if it does not exist, or its host name has no address yet."""
+    resource = ctx.get("Dataplane", mesh, name)
+    networking = at_ips(ctx, resource.spec.networking) if resource is not None else None
+    if resource is None or networking is None:
+        return None
+    gateway = networking.gateway
+    return DataplaneFacts(
+        mesh=mesh,
+        name=name,
+        kri=kri_of(resource),
+        zone=_zone(resource),
+        address=networking.address,
+        labels=pairs(resource.labels),
+        inbounds=tuple(_inbound(inbound, networking) for inbound in networking.inbound),
+        outbounds=_shared(tuple(_outbound(outbound) for outbound in networking.outbound)),
+        redirection=_shared(_transparent(networking.transparent_proxying)),
+        listeners=tuple(_listener(listener, networking.address) for listener in networking.listeners),
+        gateway="" if gateway is None else (gateway.type or "DELEGATED"),
+        gateway_tags=() if gateway is None else pairs(gateway.tags),
+        admin_port=(networking.admin.port or 0) if networking.admin else 0,
+        probes=_probes(resource.spec.probes),
+    )
+
+
+@lru_cache(maxsize=SHARED_FACTS_MAX)
+def _shared(facts: Any) -> Any:
+    """An earlier equal value, if there is one: the instances of a service declare the same destinations."""
+    return facts
+
+
+def _probes(found: Any) -> Probes | None:
+    if found is None:
+        return None
+    paths = tuple((each.path, each.inbound_port, each.inbound_path) for each in found.endpoints)
+    return Probes(found.port, paths)
+
+
+def _zone(resource: Resource) -> str:
+    for tags in resource.spec.tag_sets:
+        if tags.get(ZONE_TAG):
+            return str(tags[ZONE_TAG])
+    return resource.zone
+
+
+def _inbound(inbound: Any, networking: Any) -> InboundFacts:
+    tags = inbound.tags or {}
+    return InboundFacts(
+        address=inbound.address or networking.address,
+        port=inbound.port,
+        service_address=inbound.service_address,
+        service_port=inbound.service_port or inbound.port,
+        protocol=protocol_of(inbound.protocol or tags.get(PROTOCOL_TAG, "tcp")),
+        section=inbound.section,
+        named=bool(inbound.name),
+        tags=pairs(tags),
+        ready=inbound.is_ready,
+        advertised=networking.advertised_address or inbound.address or networking.address,
+    )
+
+
+def _listener(listener: Any, address: str) -> ListenerFacts:
+    return ListenerFacts(
+        kind=listener.type or "",
+        address=listener.address or address,
+        port=listener.port,
+        section=listener.name or str(listener.port),
+        ready=listener.state in (None, "Ready"),
+    )
+
+
+def _outbound(outbound: Any) -> OutboundFacts:
+    address = outbound.address or "127.0.0.1"
+    ref = outbound.backend_ref
+    if ref is None:
+        return OutboundFacts(address, outbound.port, tags=pairs(outbound.tags))
+    return OutboundFacts(
+        address, outbound.port, kind=ref.kind, name=ref.name, labels=pairs(ref.labels), ref_port=ref.port
+    )
+
+
+def _transparent(proxying: Any) -> TransparentProxy | None:
+    if proxying is None:
+        return None
+    refs = proxying.reachable_backends
+    reachable = None
+    if refs is not None:
+        reachable = tuple((ref.kind, ref.name, pairs(ref.labels), ref.port or 0) for ref in refs.refs)
+    return TransparentProxy(
+        inbound_port=proxying.redirect_port_inbound,
+        outbound_port=proxying.redirect_port_outbound,
+        ipv6=proxying.ip_family_mode != "IPv4",
+        direct_access=tuple(proxying.direct_access_services),
+        reachable=reachable,
+        reachable_services=tuple(proxying.reachable_services),
+    )
