@@ -24,7 +24,7 @@ class Fleet:
         self._tls.set_ecdh_curve("prime256v1")
         self._open: dict[int, tuple[asyncio.Transport, _Connection]] = {}
         self.marker = b""
-        # When each proxy first received the marker (time.perf_counter), and all bytes that they received.
+        # When each proxy first received the marker (time.perf_counter), and the bytes of all their responses.
         self.reached: dict[int, float] = {}
         self.bytes = 0
 
@@ -64,9 +64,10 @@ class _Connection(asyncio.Protocol):
     def __init__(self, fleet: Fleet, number: int) -> None:
         self.envoy = Envoy(f"{MESH}.dp-{number}", ack_only=False, secrets=set())
         self._fleet, self._number = fleet, number
-        self.envoy.on_response = self._look_for_marker
+        self.envoy.on_response = self._note
 
-    def _look_for_marker(self, response: bytes) -> None:
+    def _note(self, response: bytes) -> None:
+        self._fleet.bytes += len(response)
         if self._fleet.marker and self._fleet.marker in response:
             self._fleet.reached.setdefault(self._number, time.perf_counter())
 
@@ -75,6 +76,5 @@ class _Connection(asyncio.Protocol):
         self._transport.write(self.envoy.hello())
 
     def data_received(self, data: bytes) -> None:
-        self._fleet.bytes += len(data)
         if answers := self.envoy.receive(data):
             self._transport.write(answers)

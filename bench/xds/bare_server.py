@@ -1,8 +1,7 @@
 """The baseline of the xDS benchmark: a gRPC server that only sends given bytes to given streams.
 
-It uses the same gRPC library as the product, with the same options, but it does not derive, compare, encode
-or store anything. So the time that it needs for the same bytes to the same streams, including their ACKs,
-is a lower bound for this transport.
+It uses grpc.aio, the usual library of Python, and does not derive, compare, encode or store anything. So the time
+that it needs for the same bytes to the same streams, including their ACKs, is a lower bound for a server on that.
 """
 
 from __future__ import annotations
@@ -67,15 +66,11 @@ class BareServer:
             if self._received == self._wanted:
                 self._done.set()
 
-    async def opened(self, count: int, timeout_s: float = 120.0) -> None:
-        """Wait until there are `count` streams and each has sent its first request."""
-        async with asyncio.timeout(timeout_s):
-            while len(self._queues) < count or self._received < count:
-                await asyncio.sleep(0.01)
-
-    async def joined(self, connect: Callable[[], None], timeout_s: float = 120.0) -> tuple[float, float]:
-        """Let one more client connect. Returns the seconds, and CPU seconds, until its first request arrives."""
-        return await self._measured(1, connect, timeout_s)
+    async def joined(
+        self, connect: Callable[[], None], count: int = 1, timeout_s: float = 120.0
+    ) -> tuple[float, float]:
+        """Let more clients connect. Returns the seconds, and CPU seconds, until their first requests have arrived."""
+        return await self._measured(count, connect, timeout_s)
 
     async def send(
         self, messages: Sequence[tuple[int, bytes]], timeout_s: float = 120.0

@@ -82,6 +82,8 @@ def tell(report: Report, cell: str, found: Measured) -> None:
         change(report, f"{cell}: {kind}", found[kind], rebuild, found["connect all"]["bytes"])
     everything = found["connect all"]
     report.figure(f"{cell}: connect all", everything["s"], "s")
+    cpu_s, floor_s = everything["cpu_s"], everything["floor_cpu_s"]
+    report.figure(f"{cell}: connect all, CPU over bare server", cpu_s, "s", floor_s, "the bare server")
     report.figure(f"{cell}: connect all, bytes", everything["bytes"], "B")
     report.figure(f"{cell}: memory per proxy", found["memory"] / 1e3, "kB")
     storm, of = found["reconnect storm"], "that of connecting all for the first time"

@@ -137,12 +137,13 @@ class Cell:
         load = await start_load(await server.start("127.0.0.1:0"), f"{MESH}.dp-", *SECRETS)
         bare_load = await start_load(await self.bare.start(), "bare-", "--ack-only")
         try:
-            self.found["connect all"] = await self._measured(lambda: tell(load, f"connect 0 {self.proxies}"))
+            command = f"connect 0 {self.proxies}"
+            connected = await self._measured(lambda: tell(load, command))
             gc.collect()
-            self.found["memory"] = (resident_bytes() - before_bytes) / self.proxies
-            self.meter.reset()
-            tell(bare_load, f"connect 0 {self.proxies}")
-            await self.bare.opened(self.proxies)
+            self.found["memory"] = (resident_bytes() - before_bytes - self.meter.bytes_sent()) / self.proxies
+            _, opened_cpu_s = await self.bare.joined(lambda: tell(bare_load, command), self.proxies)
+            self.found["connect all"] = await self._with_floor(connected)
+            connected["floor_cpu_s"] += opened_cpu_s
             for kind, rounds in ROUNDS.items():
                 self.found[kind] = await self._changes(kind, rounds)
             joined = [await self._join(load, bare_load) for _ in range(JOINING)]
