@@ -72,13 +72,16 @@ def may_hold_keys(kind: str) -> bool:
     return _walk_of(KINDS[kind].spec_type) is not None
 
 
-def redacted(resource: Resource) -> Resource:
-    """The resource without key material; the same object if it has none."""
+def redacted(resource: Resource, *, stays_valid: bool = False) -> Resource:
+    """The resource without key material; the same object if it has none.
+
+    stays_valid: the placeholder is in base64 where a data source needs that.
+    """
     walk = _walk_of(KINDS[resource.kind].spec_type)
     if walk is None:
         return resource
     spec = plain(resource.spec)
-    shown = walk(spec, "", _hide)
+    shown = walk(spec, "", _hide_validly if stays_valid else _hide)
     if shown is spec:
         return resource
     return replace(resource, spec=msgspec.convert(shown, KINDS[resource.kind].spec_type))
@@ -110,6 +113,13 @@ def _hide(declared: str, path: str, text: str) -> str:
     if declared == _REFERENCE or not text:
         return text
     return HIDDEN if declared == _ALL else without_keys(text)
+
+
+def _hide_validly(declared: str, path: str, text: str) -> str:
+    shown = _hide(declared, path, text)
+    return (
+        base64.b64encode(shown.encode()).decode() if shown == HIDDEN and path.endswith(".inline") else shown
+    )
 
 
 def _marked(resource: Resource) -> Iterator[tuple[str, str, str]]:

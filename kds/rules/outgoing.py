@@ -26,6 +26,7 @@ from mesh.kinds.base import Kds
 from mesh.kinds.zone import Zone
 from mesh.naming import hashed_name
 from mesh.reader import Reader
+from mesh.redaction import redacted
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, Resource, ResourceKey
 from mesh.view import Changes, View
@@ -36,6 +37,8 @@ _GRACE_PERIOD = "kuma.io/deletion-grace-period-started-at"
 # Secrets of one control plane, which no other may have.
 _NOT_SENT = frozenset({"envoy-admin-ca", "admin-user-token", "inter-cp-ca", "user-token-revocations"})
 _NOT_SENT_PREFIXES = ("user-token-signing-key", "zone-link-")
+# They may contain private keys. Global only shows a zone's resources of these kinds, so it needs no key.
+_WITH_INLINE_KEYS = frozenset({"MeshIdentity", "MeshExternalService", "MeshGateway"})
 _SHARED_KINDS = tuple(kind.name for kind in KINDS.values() if Kds.TO_OTHER_ZONES in kind.kds)
 # No zone gets these kinds, and no copy for a zone of raftmesh depends on them.
 UNSHARED_KINDS = frozenset(
@@ -170,6 +173,8 @@ def _copy_for_global(
     resource: Resource, zone: str, abilities: Abilities, name_parts: tuple[str, str]
 ) -> Resource | Withheld:
     display_name, namespace = name_parts
+    if resource.kind in _WITH_INLINE_KEYS:
+        resource = redacted(resource, stays_valid=True)
     labels = {DISPLAY_NAME: display_name, **resource.labels, ORIGIN: "zone", ZONE: zone}
     labels.pop(_GRACE_PERIOD, None)
     name = hashed_name(resource.mesh, display_name, zone=zone, namespace=namespace)

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, changed_copies
-from mesh.documents.codec import decode
+from mesh.documents.codec import decode, to_document
 from mesh.kinds.base import POLICY_KDS, Kds, Kind
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -279,3 +279,34 @@ def test_a_trust_that_a_zone_makes_itself_is_withheld() -> None:
     assert isinstance(left, Resource)
     assert isinstance(rules.convert(trust, View.of([trust, left], 3)), Withheld)
     assert isinstance(ToZone(kuma_3_0("east")).convert(trust, View.of([trust, left], 3)), Resource)
+
+
+def with_inline_key(kind: str, source: dict[str, Any]) -> Resource:
+    spec = sample(KINDS[kind]).get("spec", {})
+    if kind == "MeshIdentity":
+        bundled = {"ca": {"certificate": source, "privateKey": source}}
+        return resource(kind, spec=spec | {"provider": {"type": "Bundled", "bundled": bundled}})
+    if kind == "MeshExternalService":
+        verification = {"clientCert": source, "clientKey": source}
+        return resource(kind, spec=spec | {"tls": {"enabled": True, "verification": verification}})
+    listener = {"port": 443, "protocol": "HTTPS", "tls": {"mode": "TERMINATE", "certificates": [source]}}
+    return resource(kind, conf={"listeners": [listener]})
+
+
+@pytest.mark.parametrize(
+    ("kind", "source"),
+    [
+        ("MeshIdentity", {"type": "InsecureInline", "insecureInline": {"value": "the key"}}),
+        ("MeshExternalService", {"inlineString": "the key"}),
+        ("MeshExternalService", {"inline": "dGhlIGtleQ=="}),
+        ("MeshGateway", {"inline": "dGhlIGtleQ=="}),
+    ],
+)
+def test_a_key_stays_in_its_zone_and_the_copy_is_valid(kind: str, source: dict[str, Any]) -> None:
+    own, view = with_inline_key(kind, source), View.empty()
+    copy = ToGlobal("east").convert(own, view)
+    assert isinstance(copy, Resource)
+    assert "the key" not in str(copy.spec) and "dGhlIGtleQ" not in str(copy.spec)
+    assert list(KINDS[kind].validate(decode(to_document(copy)), view)) == []
+    for_zone = ToZone(Receiver(name="east", is_kuma=False)).convert(own, view)
+    assert isinstance(for_zone, Resource) and for_zone.spec == own.spec
