@@ -2,6 +2,10 @@
 
 A plan lists them, and the answer to the write warns of them. In a mesh with a MeshIdentity, the write is refused if
 they would use plain text, unless a MeshTLS allows that.
+
+Two writes at once must not each pass the check on a state without the other. So a new proxy depends on the version of
+its issuer, and writes the *arrival record* of its mesh; a write after which fewer proxies may be selected depends on
+the version of that record. New proxies do not conflict with each other.
 """
 
 from __future__ import annotations
@@ -12,7 +16,16 @@ from typing import NamedTuple
 
 from mesh.errors import FieldError
 from mesh.formats.pem import certificates_in
-from mesh.proxies.coverage import Gap, allows_plain_text, gap_of, has_issuing_identity, has_mesh_ca
+from mesh.proxies.coverage import (
+    Gap,
+    allows_plain_text,
+    gap_of,
+    has_issuing_identity,
+    has_mesh_ca,
+    intended_identity,
+    needs_identity,
+)
+from mesh.proxies.identity import selector_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 
@@ -51,6 +64,47 @@ def relied_on(before: Reader, written: Iterable[ResourceKey]) -> list[Resource]:
         for each in (before.get("Mesh", "", mesh), *before.list("MeshIdentity", mesh))
         if each is not None
     ][:RELIED_ON_MAX]
+
+
+def arrival_record(mesh: str) -> ResourceKey:
+    """The key of the Config whose version changes with each proxy that newly needs an issuer."""
+    return ResourceKey("Config", "", f"identity-arrivals-{mesh}")
+
+
+def issuers_of_arrivals(before: Reader, after: Reader, written: Iterable[ResourceKey]) -> set[ResourceKey]:
+    """The MeshIdentities and Meshes that serve the written proxies which are new, or are selected differently."""
+
+    def selected_by(proxy: Resource | None) -> object:
+        return proxy.labels if proxy is not None and needs_identity(proxy) else None
+
+    found = set()
+    for key in written:
+        proxy = after.get(*key) if key.kind == "Dataplane" else None
+        if proxy is None or selected_by(proxy) in (None, selected_by(before.get(*key))):
+            continue
+        if identity := intended_identity(after, proxy):
+            found.add(identity.key)
+        elif has_mesh_ca(after, key.mesh):
+            found.add(ResourceKey("Mesh", "", key.mesh))
+    return found
+
+
+def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey]) -> list[str]:
+    """The meshes in which a proxy with some labels would have had an issuer, and would have none afterwards."""
+
+    def selectors(reader: Reader, mesh: str) -> list[dict[str, str]]:
+        issuing = (each for each in reader.list("MeshIdentity", mesh) if each.spec.provider is not None)
+        found = [labels for each in issuing if (labels := selector_of(each)) is not None]
+        return [*found, {}] if has_mesh_ca(reader, mesh) else found
+
+    def is_narrowed(mesh: str) -> bool:
+        remaining = selectors(after, mesh)
+        return not all(
+            any(new.items() <= old.items() for new in remaining) for old in selectors(before, mesh)
+        )
+
+    meshes = {key.mesh or key.name for key in written if key.kind != "Dataplane"}
+    return [mesh for mesh in sorted(meshes) if has_issuing_identity(before, mesh) and is_narrowed(mesh)]
 
 
 def without_identity(

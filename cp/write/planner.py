@@ -32,8 +32,11 @@ from cp.write.checks import (
 )
 from cp.write.lost_identities import (
     Unidentified,
+    arrival_record,
     identity_warnings,
+    issuers_of_arrivals,
     may_matter,
+    narrowed_meshes,
     plain_text_faults,
     relied_on,
     without_identity,
@@ -242,12 +245,21 @@ class _Planner:
         made.unidentified = without_identity(self._base, made.view, written, on_global=on_global)
         if faults := list(plain_text_faults(self._base, made.view, made.unidentified, on_global=on_global)):
             raise not_valid(PROCESS, faults)
-        for each in relied_on(self._base, written):
-            made.guard(VersionIs(Key(*each.key), each.version))
+        self._guard_identities(written)
         warnings = identity_warnings(made.unidentified)
         made.results = [
             replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in made.results
         ]
+
+    def _guard_identities(self, written: Sequence[ResourceKey]) -> None:
+        """Make the transaction conflict with those that would have changed the result of `check_identities`."""
+        made, base = self._plan, self._base
+        issuers = sorted(issuers_of_arrivals(base, made.view, written))
+        records = map(arrival_record, narrowed_meshes(base, made.view, written))
+        for key in (*(each.key for each in relied_on(base, written)), *issuers, *records):
+            self._guard_record(key, Expect(), base.get(*key))
+        for mesh in sorted({key.mesh or key.name for key in issuers}):
+            made.put(Resource(*arrival_record(mesh), spec=ConfigSpec(config="written")))
 
     def _check_accepted(self, admitted: AdmissionResult, resource: Resource) -> None:
         """Raise Problem for faults found by admission, forbidden files in a Mesh, and what Envoy would refuse."""
@@ -347,6 +359,8 @@ class _Planner:
             self._plan.guard(AbsentScope(Scope("Dataplane", mesh)))
         owned = (r.key for kind in KINDS.values() if kind.scope == "mesh" for r in view.list(kind.name, mesh))
         self._plan.delete(DeleteScope(Scope(None, mesh)), list(owned))
+        if view.get(*(record := arrival_record(mesh))) is not None:
+            self._plan.delete(Delete(Key(*record)), [record])
 
     def _begin_zone_removal(self, zone: str, title: str) -> None:
         """What came from the zone is removed afterwards, in transactions of limited size (cp/zones/removal.py)."""

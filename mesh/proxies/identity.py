@@ -33,13 +33,14 @@ def selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
     found = [
         (-len(labels), identity.name, identity)
         for identity in reader.list("MeshIdentity", dataplane.mesh)
-        if (labels := _selector(identity)) is not None
+        if (labels := selector_of(identity)) is not None
         and all(dataplane.labels.get(key) == value for key, value in labels.items())
     ]
     return [identity for *_, identity in sorted(found, key=lambda candidate: candidate[:2])]
 
 
-def _selector(identity: Resource) -> dict[str, str] | None:
+def selector_of(identity: Resource) -> dict[str, str] | None:
+    """The labels that a proxy must have; None if the identity selects no proxy."""
     selector = identity.spec.selector.dataplane if identity.spec.selector else None
     return None if selector is None else dict(selector.match_labels or {})
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from chaos.stored_resources import resource, view_of
+from chaos.stored_resources import resource, transaction_of, view_of
 from cp.problems import Problem
 from cp.settings.loader import load
 from cp.write.denied_traffic import with_warnings
@@ -12,7 +14,9 @@ from cp.write.lost_identities import plain_text_faults, without_identity
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.planner import Plan, plan
 from cp.write.writer import allow_everything
-from raftstore.types import VersionIs
+from mesh.view import View
+from raftstore.service.in_memory import MemoryStore
+from raftstore.types import Txn, VersionIs
 from tests.identity.documents import MTLS, PERMISSIVE, Document, identity, mesh, secret, sidecar, trust
 
 WEB, API = sidecar("web"), sidecar("api")
@@ -110,3 +114,35 @@ def test_two_writes_at_once_do_not_each_rely_on_what_the_other_removes() -> None
     for operation in (PutOp(mesh()), DeleteOp(resource(identity()).key)):
         guards = planned(stored, operation).guards
         assert {each.key.kind for each in guards if isinstance(each, VersionIs)} == {"Mesh", "MeshIdentity"}
+
+
+async def applied_at_once(stored: list[Document], *operations: Operation) -> list[bool]:
+    """Plan each operation on the same state, then commit them in turn. Returns whether each was applied."""
+    store, config = MemoryStore(), load(None, {}).config
+    try:
+        index = (await store.submit(transaction_of(*stored))).index
+        view = View.of(replace(resource(each), version=index) for each in stored)
+        plans = [plan(view, [each], config, allowed=allow_everything) for each in operations]
+        return [(await store.submit(Txn(tuple(each.writes), tuple(each.guards)))).applied for each in plans]
+    finally:
+        await store.close()
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["proxy first", "proxy second"])
+@pytest.mark.parametrize(
+    ("stored", "narrowing"),
+    [
+        ([mesh(), WEB, identity()], PutOp(identity(only="web"))),
+        ([mesh(), identity()], DeleteOp(resource(identity()).key)),
+        ([mesh(**MTLS), WEB, identity(only="web")], PutOp(mesh())),
+    ],
+)
+async def test_a_new_proxy_conflicts_with_the_loss_of_its_issuer(
+    stored: list[Document], narrowing: Operation, order: int
+) -> None:
+    assert await applied_at_once(stored, *[PutOp(API), narrowing][::order]) == [True, False]
+
+
+async def test_new_proxies_conflict_neither_with_each_other_nor_with_a_wider_selector() -> None:
+    proxies = (PutOp(WEB | {"name": name}) for name in "ab")
+    assert await applied_at_once([mesh(), identity(only="web")], *proxies, PutOp(identity())) == [True] * 3
