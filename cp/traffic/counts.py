@@ -64,13 +64,23 @@ class Counts:
             copy._spread(sample, sample.end, now, size)
         return copy
 
-    def rates(self, measure: int, start: float, end: float, now: float, size: int) -> list[float]:
-        """The mean per second of each row between two times. A step that is partly in between counts in proportion."""
-        found = [0.0] * size
+    def rates(
+        self, measure: int, start: float, end: float, now: float, first: Sequence[float]
+    ) -> list[float]:
+        """The mean per second of each row between two times. A step that is partly in between counts in proportion.
+
+        first: for each row, the time before which it has no counts.
+        """
+        found = [0.0] * len(first)
         for step, seconds in _steps(start, min(end, now)):
-            factor = seconds / _elapsed_s(step, now) / (end - start)
+            step_start, elapsed_s = step * STEP_S, _elapsed_s(step, now)
+            step_end, factor = step_start + elapsed_s, seconds / elapsed_s / (end - start)
             for row, value in enumerate(self._columns.get((step, measure), ())):
-                found[row] += value * factor
+                if step_start < first[row] < step_end:
+                    inside_s = max(min(end, step_end) - max(start, first[row]), 0.0)
+                    found[row] += value * inside_s / (step_end - first[row]) / (end - start)
+                else:
+                    found[row] += value * factor
         return found
 
     def series(self, measure: int, row: int, first_step: int, now: float) -> list[float]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from cp.traffic.edges import INBOUND, Edge, Values, edge_document, timestamp
 from cp.traffic.limits import STEP_S, STEPS
 from cp.traffic.summary import Summary
+from mesh.documents.json_form import rfc3339
 
 Json = dict[str, Any]
 _IDLE = (0,) * STEPS
@@ -28,7 +30,7 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
             continue
         numbers = _numbers(values) | {"active": round(values.active) if at is None else None}
         if edge in summary.series:
-            rates, errors = ([round(value, 4) for value in each] or _IDLE for each in summary.series[edge])
+            rates, errors = (_series(each, values.first_seen, summary.now) for each in summary.series[edge])
             numbers["series"] = {"rate": rates, "errorRate": errors}
         if target.kind == INBOUND:
             where = {"mesh": target.mesh, "service": target.name, "zone": zone, "port": target.port}
@@ -45,6 +47,14 @@ def traffic_document(summary: Summary, zone: str, at: float | None) -> Json:
     }
 
 
+def _series(means: list[float], first_seen: float, now: float) -> Sequence[float]:
+    """The means of the last steps. In the step in which an edge was first seen, the time before does not count."""
+    start = first_seen // STEP_S * STEP_S
+    position, end = STEPS - 1 - int((now - start) // STEP_S), min(start + STEP_S, now)
+    factors = {position: (end - start) / (end - first_seen)} if first_seen < end else {}
+    return [round(mean * factors.get(step, 1.0), 4) for step, mean in enumerate(means)] or _IDLE
+
+
 def _numbers(values: Values) -> Json:
     return {
         "rate": round(values.rate, 4),
@@ -52,6 +62,7 @@ def _numbers(values: Values) -> Json:
         "latencyMs": round(values.latency_us / values.timed / 1000, 3) if values.timed else None,
         "lastSeen": timestamp(values.last_seen),
         "errorsSince": timestamp(values.errors_since),
+        "errorsBy": rfc3339(int(values.errors_by * 1000)) if values.errors_by else None,
     }
 
 

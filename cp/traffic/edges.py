@@ -50,7 +50,7 @@ Edge = tuple[Source, Target]
 
 
 class Values(msgspec.Struct, array_like=True, gc=False):
-    """What is known of one edge. errors_since: 0 without errors.
+    """What is known of one edge. Its errors began between errors_since and errors_by; both are 0 without errors.
 
     Per second: rate, error_rate, latency_us (the sum of latencies), timed (requests with a latency).
     """
@@ -63,6 +63,7 @@ class Values(msgspec.Struct, array_like=True, gc=False):
     timed: float = 0.0
     active: float = 0.0
     errors_since: float = 0.0
+    errors_by: float = 0.0
 
     def add(self, other: Values) -> None:
         """Add what another worker knows."""
@@ -75,6 +76,17 @@ class Values(msgspec.Struct, array_like=True, gc=False):
         self.active += other.active
         if other.errors_since:
             self.errors_since = min(self.errors_since or other.errors_since, other.errors_since)
+        if other.errors_by:
+            self.errors_by = min(self.errors_by or other.errors_by, other.errors_by)
+
+    def shorten_window(self, start: float, end: float) -> None:
+        """Turn the means between two times into those since the edge was first seen, if that was in between."""
+        if start < self.first_seen < end:
+            factor = (end - start) / (end - self.first_seen)
+            self.rate *= factor
+            self.error_rate *= factor
+            self.latency_us *= factor
+            self.timed *= factor
 
 
 class Query(msgspec.Struct, frozen=True):

@@ -84,6 +84,10 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
         if answered < workers:
             which = f"{workers - answered} of {workers} workers of replica" if answered else "replica"
             summary.warnings.append(f"{which} {replica} did not answer: traffic reported there is missing")
+    if query.window_s:  # only now: an edge that is new to one worker may be old to another
+        end = query.at or now
+        for values in summary.edges.values():
+            values.shorten_window(end - query.window_s, end)
     if summary.dropped_at > query.seen_after:
         summary.warnings.append(
             f"calls until {timestamp(summary.dropped_at)} may be missing: a worker keeps at most {limits.EDGES_MAX} "

@@ -27,7 +27,8 @@ class Table:
         self._rows: dict[Source, dict[Target, int]] = {}
         self._targets: dict[Target, Target] = {}  # so that equal ones are one object
         self._free: list[int] = []
-        self._first, self._last, self._first_error, self._last_error = (array("d") for _ in range(4))
+        self._first, self._last, self._last_error = (array("d") for _ in range(3))
+        self._errors_since, self._errors_by = array("d"), array("d")  # the first report of a run of errors
         self._counts = Counts()
         self._observed: dict[Source, list[Span]] = {}
         self._dropped_at = 0.0
@@ -57,9 +58,11 @@ class Table:
             rows.append(row)
             kept.append(each)
             self._last[row] = end
+            if start < self._first[row]:
+                self._first[row] = start
             if each[1 + ERRORS]:
                 if start - self._last_error[row] > limits.ERROR_GAP_S:
-                    self._first_error[row] = start
+                    self._errors_since[row], self._errors_by[row] = start, end
                 self._last_error[row] = end
         columns = list(zip(*kept, strict=True))[1:] or [()] * (ACTIVE + 1)
         sample = Sample(start, end, rows, tuple(array("f", each) if any(each) else () for each in columns))
@@ -111,8 +114,8 @@ class Table:
                 target.name,
             ):
                 values = Values(self._first[row], self._last[row], *[column[row] for column in columns])
-                if values.error_rate and self._first_error[row] <= (query.at or now):
-                    values.errors_since = self._first_error[row]
+                if values.error_rate and self._errors_since[row] <= (query.at or now):
+                    values.errors_since, values.errors_by = self._errors_since[row], self._errors_by[row]
                 rows.setdefault(source, []).append((positions.setdefault(target, len(positions)), values))
         return Part(
             dropped_at=self._dropped_at,
@@ -128,7 +131,7 @@ class Table:
         if not query.window_s:
             return [newest_rates(newest, measure, self.size) for measure in (*COUNTED, ACTIVE)]
         counts, end = self._counts.until(now, newest, self.size), query.at or now
-        found = [counts.rates(measure, end - query.window_s, end, now, self.size) for measure in COUNTED]
+        found = [counts.rates(measure, end - query.window_s, end, now, self._first) for measure in COUNTED]
         return [*found, newest_rates(newest, ACTIVE, self.size)]
 
     def _series(self, query: Query, newest: Sequence[Sample], now: float) -> Part:
@@ -150,7 +153,8 @@ class Table:
             self._dropped_at = max(self._dropped_at, last)
             return None
         row = self._free.pop() if self._free else self.size
-        for column in (self._first, self._last, self._first_error, self._last_error, *self.totals):
+        times = self._first, self._last, self._last_error, self._errors_since, self._errors_by
+        for column in (*times, *self.totals):
             column[row : row + 1] = array("d", [0.0])
         self._first[row], self._last[row] = first, last
         self._rows.setdefault(source, rows)[self._targets.setdefault(target, target)] = row

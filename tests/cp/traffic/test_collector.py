@@ -8,8 +8,10 @@ from typing import Any
 import pytest
 
 from cp.traffic.coverage import gaps
-from cp.traffic.edges import Values
+from cp.traffic.documents import traffic_document
+from cp.traffic.edges import Query, Values, encode_part
 from cp.traffic.metrics import TrafficMetrics
+from cp.traffic.summary import summarise
 from tests.cp.traffic.zone import API, DB, START, Zone, load
 
 
@@ -26,18 +28,46 @@ def test_a_steady_rate_does_not_drop_between_reports() -> None:
     assert [only(zone, window_s).rate for window_s in (0, 60, 120)] == pytest.approx([10] * 3)
 
 
+@pytest.mark.parametrize(("begins_s", "reports"), [(0, 1), (30, 1), (50, 1), (30, 4), (50, 3)])
+def test_a_rate_is_right_from_the_first_report(begins_s: int, reports: int) -> None:
+    zone = Zone()
+    zone.now += begins_s
+    for _ in range(reports):
+        zone.report(15, web=[load(API, 150)])
+    past = only(zone, 60, at=START + begins_s + 1)
+    assert [only(zone, 60).rate, only(zone, 3600).rate, past.rate] == pytest.approx([10] * 3)
+    summary = zone.summary(60)
+    summary.series = zone.summary(series=tuple(summary.edges), first_step=int(zone.now // 60) - 59).series
+    (edge,) = traffic_document(summary, "default", None)["edges"]
+    assert set(edge["series"]["rate"]) == {0, 10}
+
+
+def test_a_proxy_that_moved_to_another_worker_does_not_count_twice() -> None:
+    former, present, query = Zone(), Zone(), Query(window_s=60)
+    former.report(45, web=[load(API, 450)])
+    former.reporters["web"].close()
+    former.now, present.now = START + 60, START + 45
+    present.report(15, web=[load(API, 150)])
+    answers = {
+        f"n{n}": [encode_part(each.collector.answer(query))] for n, each in enumerate((former, present))
+    }
+    assert [each.rate for each in summarise(query, answers, present.now).edges.values()] == pytest.approx(
+        [10]
+    )
+
+
 def test_the_last_report_of_a_silent_proxy_does_not_hold_for_ever() -> None:
     zone = Zone()
     zone.report(web=[load(API, 600)])
     zone.now += 120
-    assert (only(zone).rate, only(zone, 600).rate, zone.summary().proxies.total()) == (0, 1, 0)
+    assert (only(zone).rate, only(zone, 600).rate, zone.summary().proxies.total()) == (0, 4, 0)
 
 
 def test_the_past_shows_when_errors_began() -> None:
     zone = Zone()
     for failed in (60, 0, 0, 0, 120, 120):
         zone.report(60, web=[load(API, 60, failed)])
-    assert only(zone).errors_since == START + 240
+    assert (only(zone).errors_since, only(zone).errors_by) == (START + 240, START + 300)
     past = only(zone, 60, at=START + 180)
     assert (past.rate, past.error_rate, past.errors_since) == (1, 0, 0)
     found = zone.summary(series=tuple(zone.summary().edges), first_step=int(START // 60))

@@ -26,7 +26,7 @@ def test_a_full_table_warns_and_later_reuses_the_oldest_rows() -> None:
     table.expire_calls(now)
     call(table, now, "c")
     found = summarise(query, {"n1": [encode_part(table.answer(query, [], now))]}, now)
-    assert {edge[1].name: round(values.rate * 3600) for edge, values in found.calls()} == {"b": 60, "c": 60}
+    assert {edge[1].name: round(values.rate * 60) for edge, values in found.calls()} == {"b": 1, "c": 120}
     assert list(table.totals[0]) == [60, 120] and "may be missing" in found.warnings[0]
 
 
