@@ -1,6 +1,7 @@
 /**
  * Who calls whom, from `GET /traffic`. A *call* joins two services of model/mesh.js, over all ports:
- * `{id, from, to, edges, rate, errorRate, active, latencyMs, errorsSince, lastSeen, isTcp}`; rates are per second.
+ * `{id, from, to, edges, rate, errorRate, active, latencyMs, errorsSince, errorsBy, lastSeen, isTcp}`.
+ * Rates are per second.
  */
 import { call } from "../core/api.js";
 import { cached, every } from "../core/data.js";
@@ -105,6 +106,7 @@ export function total(edges) {
     active: sum(edges, (each) => each.active),
     latencyMs: timedRate ? sum(timed, (each) => each.latencyMs * each.rate) / timedRate : null,
     errorsSince: times("errorsSince")[0],
+    errorsBy: times("errorsBy")[0],
     lastSeen: times("lastSeen").at(-1),
     isTcp: edges.length > 0 && edges.every((each) => each.isTcp ?? each.protocol === "tcp"),
   };

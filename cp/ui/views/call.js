@@ -2,6 +2,8 @@
  * The calls from one service to another: how they fare, why they fail, what changed before, and which policies apply.
  * Parameters: the services `from` and `to`; `sender` and `receiver`, the proxies to look at.
  */
+import { read } from "../core/data.js";
+import { h } from "../core/dom.js";
 import { clock } from "../core/format.js";
 import { route, setParams } from "../core/route.js";
 import { trafficCard } from "../inspection/chart.js";
@@ -12,11 +14,9 @@ import { callTroubles } from "../model/call_troubles.js";
 import { proxiesOf } from "../model/mesh.js";
 import { healthOf, total, trafficAround } from "../model/traffic.js";
 import { badge, card, columns, empty, heading, menu, muted, serviceLink } from "../parts/basics.js";
-import { latestChanges } from "../parts/changes.js";
+import { commitList, latestChanges } from "../parts/changes.js";
 import { troubleList } from "../parts/troubles.js";
 
-// `errorsSince` is the start of the first report with errors, so their cause may be up to one report later.
-const REPORT_MS = 45_000;
 const STATES = { error: "Failing", warning: "Some errors", ok: "No server errors", idle: "No traffic" };
 
 export function view(mesh) {
@@ -41,7 +41,7 @@ export function view(mesh) {
   return [
     heading(title, "Each attempt counts, also one that a retry made good.", senderMenu, receiverMenu),
     troubleList([...callTroubles(mesh, traffic).filter((each) => !each.call), ...troubles], mesh.name),
-    columns(trafficCard(mesh, traffic, edges), changes(mesh, sums.errorsSince)),
+    columns(trafficCard(mesh, traffic, edges), changes(mesh, sums)),
     columns(
       card("Why calls fail", sender || receiver ? reasons : empty("No proxy to ask.")),
       sender && card("Where calls go", endpointTable(sender, traffic.service, proxiesOf(mesh, to))),
@@ -66,14 +66,14 @@ function destinationOf(mesh, name, edge) {
   return { to: service.resource, toType: service.type, port: edge?.destination.port };
 }
 
-function changes(mesh, errorsSince) {
+/** The errors began within one load report, from errorsSince to errorsBy. Later changes are listed apart. */
+function changes(mesh, { errorsSince, errorsBy }) {
   const params = { mesh: mesh.name, automatic: false, size: 3 };
-  if (!errorsSince || mesh.isPast) return card("Latest changes", latestChanges(params));
-  const latest = new Date(Date.parse(errorsSince) + REPORT_MS);
-  const at = latest < new Date(mesh.time) ? latest.toISOString() : null;
+  if (!errorsBy || mesh.isPast) return card("Latest changes", latestChanges(params));
+  const later = read("/history/commits", params).data?.items.filter(({ time }) => new Date(time) > new Date(errorsBy));
   return card(
     "Changes before the errors began",
-    latestChanges({ ...params, at }),
-    muted(`about ${clock(errorsSince)}`),
+    [latestChanges({ ...params, at: errorsBy }), later?.length > 0 && [h("h3", "Later changes"), commitList(later)]],
+    muted(`they began between ${clock(errorsSince)} and ${clock(errorsBy)}`),
   );
 }
