@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from cp.proxy_lifecycle.presence import registered_version
 from cp.reconciliation.provisioning import ACTOR
+from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
@@ -68,6 +69,16 @@ def to_undo(then: View, now: View, commit: Commit) -> list[ResourceKey]:
     """As `to_restore`, for the resources of one commit, of whatever kind. then: the view before it."""
     keys = (ResourceKey(*event.key) for event in commit.events)
     return _writes(then, now, [key for key in keys if now.get(*key) or not _registered(then, key)])
+
+
+def in_transition(commit: Commit) -> set[str]:
+    """The meshes for which a commit is a step of a migration or rotation of identities.
+
+    Each step waits until all proxies have the former one. Writing an earlier state at once would make requests fail.
+    """
+    deleted = {each.key.name for each in commit.events if each.op is Op.DELETE and each.key.kind == "Mesh"}
+    keys = (each.key for each in commit.events)
+    return {key.mesh for key in keys if (key.kind, key.name) == ("Secret", RECORD)} - deleted
 
 
 def differs(one: Resource | None, other: Resource | None) -> bool:

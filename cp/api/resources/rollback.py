@@ -16,7 +16,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
 from cp.api.requests.kinds import allowed_for, sees_keys
-from cp.api.resources.restoration import Selection, differs, to_restore, to_undo
+from cp.api.resources.restoration import Selection, differs, in_transition, to_restore, to_undo
 from cp.http.answers import json_answer
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.problems import Problem, bad_parameter
@@ -28,6 +28,8 @@ from mesh.view import View
 
 TITLE = "Could not roll back"
 _SELECTING = ("to", "type", "name", "mesh", "labels")
+_OF_TRANSITIONS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
+_WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort if it is still under way"
 
 
 def routes(context: Context) -> list[web.RouteDef]:
@@ -62,6 +64,10 @@ async def _undo(request: web.Request, context: Context, now: View) -> Found:
     entries = history.between(index - 1, min(index, now.index))
     if not entries:
         raise Problem(404, TITLE, f"the history has no commit with index {index}")
+    if in_transition(entries[0].commit):
+        raise Problem(
+            409, TITLE, f"commit {index} is a step of a change of identities or authorities; {_WAY_BACK}"
+        )
     then = history.at(index - 1)
     keys = to_undo(then, now, entries[0].commit)
     later = [key for key in keys if differs(entries[0].view.get(*key), now.get(*key))]
@@ -88,7 +94,14 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
             raise Problem(
                 404, TITLE, f'there was no {kind} with name "{name}" at {to}, and there is none now'
             )
-    return then, await asyncio.to_thread(to_restore, then, now, commits, selection), []
+    keys = await asyncio.to_thread(to_restore, then, now, commits, selection)
+    meshes = {key.mesh or key.name for key in keys if key.kind in _OF_TRANSITIONS}
+    if meshes:
+        meshes &= await asyncio.to_thread(lambda: {mesh for each in commits for mesh in in_transition(each)})
+    warning = (
+        f"has changed its identities or authorities since, so requests may fail; to go back, {_WAY_BACK}"
+    )
+    return then, keys, [f"mesh {mesh} {warning}" for mesh in sorted(meshes)]
 
 
 def _selection(request: web.Request) -> Selection:

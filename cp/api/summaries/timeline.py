@@ -19,6 +19,7 @@ from cp.api.requests.kinds import may_see
 from cp.api.requests.parameters import flag
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
+from cp.api.resources.restoration import in_transition
 from cp.http.answers import json_answer
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
 from cp.reconciliation.provisioning import ACTOR
@@ -64,7 +65,9 @@ class _Timeline:
             if events := [each for each in commit.events if each.key.kind in _SHOWN and wanted(each)]:
                 if len(items) == size:
                     return json_answer({"items": items, "older": commit.index})
-                items.append(self._commit(request, events, entries[-1].view if entries else base))
+                item = self._commit(request, events, entries[-1].view if entries else base)
+                # The control plane would write again what it wrote.
+                items.append(item | {"undoable": item["actor"] != ACTOR and not in_transition(commit)})
             scanned += len(commit.events) + 100 * bool(events)  # a listed commit costs as much as 100 events
             if scanned > HISTORY_SLICE:
                 scanned = 0

@@ -58,11 +58,13 @@ def handle(args: argparse.Namespace) -> int:
     if not (args.type or args.mesh or args.selector or args.all):
         raise CommandError("KIND: required, or --mesh, -l label=value or --all")
     client = client_of(args)
-    operations = client.call("GET", "/history/rollback", params=_query(args)).body["operations"]
-    if not operations:
+    found = client.call("GET", "/history/rollback", params=_query(args)).body
+    if not (operations := found["operations"]):
         print(f"nothing to do: nothing differs from {args.to}")
         return 0
     show(dry_run(client, operations))
+    for warning in found["warnings"]:
+        print(f"warning: {warning}")
     if confirmed(args):
         done = transact(client, operations, args.reason or f"rollback to {args.to}")
         print(f"rolled back: {len(done)}")

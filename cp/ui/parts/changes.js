@@ -6,7 +6,6 @@ import { href } from "../core/route.js";
 import { ago, badge, empty, hrefOf, link, linkButton, loaded, muted, notice } from "./basics.js";
 
 const TONES = { created: "ok", updated: "info", deleted: "error", unchanged: "idle" };
-const CONTROL_PLANE = "mesh-system:control-plane"; // it would write again what is undone
 const OPEN_FIELDS_MAX = 6;
 
 /** Changed fields, `{op, path, before, after}`. */
@@ -46,7 +45,7 @@ export function byline({ actor, time, reason }) {
 /** Items of `GET /history/commits`. actions(commit): buttons besides Undo. */
 export function commitList(commits, actions = () => null) {
   const item = (commit) => {
-    const undo = may("WRITE") && commit.actor !== CONTROL_PLANE &&
+    const undo = may("WRITE") && commit.undoable &&
       linkButton(href("change", { undo: commit.index, at: null }), "Undo");
     const head = h("header", h("p", byline(commit)), h("div.actions", actions(commit), undo));
     return h("li", { key: commit.index }, head, resultList(commit));

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from chaos.stored_resources import transaction_of
+from mesh.kinds.security.transition import RECORD, Side, Transition
 from tests.cp.conftest import Api
+from tests.identity.documents import MTLS, identity, mesh, secret
 from tests.mesh.health.documents import Json, insight, timeout
 
 PATH = "spec.to[0].default.connectionTimeout"
@@ -50,6 +54,20 @@ async def test_undoing_a_commit_leaves_other_resources_and_warns_of_later_change
     assert operation["resource"]["spec"]["to"] == timeout("a", "1s")["spec"]["to"]
     assert operation["ifVersion"] == last
     assert undo["warnings"] == ["MeshTimeout a was changed again later; that is undone, too"]
+
+
+async def test_the_steps_of_a_migration_cannot_be_undone(api: Api) -> None:
+    before = await write(api, mesh(**MTLS))
+    record = secret(RECORD, msgspec.json.encode(Transition("migrate-identity", Side(), Side())))
+    step = await write(api, identity(), record)
+    await write(api, timeout("a", "1s"))
+    commits = (await api.get("/history/commits?automatic=false&size=3")).json["items"]
+    assert [each["undoable"] for each in commits] == [True, False, True]
+    refusal = await api.get(f"/history/rollback?undo={step}")
+    assert refusal.status == 409 and "--abort" in refusal.text
+    for query, is_warned in {"mesh=default": True, "type=MeshTimeout": False}.items():
+        answer = (await api.get(f"/history/rollback?to={before}&{query}")).json
+        assert ("requests may fail" in str(answer["warnings"])) == is_warned
 
 
 async def test_a_transaction_fails_if_its_resource_changed_since_the_given_index(api: Api) -> None:
