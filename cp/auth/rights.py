@@ -138,6 +138,7 @@ _TABLE = {
         GET /global-insights
         GET /topology
         GET /troubles
+        GET /troubles/handshakes
         GET /history/summary
         GET /_rights
         GET /_schemas/{{kind}}

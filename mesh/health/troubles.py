@@ -25,6 +25,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     "configuration-rejected": ("error", "correct or undo the change that caused it"),
     "certificate-expired": ("error", _RENEW),
     "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
+    "clients-turned-away": (
+        "error",
+        "give these clients a proxy, or let them in with a MeshTLS that has the mode Permissive",
+    ),
     "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
     "authority-expiring": ("warning", "replace it with raftmesh mesh rotate-ca"),
     "certificate-expiring": ("warning", _RENEW),

@@ -12,7 +12,8 @@ from playwright.async_api import Browser, expect
 
 from bench.gui.chromium import chromium
 from cp.up.scenario import route_to, until
-from tests.gui.shop import DENIAL, FAULT, NEVER_STARTED, REJECTED, Shop, running_shop
+from cp.up.traffic import Traffic
+from tests.gui.shop import DENIAL, FAULT, NEVER_STARTED, REJECTED, TIMEOUT, Shop, running_shop
 from tests.gui.visitor import MARKS, PHONE, SCREENSHOTS, Visitor, visit
 
 pytestmark = [*MARKS, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -59,6 +60,7 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
     await user.sees(user.main, "4 problems")
     for service, tone in {"billing": "error", "backend": "error", "catalog": "error", "web": "ok"}.items():
         await expect(user.on_map(service)).to_contain_class(tone)
+    await user.sees(user.main, "Proxies connected5 / 6Rejecting config1")
     await user.screenshot("overview", 1400)
 
     async with user.asks("Is anything broken, and what?", clicks=0):
@@ -82,6 +84,12 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
         await user.sees(user.main, "Timeline.*chris.*ben.*ana")
         await user.click("Undo")
         await user.sees("Plan", "deleted MeshFaultInjection drill")
+
+    await shop.apply(TIMEOUT.replace("backend", "catalog"), "dana", "too late to be the cause")
+    await user.open("call?from=edge&to=catalog")
+    await user.sees("Changes before the errors began", "Later changes.*too late")
+    before = user.card("Changes before the errors began").locator("ol.commits").first
+    await expect(before).not_to_contain_text("too late")
 
     await user.open("services")
     await user.sees(user.main.get_by_role("row", name="catalog"), "Calls fail")
@@ -269,6 +277,14 @@ async def test_denied_calls_are_a_problem_although_envoy_reports_no_error(user: 
     await user.sees(user.problems, "catalog turns calls away")
     await user.sees("Why calls fail", r"denied \(MeshTrafficPermission\) rising")
     await user.sees("Who may call catalog", "spiffe://default/edgedeny")
+
+
+async def test_clients_without_a_proxy_that_mtls_turns_away_are_a_problem(user: Visitor, shop: Shop) -> None:
+    inbound = (await shop.get("/meshes/default/dataplanes/web"))["networking"]["inbound"][0]
+    await user.open()
+    async with Traffic(f"http://127.0.0.1:{inbound['port']}/", workers=1, pause_s=0.05):
+        await user.sees(user.problems, "web turns away clients without a certificate", "Permissive")
+        await expect(user.on_map("web")).to_contain_class("error")
 
 
 async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:

@@ -36,7 +36,9 @@ _TROUBLE = obj(
 _TROUBLES = obj({"total": NUMBER, "items": array(_TROUBLE)})
 _ROWS = array(obj({**_NAMED, "zone": TEXT, "role": TEXT, "status": TEXT}))
 _RESULTS = {"results": array(obj({**_NAMED, "outcome": TEXT, "changes": array(ANYTHING)})), "total": NUMBER}
-_COMMIT = obj({"index": NUMBER, "time": TIME, "actor": TEXT, "reason": TEXT, "via": TEXT, **_RESULTS})
+_COMMIT = obj(
+    {"index": NUMBER, "time": TIME, "actor": TEXT, "reason": TEXT, "via": TEXT, "undoable": FLAG, **_RESULTS}
+)
 _VALUE = obj({"path": TEXT, "from": array(ANYTHING), "overruled": array(ANYTHING)})
 _MESH = query("mesh", TEXT, "only this mesh")
 _SELECTION = (_MESH, query("type", TEXT, "only this kind"), query("name", TEXT, "only this name"))
@@ -48,6 +50,11 @@ _EVENTS = (
 
 SUMMARIES: dict[str, Spec] = {
     "GET /troubles": _get("What is broken, the most urgent first", _TROUBLES, _MESH, *READ),
+    "GET /troubles/handshakes": _get(
+        "The proxies of a sample that keep turning away clients without a certificate",
+        obj({"total": NUMBER, "items": array(_TROUBLE), "read": NUMBER, "proxies": NUMBER}),
+        _MESH,
+    ),
     "GET /topology": _get(
         "All meshes, services and proxies with their state",
         obj(

@@ -1,5 +1,7 @@
 """`GET /troubles`: what is broken. `GET /topology`: the same, with all meshes, services and proxies.
 
+`GET /troubles/handshakes`: the proxies that turn away clients now; this is not in the log, and takes longer.
+
 A client that has the topology of an earlier index sends it as `since`. Then `proxies` has only those that changed, and
 `removed` the keys of those that are gone; `since` in the response is null if it is complete all the same.
 """
@@ -18,6 +20,7 @@ from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
 from cp.api.summaries.authorities import ending_authorities
+from cp.api.summaries.handshakes import HandshakeCheck, Sample
 from cp.http.answers import json_answer
 from cp.limits import TROUBLES_MAX
 from cp.settings.schema import Config
@@ -38,7 +41,11 @@ _PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each
 def routes(context: Context) -> list[web.RouteDef]:
     """The routes of this module."""
     handlers = _Handlers(context)
-    return [web.get("/troubles", handlers.troubles), web.get("/topology", handlers.topology)]
+    return [
+        web.get("/troubles", handlers.troubles),
+        web.get("/troubles/handshakes", handlers.handshakes),
+        web.get("/topology", handlers.topology),
+    ]
 
 
 class _Handlers:
@@ -50,6 +57,7 @@ class _Handlers:
         self._view: View | None = None
         self._topology = Topology()
         self._computing = asyncio.Lock()
+        self._handshakes = HandshakeCheck()
 
     async def troubles(self, request: web.Request) -> web.Response:
         view = await view_for(request, self._context)
@@ -57,6 +65,15 @@ class _Handlers:
         if mesh := request.query.get("mesh"):
             found = [each for each in found if each.mesh in (mesh, "")]
         return json_answer(_listed(found))
+
+    async def handshakes(self, request: web.Request) -> web.Response:
+        view, sample = self._context.live.view, Sample()
+        if self._zone:
+            sample = await self._handshakes.sample(view, await self._topology_of(view))
+        found = [
+            each for each in sample.troubles.values() if request.query.get("mesh", "") in ("", each.mesh)
+        ]
+        return json_answer(_listed(found) | {"read": sample.read, "proxies": sample.proxies})
 
     async def topology(self, request: web.Request) -> web.Response:
         since = read_number("since", request.query["since"]) if "since" in request.query else None

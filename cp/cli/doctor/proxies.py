@@ -21,7 +21,7 @@ FAILING_CALLS_MAX = 20
 
 
 def of_meshes(client: Client, mesh: str) -> list[Finding]:
-    """Broken services and proxies, and failing calls. mesh: "" for all. Raises CommandError."""
+    """Broken services and proxies, failing calls and handshakes. mesh: "" for all. Raises CommandError."""
     params = {"mesh": mesh} if mesh else {}
     if mesh:
         client.call("GET", f"/meshes/{quote(mesh, safe='')}")
@@ -34,7 +34,15 @@ def of_meshes(client: Client, mesh: str) -> list[Finding]:
     edges = client.call("GET", "/traffic", params=params, missing_ok=True).body.get("edges", ())
     failing = sorted((each for each in edges if each["errorRate"]), key=lambda each: -each["errorRate"])
     found += map(_failing_calls, failing[:FAILING_CALLS_MAX])
-    return found or [Finding(mesh or "meshes", "proxies", "ok", "no proxy or service is in trouble")]
+    sample = client.call("GET", "/troubles/handshakes", params=params, missing_ok=True).body
+    found += map(_trouble, sample.get("items", ()))
+    found = found or [Finding(mesh or "meshes", "proxies", "ok", "no proxy or service is in trouble")]
+    if sample.get("read", 0) < sample.get("proxies", 0):
+        message = f"{sample['read']} of {sample['proxies']} proxies told whether they turn away clients"
+        found.append(
+            Finding("meshes", "mTLS", "ok", f"{message}; a sample, of those that replicas can reach")
+        )
+    return found
 
 
 def _trouble(trouble: Json) -> Finding:

@@ -100,7 +100,7 @@ SYMPTOMS = (
     ),
     Symptom(
         "mTLS",
-        r"(?:listener|cluster)\.(?!ads_cluster)(.+)\.ssl\.connection_error",
+        r"(?:listener|cluster)\.(?!ads_cluster)(.+)\.ssl\.(?:connection_error|fail_verify_no_cert)",
         "TLS connections at {} failed",
         "call through a proxy of the same mesh, and check the clocks of both hosts",
     ),

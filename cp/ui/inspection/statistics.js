@@ -33,6 +33,8 @@ const OF_FILTERS = {
   "rbac.denied": "a caller was denied (MeshTrafficPermission)",
   "fault.aborts_injected": "an error was injected on purpose (MeshFaultInjection)",
   ".rate_limited": "a caller was over the limit (MeshRateLimit)",
+  "ssl.connection_error": "the TLS handshake of a caller failed; it may have no proxy (mTLS)",
+  "ssl.fail_verify_no_cert": "a caller had no certificate (mTLS)",
 };
 
 /** Why the admin interface of a proxy cannot be shown, or nothing if it can. */
@@ -69,7 +71,8 @@ function failuresOf(counters, cluster, prefix = "") {
 
 function inboundFailures(counters) {
   const ofFilters = Object.entries(OF_FILTERS).flatMap(([end, meaning]) =>
-    [...counters].filter(([name, value]) => value && name.endsWith(end)).map(([counter]) => ({ counter, meaning }))
+    [...counters].filter(([name, value]) => value && name.endsWith(end) && !name.startsWith("cluster."))
+      .map(([counter]) => ({ counter, meaning }))
   );
   const applications = clustersOf(counters).filter((name) => INBOUND.test(name));
   return [...ofFilters, ...applications.flatMap((name) => failuresOf(counters, name, "towards the application, "))];

@@ -1,26 +1,39 @@
 /** The selected mesh at the page's moment: its services, proxies and troubles, from `GET /topology`. */
 import { call } from "../core/api.js";
-import { cached, every, local } from "../core/data.js";
+import { cached, every, local, poll } from "../core/data.js";
 import { live } from "../core/live.js";
 import { route } from "../core/route.js";
 
 const AGEING_S = 30; // certificates near their end without any commit
+const HANDSHAKES_S = 5;
 
 const keyOf = ({ type, mesh, name }) => `${type} ${mesh} ${name}`;
 
 /**
  * The result whose data every view gets: the topology, with `services` and `proxies` of the mesh `name` only.
  * Each service also has an `id`, its proxies as `members`, and the `troubles` of itself and of them.
+ * `isChecked`: whether the troubles include those that only Envoy's counters show.
  */
 export function currentMesh() {
   const { at, mesh } = route.params;
   const version = at ?? `${live.epoch} ${live.index} ${every(AGEING_S)}`;
   const result = cached("topology", version, (former) => loadTopology(former, at));
-  const memo = local("mesh");
-  if (memo.topology !== result.data || memo.mesh !== mesh) {
-    Object.assign(memo, { topology: result.data, mesh, data: result.data && select(result.data, mesh) });
+  const sample = at ? { data: { items: [] } } : poll("/troubles/handshakes", {}, HANDSHAKES_S);
+  const refusals = sample.data?.items ?? (sample.error && []);
+  const [memo, selection] = [local("mesh"), JSON.stringify([mesh, refusals])];
+  if (memo.topology !== result.data || memo.selection !== selection) {
+    const data = result.data && select(withRefusals(result.data, refusals), mesh);
+    Object.assign(memo, { topology: result.data, selection, data });
   }
   return { ...result, data: memo.data };
+}
+
+/** The topology with more troubles. refusals: of the proxies that turn away clients, if that is known yet. */
+function withRefusals(topology, refusals) {
+  const { total, items } = topology.troubles;
+  const more = (refusals ?? []).filter((each) => topology.allProxies.has(keyOf(each)));
+  const troubles = { total: total + more.length, items: [...more, ...items] };
+  return { ...topology, troubles, isChecked: Boolean(refusals) };
 }
 
 /** Load the topology; of the proxies only those that changed since the former one. */
@@ -49,9 +62,9 @@ function select(topology, wanted) {
     const members = service.proxies.map((each) => proxyNamed(each));
     const own = troublesOf({ ...service, type: "Service" }).filter((each) => each.zone === service.zone);
     const id = `${service.name}@${service.zone}`;
-    const isImpaired = service.status === "online" && members.some((each) => each.status === "expired");
-    const status = isImpaired ? "degraded" : service.status;
-    return { ...service, id, members, status, troubles: [...own, ...members.flatMap(troublesOf)] };
+    const all = [...own, ...members.flatMap(troublesOf)];
+    const status = service.status === "online" && severityOf(all) === "error" ? "degraded" : service.status;
+    return { ...service, id, members, status, troubles: all };
   };
   const services = topology.services.filter((each) => each.mesh === name).map(complete);
   const proxies = [...topology.allProxies.values()].filter((each) => each.mesh === name || !each.mesh);

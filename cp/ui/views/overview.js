@@ -37,6 +37,8 @@ const FEATURES = {
   Traces: "MeshTrace",
 };
 
+const isConnected = (proxy) => proxy.status !== "offline";
+
 export function view(mesh) {
   const traffic = trafficOf(mesh, { mesh: null });
   const others = [...(mesh.isPast ? [] : clusterTroubles()), ...callTroubles(mesh, traffic)];
@@ -65,11 +67,13 @@ export function view(mesh) {
 /** The headline. It is green only if the page knows that all is well. */
 function verdict(mesh, traffic, severity, number) {
   const isOutdated = !live.isConnected && !mesh.isPast;
-  const allClear = traffic.isKnown && !isOutdated ? ["ok", "Nothing is broken"] : ["info", "Checking…"];
+  const isKnown = traffic.isKnown && mesh.isChecked && !isOutdated;
+  const allClear = isKnown ? ["ok", "Nothing is broken"] : ["info", "Checking…"];
   const [tone, title] = number ? [severity, count(number, "problem")] : allClear;
   const { rate, errorRate } = total(traffic.calls.filter((call) => !call.isTcp));
   const monitored = mesh.services.filter((each) => each.status !== "unknown");
-  const online = (rows) => [rows.filter((each) => each.status === "online").length, muted(` / ${rows.length}`)];
+  const share = (rows, counts) => [rows.filter(counts).length, muted(` / ${rows.length}`)];
+  const rejecting = mesh.proxies.filter((each) => each.status === "rejecting").length;
   return h(
     "header.verdict",
     { class: tone },
@@ -80,8 +84,9 @@ function verdict(mesh, traffic, severity, number) {
       muted(`in ${count(mesh.meshes.length, "mesh", "meshes")} and the control plane`),
     ),
     figures({
-      "Services online": online(judged(monitored, callTroubles(mesh, traffic))),
-      "Proxies online": online(mesh.proxies),
+      "Services online": share(judged(monitored, callTroubles(mesh, traffic)), (each) => each.status === "online"),
+      "Proxies connected": share(mesh.proxies, isConnected),
+      ...(rejecting && { "Rejecting config": h("span.error.toned", rejecting) }),
       ...(traffic.data?.proxies && { Requests: perSecond(rate), Errors: percent(errorRate, rate) }),
     }),
   );
@@ -161,10 +166,10 @@ function meshCard(mesh, { name, mtls, meshServices, resources }) {
 }
 
 function meshTable({ meshes, allProxies }) {
-  const online = Map.groupBy(allProxies.values(), (proxy) => proxy.status === "online" && proxy.mesh);
+  const connected = Map.groupBy(allProxies.values(), (proxy) => isConnected(proxy) && proxy.mesh);
   const content = table("meshes", meshes, {
     Mesh: { value: (each) => each.name, cell: ({ name }) => link(href("overview", { mesh: name }), name) },
-    "Proxies online": ({ name, resources }) => `${online.get(name)?.length ?? 0} of ${resources.Dataplane ?? 0}`,
+    "Proxies connected": ({ name, resources }) => `${connected.get(name)?.length ?? 0} of ${resources.Dataplane ?? 0}`,
   });
   return card("All meshes", content);
 }
