@@ -16,6 +16,7 @@ from playwright.async_api import Browser, Page
 from bench.gui import chromium
 from bench.gui.large_mesh import LargeMesh, insight, large_mesh
 from bench.harness import Report
+from cp.process.garbage_collection import configure_worker_gc
 
 EVENTS_PER_COMMIT = 20
 PAUSE_S = 0.7  # between changes
@@ -56,6 +57,7 @@ def run(report: Report) -> None:
 
 
 async def _run(report: Report) -> None:
+    configure_worker_gc(asyncio.get_running_loop())  # as in the process of a worker
     times: dict[str, list[float]] = {}
     async with large_mesh(500 if report.quick else EVENTS_PER_COMMIT) as mesh, chromium.chromium() as browser:
         for number in range(1 if report.quick else 5):

@@ -9,7 +9,8 @@ import { queryString, route } from "./route.js";
 
 const RETRY_MS = 3000;
 // After a request, the next one for the same data waits for a multiple of its duration. So a busy log or a slow
-// control plane gets fewer requests instead of a queue.
+// control plane gets fewer requests instead of a queue. The shorter of the last two durations counts: one slow
+// response should not delay the next change, too.
 const REST_FACTOR = 3;
 const REST_MS = { min: 100, max: 2000 };
 
@@ -47,10 +48,11 @@ async function refresh(state, version, load) {
     Object.assign(state, { error, retryAt: isFinal ? Infinity : Date.now() + RETRY_MS });
     if (isFinal) state.data = undefined;
   }
-  const isFirst = state.version === undefined;
   state.version = version;
   redraw();
-  const restMs = isFirst ? 0 : Math.min((performance.now() - started) * REST_FACTOR, REST_MS.max);
+  const tookMs = performance.now() - started;
+  const restMs = Math.min(Math.min(tookMs, state.tookMs ?? 0) * REST_FACTOR, REST_MS.max);
+  state.tookMs = tookMs;
   await new Promise((resolve) => setTimeout(resolve, Math.max(restMs, REST_MS.min)));
   state.isBusy = false;
   redraw();
