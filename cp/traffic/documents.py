@@ -60,6 +60,7 @@ def _numbers(values: Values) -> Json:
         "rate": round(values.rate, 4),
         "errorRate": round(values.error_rate, 4),
         "latencyMs": round(values.latency_us / values.timed / 1000, 3) if values.timed else None,
+        "firstSeen": timestamp(values.first_seen),
         "lastSeen": timestamp(values.last_seen),
         "errorsSince": timestamp(values.errors_since),
         "errorsBy": rfc3339(int(values.errors_by * 1000)) if values.errors_by else None,

@@ -9,6 +9,7 @@ import pty
 import signal
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -186,9 +187,9 @@ async def every_replica_shows_all_calls(world: World) -> None:
 
 async def errors_are_counted_exactly(world: World) -> None:
     def errors(found: Json) -> int:
-        return round(
-            next(each for each in found["inbounds"] if each["service"] == "backend")["errorRate"] * 600
-        )
+        inbound = next(each for each in found["inbounds"] if each["service"] == "backend")
+        seen = datetime.fromisoformat(found["time"]) - datetime.fromisoformat(inbound["firstSeen"])
+        return round(inbound["errorRate"] * min(seen.total_seconds(), 600))
 
     assert [await world.call("backend", "/fail") for _ in range(3)] == [500] * 3
     found = await world.answer("/traffic?live=true", lambda found: found["edges"][0]["errorsSince"])
