@@ -271,20 +271,21 @@ async def test_envoys_own_pages_and_the_examples(user: Visitor) -> None:
         await user.sees("Plan", "created Mesh")
 
 
-async def test_denied_calls_are_a_problem_although_envoy_reports_no_error(user: Visitor, shop: Shop) -> None:
-    await user.open("call?from=edge&to=catalog")
-    await shop.apply(DENIAL, "ana", "lock down")
-    await user.sees(user.problems, "catalog turns calls away")
-    await user.sees("Why calls fail", r"denied \(MeshTrafficPermission\) rising")
-    await user.sees("Who may call catalog", "spiffe://default/edgedeny")
-
-
-async def test_clients_without_a_proxy_that_mtls_turns_away_are_a_problem(user: Visitor, shop: Shop) -> None:
+async def test_refused_calls_are_a_problem_although_envoy_reports_no_error(user: Visitor, shop: Shop) -> None:
+    """A permission denies one caller, and mTLS turns away a client without a proxy. Both have to last some seconds."""
     inbound = (await shop.get("/meshes/default/dataplanes/web"))["networking"]["inbound"][0]
-    await user.open()
     async with Traffic(f"http://127.0.0.1:{inbound['port']}/", workers=1, pause_s=0.05):
+        await user.open("call?from=edge&to=catalog")
+        await shop.apply(DENIAL, "ana", "lock down")
+        await user.sees(user.problems, "catalog turns calls away")
+        await user.sees("Why calls fail", r"denied \(MeshTrafficPermission\) rising")
+        await user.sees("Who may call catalog", "spiffe://default/edgedeny")
+
+        await user.open()
         await user.sees(user.problems, "web turns away clients without a certificate", "Permissive")
         await expect(user.on_map("web")).to_contain_class("error")
+        await user.click("web", user.problems)
+        await user.sees(user.main.get_by_role("heading", level=1), "Turns away clients")
 
 
 async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:

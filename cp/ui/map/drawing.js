@@ -16,6 +16,7 @@ const LEGEND = { ok: "traffic", warning: "some errors", error: "failing", idle: 
 const CAPTIONS = {
   "no-healthy-endpoint": "no healthy endpoint",
   "configuration-rejected": "rejects configuration",
+  "clients-turned-away": "turns away clients",
   "certificate-expired": "certificate expired",
   "certificate-expiring": "certificate ends soon",
   "calls-failing": "calls to it fail",

@@ -6,6 +6,7 @@ import { route } from "../core/route.js";
 
 const AGEING_S = 30; // certificates near their end without any commit
 const HANDSHAKES_S = 5;
+const IMPAIRED = ["expired", "refusing"]; // statuses of proxies that the page adds to those of the API
 
 const keyOf = ({ type, mesh, name }) => `${type} ${mesh} ${name}`;
 
@@ -33,7 +34,11 @@ function withRefusals(topology, refusals) {
   const { total, items } = topology.troubles;
   const more = (refusals ?? []).filter((each) => topology.allProxies.has(keyOf(each)));
   const troubles = { total: total + more.length, items: [...more, ...items] };
-  return { ...topology, troubles, isChecked: Boolean(refusals) };
+  const allProxies = more.length ? new Map(topology.allProxies) : topology.allProxies;
+  for (const key of more.map(keyOf)) {
+    if (allProxies.get(key).status === "online") allProxies.set(key, { ...allProxies.get(key), status: "refusing" });
+  }
+  return { ...topology, troubles, allProxies, isChecked: Boolean(refusals) };
 }
 
 /** Load the topology; of the proxies only those that changed since the former one. */
@@ -62,9 +67,9 @@ function select(topology, wanted) {
     const members = service.proxies.map((each) => proxyNamed(each));
     const own = troublesOf({ ...service, type: "Service" }).filter((each) => each.zone === service.zone);
     const id = `${service.name}@${service.zone}`;
-    const all = [...own, ...members.flatMap(troublesOf)];
-    const status = service.status === "online" && severityOf(all) === "error" ? "degraded" : service.status;
-    return { ...service, id, members, status, troubles: all };
+    const isImpaired = service.status === "online" && members.some((each) => IMPAIRED.includes(each.status));
+    const status = isImpaired ? "degraded" : service.status;
+    return { ...service, id, members, status, troubles: [...own, ...members.flatMap(troublesOf)] };
   };
   const services = topology.services.filter((each) => each.mesh === name).map(complete);
   const proxies = [...topology.allProxies.values()].filter((each) => each.mesh === name || !each.mesh);

@@ -26,6 +26,7 @@ const ICONS = {
 
 /** Tone and words for the status of a proxy or service, the worst first. */
 export const STATUSES = {
+  refusing: ["error", "Turns away clients"],
   rejecting: ["error", "Rejects config"],
   offline: ["error", "Offline"],
   unready: ["error", "Not ready"],
