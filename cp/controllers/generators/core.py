@@ -19,7 +19,7 @@ import msgspec
 
 from cp.controllers.generators import ingresses, services, workloads
 from cp.controllers.generators.addresses import Addresses
-from cp.controllers.generators.limits import SLICE
+from cp.controllers.generators.limits import CONNECTING_S, SLICE
 from cp.controllers.generators.statuses import address_of, found_of, observed, status_of
 from cp.reconciliation.work_queue import AT_ONCE, WorkQueue
 from cp.settings.schema import Config
@@ -53,7 +53,7 @@ class Generators:
         self._watched: dict[ResourceKey, tuple[Query, ...]] = {}
         self._due: WorkQueue[ResourceKey] = WorkQueue()
         self._leaving: dict[ResourceKey, float] = {}  # when to delete it, by the clock of `take`
-        # When to write a changed ingress, by the same clock.
+        # When to write a change that waits for others (`_pause_s`), by the same clock.
         self._paused_s: dict[ResourceKey, float] = {}
         for kind in KINDS:
             for resource in view.list(kind):
@@ -163,9 +163,8 @@ class Generators:
             wanted.status,
         ):
             return None
-        if key.kind == "ZoneIngress" and clock_s < self._paused_s.setdefault(
-            key, clock_s + ingresses.PAUSE_S
-        ):
+        pause_s = _pause_s(stored, wanted)
+        if pause_s and clock_s < self._paused_s.setdefault(key, clock_s + pause_s):
             self._due.add(key, self._paused_s[key])
             return None
         self._paused_s.pop(key, None)
@@ -240,6 +239,20 @@ class Generators:
 
     def _is_local(self, stored: Resource) -> bool:
         return stored.zone in ("", self._config.multizone.zone.name)
+
+
+def _pause_s(stored: Resource | None, wanted: Resource) -> float:
+    """For how long a write waits, so that further changes share it."""
+    if wanted.kind == "ZoneIngress":
+        return ingresses.PAUSE_S
+    if wanted.kind != "MeshService" or stored is None or stored.status is None:
+        return 0.0
+    before, counts = stored.status.dataplane_proxies, wanted.status.dataplane_proxies
+    if not 0 < before.connected < counts.connected < counts.total:
+        return 0.0
+    status = msgspec.structs.replace(wanted.status, dataplane_proxies=before)
+    is_rest_equal = (before.healthy, before.total) == (counts.healthy, counts.total)
+    return CONNECTING_S if is_rest_equal and replace(wanted, status=status) == stored else 0.0
 
 
 def _queries_of(key: ResourceKey) -> tuple[Query, ...]:

@@ -10,6 +10,9 @@ BATCH = 100
 # Seconds between two rounds: many proxies may connect at once, and should cause one write of their service.
 ROUND_S = 0.2
 
+# Seconds for which the status of a service waits if only more of its proxies have connected, and others still may.
+CONNECTING_S = 5.0
+
 # Seconds between two checks whether this replica is the leader. A new leader writes what is still due.
 LEADER_S = 1.0
 

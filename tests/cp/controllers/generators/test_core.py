@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from cp.controllers.generators.core import LEAVING, Generators
+from cp.controllers.generators.limits import CONNECTING_S
 from cp.reconciliation.work_queue import RETRY_S_MAX
 from cp.settings.loader import load
 from mesh.documents.codec import decode_value, to_document
@@ -288,6 +289,21 @@ def test_proxies_are_counted_and_a_heartbeat_writes_nothing() -> None:
     world.put(insight("web-1", False))
     assert world.settle() == 1
     assert world.document("MeshService", "web")["status"]["dataplaneProxies"] == {"healthy": 1, "total": 2}
+
+
+def test_proxies_that_connect_one_after_the_other_share_a_write() -> None:
+    world = World(MESH, *(dataplane(f"web-{n}", 8080) for n in range(6)))
+    world.settle()
+
+    def connected(number: int) -> int:
+        world.put(insight(f"web-{number}", True))
+        world.settle()
+        return int(world.document("MeshService", "web")["status"]["dataplaneProxies"]["connected"])
+
+    assert [connected(number) for number in range(3)] == [1, 1, 1]
+    world.now += int(CONNECTING_S)
+    assert world.settle() == 1
+    assert [connected(number) for number in range(3, 6)] == [3, 3, 6], "the last one does not wait"
 
 
 def test_clients_may_use_tls_once_all_proxies_have_certificates() -> None:
