@@ -32,6 +32,7 @@ from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from xds.engine import limits
 from xds.engine.derivation import Derivation, IndexKey, Key, Query
+from xds.engine.edges import Edges, with_edge, without_edge
 from xds.engine.errors import Cycle, DerivationFailed, EngineBusy
 from xds.engine.node import CLEAN, DIRTY, NEW, RUNNING, Node, Reads
 from xds.engine.pending_views import Changes
@@ -47,8 +48,8 @@ class Engine:
     def __init__(self, view: Reader) -> None:
         self._view = view
         self._nodes: dict[Query, Node] = {}
-        self._by_key: dict[Key, dict[Node, None]] = {}
-        self._by_index: dict[IndexKey, dict[Node, None]] = {}
+        self._by_key: dict[Key, Edges[Node]] = {}
+        self._by_index: dict[IndexKey, Edges[Node]] = {}
         self._queue = RunQueue()
         self._orphans: dict[Node, None] = {}
         self._changed_watched: dict[Query, None] = {}
@@ -237,7 +238,7 @@ class Engine:
                     stack.append(dependent)
 
     def _release(self, used: Node, by: Node) -> None:
-        used.dependents.pop(by, None)
+        used.dependents = without_edge(used.dependents, by)
         if not used.needed:
             self._orphans[used] = None
 
@@ -261,7 +262,8 @@ class Engine:
         """The up-to-date node of `query`, which `node` reads."""
         used = self._node(query)
         self._settle(used)
-        used.dependents[node] = None
+        if node not in used.dependents:
+            used.dependents = with_edge(used.dependents, node)
         return used
 
 
@@ -303,7 +305,7 @@ def _outcome(node: Node) -> Any:
 
 
 def _relink(
-    table: dict[Any, dict[Node, None]], node: Node, before: tuple[Any, ...], now: dict[Any, None]
+    table: dict[Any, Edges[Node]], node: Node, before: tuple[Any, ...], now: dict[Any, None]
 ) -> tuple[Any, ...]:
     """Move the reverse edges of a node from the keys that it read before to those that it reads now; returns these."""
     keys = tuple(now)
@@ -313,14 +315,13 @@ def _relink(
         if key not in now:
             _drop(table, key, node)
     for key in keys:
-        table.setdefault(key, {})[node] = None
+        table[key] = with_edge(table.get(key, ()), node)
     return keys
 
 
-def _drop(table: dict[Any, dict[Node, None]], key: Any, node: Node) -> None:
+def _drop(table: dict[Any, Edges[Node]], key: Any, node: Node) -> None:
     """Remove a reverse edge, and the entry with its last one."""
-    nodes = table.get(key)
-    if nodes is not None:
-        nodes.pop(node, None)
-        if not nodes:
-            del table[key]
+    if nodes := without_edge(table.get(key, ()), node):
+        table[key] = nodes
+    else:
+        table.pop(key, None)

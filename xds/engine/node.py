@@ -6,6 +6,7 @@ import enum
 from typing import Any, NamedTuple
 
 from xds.engine.derivation import IndexKey, Key, Query
+from xds.engine.edges import Edges
 
 
 class State(enum.Enum):
@@ -67,7 +68,7 @@ class Node:
         self.keys: tuple[Key, ...] = ()
         self.index_keys: tuple[IndexKey, ...] = ()
         self.uses: tuple[Node, ...] = ()
-        self.dependents: dict[Node, None] = {}
+        self.dependents: Edges[Node] = ()
         self.watchers = 0
 
     @property

@@ -14,10 +14,10 @@ from typing import Protocol
 from urllib.parse import quote
 
 from grpclib.const import Status
-from h2.connection import H2Connection
 from h2.exceptions import ProtocolError
 
 from xds.limits import FRAME_BYTES, REQUEST_BYTES_MAX, REQUESTS_AT_ONCE, STATUS_BYTES_MAX, STREAM_WINDOW_BYTES
+from xds.server.h2_server import H2Server
 
 _PREFIX = struct.Struct(">BI")
 # With its header, a frame fills one record of TLS, which is one system call.
@@ -29,7 +29,7 @@ _UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 class Connection(Protocol):
     """What a call uses of its connection. calls: the open ones. blocked: those with unsent bytes."""
 
-    h2: H2Connection
+    h2: H2Server
     calls: dict[int, Call]
     blocked: dict[Call, None]
     is_writable: bool

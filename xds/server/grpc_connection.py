@@ -14,40 +14,20 @@ from collections.abc import Callable
 from typing import cast
 
 from h2 import events
-from h2.config import H2Configuration
-from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
-from h2.settings import SettingCodes, Settings
 
 from xds import limits
 from xds.server.grpc_call import Call
+from xds.server.h2_server import H2Server
 
 log = logging.getLogger(__name__)
 logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain headers, and so tokens
 
-_CONFIG = H2Configuration(client_side=False)
-# They never change, so all connections share them: 5 kB.
-_SETTINGS = Settings(
-    client=False,
-    initial_values={
-        SettingCodes.INITIAL_WINDOW_SIZE: limits.STREAM_WINDOW_BYTES,
-        SettingCodes.MAX_CONCURRENT_STREAMS: limits.STREAMS_PER_CONNECTION_MAX,
-        SettingCodes.MAX_HEADER_LIST_SIZE: H2Connection.DEFAULT_MAX_HEADER_LIST_SIZE,
-    },
-)
 # The windows of streams limit what is buffered; that of the connection must not let one stream block the others.
 _WINDOW_BYTES = 1 << 30
 # A loop that was busy runs a timer before it reads the answer to a ping, so it checks more than once.
 _PING_CHECKS = 2
-
-
-class _H2(H2Connection):
-    MAX_CLOSED_STREAMS = limits.STREAMS_PER_CONNECTION_MAX  # that are remembered; the default takes megabytes
-
-    def release(self) -> None:
-        """Break the cycle of references through its own methods: only a full garbage collection would free it."""
-        self._frame_dispatch_table.clear()
 
 
 class GrpcConnection(asyncio.Protocol):
@@ -59,7 +39,7 @@ class GrpcConnection(asyncio.Protocol):
         on_lost: Callable[[GrpcConnection], None],
         address: str = "",
     ) -> None:
-        self.h2: H2Connection = _H2(_CONFIG)
+        self.h2 = H2Server()
         self.calls: dict[int, Call] = {}
         self.blocked: dict[Call, None] = {}
         self.is_writable = True
@@ -75,7 +55,6 @@ class GrpcConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        self.h2.local_settings = _SETTINGS
         self.h2.initiate_connection()
         self.h2.increment_flow_control_window(_WINDOW_BYTES)
         self.flush()

@@ -14,6 +14,7 @@ import pytest
 from h2 import events
 from h2.connection import H2Connection
 from h2.errors import ErrorCodes
+from h2.settings import SettingCodes
 
 from bench.wire import grpc_message
 from tests.virtualtime import run
@@ -172,6 +173,17 @@ async def test_short_messages_are_read_and_written_together() -> None:
     assert [each.data for each in client.got(events.DataReceived)] == [
         grpc_message(b"a") + grpc_message(b"b")
     ]
+
+
+@virtual
+async def test_settings_of_a_client_take_effect_and_unknown_ones_are_not_kept() -> None:
+    client, unknown = Client(), 0x77
+    client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 100, unknown: 1})
+    client.flush()
+    client.call.send(bytes(1_000))
+    assert [len(each.data) for each in client.got(events.DataReceived)] == [100]
+    assert unknown not in client.server.h2.remote_settings
+    assert Client().server.h2.remote_settings.initial_window_size == 65_535
 
 
 @virtual

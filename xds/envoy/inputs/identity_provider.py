@@ -7,6 +7,7 @@ and listeners refer. Until they exist, Envoy delays the resources that need them
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from xds.encode import encode
@@ -86,6 +87,7 @@ def certificate_secret(name: str, chain: bytes, key: bytes) -> Encoded:
     return _secret(name, {"name": name, "tls_certificate": certificate})
 
 
+@lru_cache(maxsize=64)  # all proxies of a mesh get the same
 def authority_secret(name: str, roots: bytes) -> Encoded:
     """The secret with the CAs (PEM) by which peers are verified."""
     return _secret(name, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})

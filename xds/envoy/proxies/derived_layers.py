@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from xds.engine import DerivationFailed, Engine, Query
+from xds.engine.edges import Edges, with_edge, without_edge
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.resource_layers import Change, Layer, Name
 from xds.types import Delta, Encoded, Snapshot
@@ -31,7 +32,7 @@ class DerivedLayers:
         self.failures: dict[Query, str] = {}
         self._engine = engine
         # Result -> (layer, name) pairs that hold it.
-        self._held: dict[Query, dict[tuple[Layer, Name], None]] = {}
+        self._held: dict[Query, Edges[tuple[Layer, Name]]] = {}
 
     def holds(self, query: Query) -> bool:
         """Whether a layer has this result."""
@@ -98,15 +99,13 @@ class DerivedLayers:
             change.upserts[name] = resource
 
     def _hold(self, layer: Layer, name: Name, query: Query) -> None:
-        holders = self._held.get(query)
-        if holders is None:
-            holders = self._held[query] = {}
+        holders = self._held.get(query, ())
+        if not holders:
             self._engine.watch(query)
-        holders[layer, name] = None
+        self._held[query] = with_edge(holders, (layer, name))
 
     def _release(self, layer: Layer, name: Name, query: Query) -> None:
-        holders = self._held[query]
-        del holders[layer, name]
+        holders = self._held[query] = without_edge(self._held[query], (layer, name))
         if not holders:
             del self._held[query]
             self.deleted.pop(query, None)

@@ -62,7 +62,7 @@ class Stack(Mapping[str, Encoded]):
     __slots__ = ("_parts",)
 
     def __init__(self, layers: Iterable[Layer], type_url: str) -> None:
-        self._parts = [layer.resources.setdefault(type_url, {}) for layer in layers]
+        self._parts = tuple([layer.resources.setdefault(type_url, {}) for layer in layers])
 
     def __getitem__(self, name: str) -> Encoded:
         for part in self._parts:

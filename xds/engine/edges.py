@@ -1,0 +1,33 @@
+"""The reverse edges of one node or key: an ordered set that is a tuple while it is small.
+
+Most results have one reader, and a dict with one entry takes five times the memory of a tuple.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from typing import TypeVar
+
+T = TypeVar("T", bound=Hashable)
+
+Edges = tuple[T, ...] | dict[T, None]
+
+TUPLE_MAX = 12
+
+
+def with_edge(edges: Edges[T], edge: T) -> Edges[T]:
+    """The set with one more member, if it is new. The argument must not be used afterwards."""
+    if isinstance(edges, dict):
+        edges[edge] = None
+        return edges
+    if edge in edges:
+        return edges
+    return (*edges, edge) if len(edges) < TUPLE_MAX else dict.fromkeys((*edges, edge))
+
+
+def without_edge(edges: Edges[T], edge: T) -> Edges[T]:
+    """The set without a member, if it has it. The argument must not be used afterwards."""
+    if isinstance(edges, dict):
+        edges.pop(edge, None)
+        return edges
+    return tuple([each for each in edges if each != edge])
