@@ -32,7 +32,8 @@ from chaos.workload.history import (
 )
 from chaos.workload.linearizability import Operation
 from chaos.workload.watch_client import Watcher
-from cp.http.api_client import FAILURES, Answer, ApiClient
+from cp.http.api_client import FAILURES, ApiClient
+from cp.http.api_response import Answer
 from cp.http.headers import REQUEST_ID_HEADER
 from raftstore.guarantees import Acked, Atomic, ReadAt, Served
 from raftstore.types import Key, Outcome

@@ -7,16 +7,19 @@ index that it has received, so that another replica, which may be behind, waits 
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import ssl
 import uuid
 from collections.abc import Mapping
 from typing import Any
+from urllib.parse import urlencode
+
+import orjson
 
 from cp.cli.contexts import ControlPlane
 from cp.cli.errors import CommandError, Unreachable, from_problem
-from cp.http.api_client import FAILURES, Answer, AnswerTooLarge, ApiClient, why
+from cp.cli.transport import Request, RequestFailed, send
+from cp.http.api_response import Answer, AnswerTooLarge
 from cp.http.headers import MIN_INDEX_HEADER, REQUEST_ID_HEADER
 
 log = logging.getLogger(__name__)
@@ -72,43 +75,50 @@ class Client:
     ) -> Answer:
         """Send one request. A 304 counts as success; with missing_ok, a 404 does too."""
         asked = {"at": self._at, **(params or {})} if self._at and method == "GET" else params or {}
-        answer = asyncio.run(self._call(method, path, body, asked, headers or {}))
+        answer = self._call(method, path, body, asked, headers or {})
         if answer.status < 300 or answer.status == 304 or (missing_ok and answer.status == 404):
             return answer
         raise from_problem(answer.status, answer.body)
 
-    async def _call(
+    def _call(
         self, method: str, path: str, body: Any, params: Mapping[str, str], headers: Mapping[str, str]
     ) -> Answer:
-        sent = dict(headers)
-        if method != "GET":
-            sent.setdefault(REQUEST_ID_HEADER, str(uuid.uuid4()))
-        if self._index:
-            sent.setdefault(MIN_INDEX_HEADER, str(self._index))
+        sent = self._headers(method, headers, has_body=body is not None)
+        content = None if body is None else orjson.dumps(body)
+        query = ("&" if "?" in path else "?") + urlencode(params) if params else ""
         self._tls = self._tls or tls_context(self._control_plane)
         failures: list[str] = []
         unavailable: Answer | None = None
-        async with ApiClient(
-            token=self._control_plane.token,
-            headers=self._control_plane.headers,
-            tls=self._tls,
-            timeout_s=self._timeout_s,
-        ) as api:
-            for address in tuple(self._addresses):
-                try:
-                    answer = await api.ask(method, address + path, body=body, params=params, headers=sent)
-                except AnswerTooLarge as error:
-                    raise CommandError(f"{error}; use --size and --offset") from None
-                except FAILURES as error:
-                    failures.append(f"{address}: {why(error)}")
-                    log.info("%s %s%s: %s", method, address, path, failures[-1])
-                    continue
-                log.info("%s %s%s: status %d", method, address, path, answer.status)
-                if answer.status not in TRY_ANOTHER:
-                    self._addresses.sort(key=lambda each: each != address)
-                    self._index = max(self._index, answer.index)
-                    return answer
-                unavailable = answer
+        for address in tuple(self._addresses):
+            try:
+                answer = send(
+                    Request(method, address + path + query, sent, content), self._tls, self._timeout_s
+                )
+            except AnswerTooLarge as error:
+                raise CommandError(f"{error}; use --size and --offset") from None
+            except RequestFailed as error:
+                failures.append(f"{address}: {error}")
+                log.info("%s %s%s: %s", method, address, path, failures[-1])
+                continue
+            log.info("%s %s%s: status %d", method, address, path, answer.status)
+            if answer.status not in TRY_ANOTHER:
+                self._addresses.sort(key=lambda each: each != address)
+                self._index = max(self._index, answer.index)
+                return answer
+            unavailable = answer
         if unavailable is not None:
             return unavailable
         raise Unreachable("cannot reach the control plane: " + "; ".join(failures))
+
+    def _headers(self, method: str, given: Mapping[str, str], *, has_body: bool) -> dict[str, str]:
+        """The headers of a request. Of those with the same name, in any case, the last one counts."""
+        own = {"User-Agent": "raftmesh", "Accept": "*/*", **self._control_plane.headers}
+        if self._control_plane.token:
+            own["Authorization"] = f"Bearer {self._control_plane.token}"
+        if has_body:
+            own["Content-Type"] = "application/json"
+        if method != "GET":
+            own[REQUEST_ID_HEADER] = str(uuid.uuid4())
+        if self._index:
+            own[MIN_INDEX_HEADER] = str(self._index)
+        return {name.title(): value for name, value in (*own.items(), *given.items())}

@@ -8,18 +8,18 @@ import os
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs, urlsplit
 
 import orjson
-import yaml
 
 from cp.cli.client import Client
 from cp.cli.contexts import ContextFile, ControlPlane, address_of, default_path
 from cp.cli.errors import CommandError
 from mesh.formats.durations import parse_s
-from mesh.kinds.removed import removed_kind
-from mesh.registry import KINDS, Kind, kind_by_arg
+
+if TYPE_CHECKING:
+    from mesh.registry import Kind
 
 PAGE_SIZE = 1_000  # the largest that the API gives
 ITEMS_MAX = 1_000_000
@@ -102,6 +102,10 @@ def guarded(handler: Callable[[argparse.Namespace], int]) -> Callable[[argparse.
 
 def kind_of(argument: str) -> Kind:
     """The kind that a TYPE argument names, by its singular, plural, path or kind name."""
+    # Declaring the kinds is a sixth of the time of a command, and many commands name none.
+    from mesh.kinds.removed import removed_kind
+    from mesh.registry import KINDS, kind_by_arg
+
     kind = kind_by_arg(argument)
     if kind is None:
         if removed := removed_kind(argument):
@@ -142,33 +146,6 @@ def render(document: Any, output: str) -> str:
     """Indented JSON or YAML, the latter with sorted keys."""
     if output == "json":
         return orjson.dumps(document, option=orjson.OPT_INDENT_2).decode() + "\n"
-    text: str = yaml.dump(document, Dumper=_Dumper, default_flow_style=False, allow_unicode=True)
-    return text
+    from cp.cli.yaml_output import dump
 
-
-class _Dumper(yaml.SafeDumper):
-    """YAML as Go writes it: ambiguous strings in double quotes, strings with line breaks as blocks."""
-
-
-def _string(dumper: yaml.SafeDumper, value: str) -> yaml.ScalarNode:
-    return dumper.represent_scalar("tag:yaml.org,2002:str", value, style=_style(dumper, value))
-
-
-def _style(dumper: yaml.SafeDumper, value: str) -> str | None:
-    if "\n" in value:
-        return "|"
-    tag = dumper.resolve(yaml.ScalarNode, value, (True, False))  # type: ignore[no-untyped-call]
-    ambiguous = tag not in _STRING_TAGS or value in _SHORT_BOOLEANS or _looks_like_a_time(value)
-    return '"' if ambiguous else None
-
-
-# Read as a string, or only similar to an alias (`*`), for which single quotes suffice.
-_STRING_TAGS = ("tag:yaml.org,2002:str", "tag:yaml.org,2002:yaml")
-_SHORT_BOOLEANS = ("y", "Y", "n", "N")
-
-
-def _looks_like_a_time(value: str) -> bool:
-    return len(value) >= 20 and value[4:5] == "-" and value[10:11] == "T" and value[:4].isdigit()
-
-
-_Dumper.add_representer(str, _string)
+    return dump(document)

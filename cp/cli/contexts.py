@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import os
 import re
-import tempfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -151,6 +150,8 @@ class ContextFile:
 
     def write(self) -> None:
         """Replace the file atomically, readable by its owner only: it may hold tokens. Raises CommandError."""
+        import tempfile  # most commands only read the file
+
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             with tempfile.NamedTemporaryFile("w", dir=self.path.parent, delete=False) as file:  # mode 0600

@@ -1,4 +1,4 @@
-"""The client of our own HTTP API: for the command line, the demo, and the faults and benchmarks.
+"""The client of our own HTTP API: for commands that follow a stream, the demo, and the faults and benchmarks.
 
 Each call sends one request to one replica. The caller decides about retries and other replicas: a command tries each
 address once, a stream reconnects until it succeeds, and a test has to know which replica responded.
@@ -16,34 +16,12 @@ from typing import Any
 import aiohttp
 import orjson
 
-from cp.http.headers import INDEX_HEADER
+from cp.http.api_response import CONNECT_S, READ_BYTES, Answer, check_size, decoded_body
 
-ANSWER_BYTES_MAX = 256 << 20
 EVENT_BYTES_MAX = 64 << 20  # one commit is one line
-READ_BYTES = 1 << 16
-CONNECT_S = 5.0  # short, so that an address that drops packets leaves time for the others
 
 # Raised by every call if the replica cannot be reached, or its response is incomplete.
 FAILURES = (aiohttp.ClientError, TimeoutError)
-
-
-class AnswerTooLarge(Exception):
-    """The response has more than ANSWER_BYTES_MAX bytes."""
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """A response. body: decoded JSON, or text."""
-
-    status: int
-    body: Any
-    headers: Mapping[str, str]
-
-    @property
-    def index(self) -> int:
-        """The log index of the write, or of the view that was read; 0 if the response has none."""
-        written = self.headers.get(INDEX_HEADER, "")
-        return int(written) if written.isdecimal() else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,12 +109,8 @@ async def decoded(response: aiohttp.ClientResponse) -> Any:
     content = bytearray()
     async for chunk in response.content.iter_chunked(READ_BYTES):
         content += chunk
-        if len(content) > ANSWER_BYTES_MAX:
-            raise AnswerTooLarge(f"response: exceeds the limit of {ANSWER_BYTES_MAX} bytes")
-    try:
-        return orjson.loads(bytes(content))
-    except orjson.JSONDecodeError:
-        return bytes(content).decode(errors="replace")
+        check_size(content)
+    return decoded_body(content)
 
 
 async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:

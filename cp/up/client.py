@@ -7,7 +7,8 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from cp.http.api_client import FAILURES, Answer, ApiClient
+from cp.http.api_client import FAILURES, ApiClient
+from cp.http.api_response import Answer
 from cp.http.headers import REQUEST_ID_HEADER
 
 TIMEOUT_S = 10.0

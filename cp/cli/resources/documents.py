@@ -5,8 +5,6 @@ from __future__ import annotations
 import argparse
 import re
 import sys
-import urllib.error
-import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -113,6 +111,9 @@ def _texts(source: str) -> Iterator[tuple[str, str]]:
 
 
 def _fetched(url: str) -> bytes:
+    import urllib.error
+    import urllib.request  # slow to import, and seldom needed
+
     try:
         with urllib.request.urlopen(url, timeout=URL_TIMEOUT_S) as response:
             content: bytes = response.read(FILE_BYTES_MAX + 1)

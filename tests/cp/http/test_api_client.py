@@ -10,8 +10,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from cp.http import api_client
-from cp.http.api_client import AnswerTooLarge, ApiClient, Event, events, why
+from cp.http import api_client, api_response
+from cp.http.api_client import ApiClient, Event, events, why
+from cp.http.api_response import AnswerTooLarge
 from cp.http.headers import INDEX_HEADER
 
 STREAM = 'id: 7\nevent: commit\ndata: {"a": "ü"}\n\nid: 9\nevent: bookmark\ndata: {}\n\nid: 10\nevent: com'
@@ -56,7 +57,7 @@ async def test_an_answer_has_status_body_and_index(url: str) -> None:
 
 
 async def test_an_answer_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api_client, "ANSWER_BYTES_MAX", 4)
+    monkeypatch.setattr(api_response, "ANSWER_BYTES_MAX", 4)
     async with ApiClient() as api:
         with pytest.raises(AnswerTooLarge, match="4 bytes"):
             await api.ask("GET", url + "/text")
