@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 import uvloop
 
+from cp.process.garbage_collection import configure_worker_gc, loading
 from cp.process.logs import configure
 from cp.process.supervisor import ChildSettings
 from cp.settings.ports import Unusable
@@ -63,13 +64,13 @@ async def _run(role: str, settings: ChildSettings) -> None:
 
 async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Event) -> None:
     """Run one worker process until `stop`. Raises Unusable."""
-    from cp.metrics import ProcessRestarts
-    from cp.process.garbage_collection import configure_worker_gc
-    from cp.process.locked import run_workers
-    from cp.process.worker import Worker
-    from raftstore.service.client import SocketStore
-
     configure_worker_gc(asyncio.get_running_loop())
+    with loading():
+        from cp.metrics import ProcessRestarts
+        from cp.process.locked import run_workers
+        from cp.process.worker import Worker
+        from raftstore.service.client import SocketStore
+
     store = SocketStore(settings.store_socket)
 
     def new_worker() -> Worker:

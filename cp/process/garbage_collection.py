@@ -19,7 +19,7 @@ import asyncio
 import contextlib
 import gc
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from cp.limits import HISTORY_BYTES_MAX
@@ -32,14 +32,21 @@ GROWTH = 2.0
 # A process grows to this size while its history fills, and a full collection would free nothing.
 LEAST_BYTES = (128 << 20) + HISTORY_BYTES_MAX
 
+_growth: Growth | None = None  # of this process, once it is configured
+
 
 def configure_worker_gc(loop: asyncio.AbstractEventLoop) -> None:
-    """Configure the garbage collector of a worker process, and schedule its collections."""
+    """Configure the garbage collector of a worker process, and schedule its collections; once."""
+    global _growth
+    if _growth is not None:
+        return
     gc.set_threshold(YOUNG, OLDER_EVERY, NEVER)
-    growth = Growth(resident_bytes)
+    growth = _growth = Growth(resident_bytes)
 
     def check() -> None:
         loop.call_later(CHECK_S, check)
+        if not gc.isenabled():  # see loading()
+            return
         gc.collect(1)
         with contextlib.suppress(OSError):  # e.g. no free file descriptor: retry at the next check
             if growth.is_large():
@@ -47,6 +54,27 @@ def configure_worker_gc(loop: asyncio.AbstractEventLoop) -> None:
                 growth.collected()
 
     check()
+
+
+@contextlib.contextmanager
+def loading() -> Iterator[None]:
+    """Pause the garbage collector for a step of the start whose objects stay in use, such as imports or the first view.
+
+    No effect in a process without configure_worker_gc().
+    """
+    if _growth is None:
+        yield
+        return
+    gc.disable()
+    try:
+        yield
+    finally:
+        # Moves all objects to the oldest generation without examining them. Unlike frozen ones, they can be collected.
+        gc.freeze()
+        gc.unfreeze()
+        gc.enable()
+        with contextlib.suppress(OSError):
+            _growth.collected()
 
 
 class Growth:

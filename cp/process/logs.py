@@ -12,7 +12,6 @@ import time
 from typing import Any
 
 import orjson
-from aiohttp.http_exceptions import HttpProcessingError
 
 from cp.settings.schema import Log
 from mesh.redaction import without_keys
@@ -54,6 +53,9 @@ class InvalidHttpFilter(logging.Filter):
     message is removed, because it may contain a token."""
 
     def filter(self, record: logging.LogRecord) -> bool:
+        # Not at the top: the supervisor and the store need no aiohttp.
+        from aiohttp.http_exceptions import HttpProcessingError
+
         error = record.exc_info[1] if record.exc_info else None
         if isinstance(error, HttpProcessingError):
             record.levelno, record.levelname = logging.INFO, "INFO"

@@ -41,6 +41,7 @@ from cp.metrics import Metrics
 from cp.monitoring.server import MonitoringAssignments
 from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
 from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
+from cp.process.garbage_collection import loading
 from cp.proxy_lifecycle.applied_steps import note_applied_steps
 from cp.proxy_lifecycle.connections import Connections
 from cp.proxy_lifecycle.removal import remove_departed
@@ -65,6 +66,9 @@ from xds.envoy.limits import LINGER_S
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 log = logging.getLogger(__name__)
+
+# How long the garbage collector pauses for the first view, at most: the store may be away.
+LOADING_S = 20.0
 
 
 class Worker:
@@ -126,8 +130,11 @@ class Worker:
         if there is only one worker.
         """
         self.background.keep("feed", self.live.run)
-        while not await self.live.wait_for(0, 10.0):
+        with loading():
+            is_complete = await self.live.wait_for(0, LOADING_S)
+        while not is_complete:
             log.info("view: waiting for the feed of the store")
+            is_complete = await self.live.wait_for(0, 10.0)
         log.info("view: complete at index %d with %d resources", self.live.index, len(self.live.view))
         if not self.traffic.unavailable:
             self._collect_traffic()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 import contextlib
 import logging
 import os
@@ -13,6 +14,7 @@ from pathlib import Path
 import uvloop
 
 from cp.certificates.server_tls import server_files
+from cp.process.garbage_collection import configure_worker_gc, loading
 from cp.process.logs import configure
 from cp.process.supervisor import supervise
 from cp.settings.loader import ConfigError, load
@@ -103,9 +105,9 @@ async def _main(config: Config) -> None:
     )
     log.info("replica %s, mode %s: %s", config.raft.node_id, config.mode, shape)
     if config.embedded:
-        from cp.process.single_process import (
-            run_embedded,  # imports all of a worker; the supervisor needs none of it
-        )
+        configure_worker_gc(asyncio.get_running_loop())
+        with loading():  # imports all of a worker; the supervisor needs none of it
+            from cp.process.single_process import run_embedded
 
         await run_embedded(config)
     else:

@@ -101,6 +101,25 @@ loop.run_until_complete(until_read())
     )
 
 
+def test_what_is_loaded_is_not_examined_but_can_be_collected_later() -> None:
+    run(
+        """
+garbage_collection.LEAST_BYTES = 1 << 40
+garbage_collection.configure_worker_gc(loop)
+gc.collect(1)
+seen.clear()
+with garbage_collection.loading():
+    Cycle()
+    kept = [[n] for n in range(50_000)]
+assert not seen and gc.isenabled()
+gc.collect(1)
+assert not died, "it is in the oldest generation"
+gc.collect()
+assert died
+"""
+    )
+
+
 def test_the_next_full_search_is_due_at_twice_the_size_after_the_last() -> None:
     size = LEAST_BYTES
     growth = Growth(lambda: size)
