@@ -77,7 +77,7 @@ async def test_a_transfer_that_a_change_of_leader_interrupts_is_taken_over(three
     """By the new leader's own snapshot, which holds the same state in other bytes."""
     leader, away, index = await behind(three)
     other = next(each for each in three.running.values() if each is not leader)
-    await other.submit(put("last"))
+    last = await other.submit(put("last"))
     await other.admin.snapshot()
     assert other.core.wal.first_index > 5
     await three.start(away)
@@ -86,7 +86,7 @@ async def test_a_transfer_that_a_change_of_leader_interrupts_is_taken_over(three
     while not other.core.node.is_leader:
         with contextlib.suppress(StoreError):  # a busy machine may not hand over in time
             await (await three.leader()).admin.transfer(other.id)
-    records, _ = await read(replica, index)
+    records, _ = await read(replica, last.index)
     assert len(records) == 82 and replica.core.compactor.index >= index
     equal = "it holds what the new leader holds"
     await until(lambda: replica.core.machine.state.digest() == other.core.machine.state.digest(), equal)
