@@ -29,6 +29,7 @@ import uvloop
 from raftstore.driver.interface import Driver, Links
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.replica.core import ReplicaCore
+from raftstore.replica.ticker import TICK_S
 from raftstore.service.store_process import run_store
 from raftstore.settings import StoreConfig
 from raftstore.state.storage import Storage
@@ -99,6 +100,8 @@ def waited_s() -> float:
 
 class GaugedCore(ReplicaCore):
     """A replica that records the gaps between its ticks, from the moment when it listens."""
+
+    idle_tick_s = TICK_S  # otherwise the pauses of an idle replica would count as gaps
 
     def __init__(
         self,

@@ -127,6 +127,20 @@ class Core:
             return False
         return self.is_quorum({p for p in self.peers if self.match_index(p) > commit} | {self.node_id})
 
+    @property
+    def heartbeat_at(self) -> float:
+        """Leader: when the next heartbeat is due."""
+        return self._engine.heartbeat_at
+
+    def replicates(self) -> bool:
+        """Whether there is another voter or an observer."""
+        return bool(self.peers or self.observers)
+
+    def is_replicated(self) -> bool:
+        """Leader: whether the whole log is committed, and every connected peer has acknowledged it."""
+        last, matches = self.last_index, self._engine.match_indexes
+        return self.commit_index == last and all(matches.get(peer, last) == last for peer in self._wire.up)
+
     def match_index(self, peer: str) -> int:
         return int(self._engine.match_indexes.get(peer, 0))
 

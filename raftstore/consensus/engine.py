@@ -227,6 +227,7 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     ) -> None:
         self._owner = owner
         self._sent: tuple[int, int] = (0, 0)
+        self.heartbeat_at = 0.0  # leader: the first step after this time sends to all peers
         self._chunk_bytes = BATCHES_PER_CHUNK * config.append_batch_bytes
         self._sending: dict[PeerId, int] = {}  # bytes of entries sent to each peer in the current step
         self._left_out: set[PeerId] = set()  # peers skipped in the current step
@@ -336,7 +337,7 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
         A peer that has not acknowledged its last chunk gets no more entries, and no peer gets more than one chunk:
         pysyncobj continues until its clock says that it took long (1336), but our clock is constant within a step."""
-        self._sent = self._owner.sendable()
+        self._sent, self.heartbeat_at = self._owner.sendable(), now() + self.conf.appendEntriesPeriod
         connected = self._SyncObj__connectedNodes
         behind = {node for node in connected if self._owner.is_behind(node.id)}
         busy = {node for node in self._chunks if self._is_busy(node)} & connected - behind
@@ -383,7 +384,7 @@ def _conf(config: RaftConfig, journal: Journal) -> SyncObjConf:
         dynamicMembershipChange=True,
         raftMinTimeout=config.election_timeout_min_s,
         raftMaxTimeout=config.election_timeout_max_s,
-        appendEntriesPeriod=config.heartbeat_s,
+        appendEntriesPeriod=config.idle_heartbeat_s,
         leaderFallbackTimeout=config.election_timeout_max_s,
         connectionTimeout=config.election_timeout_max_s * 100,
         # Above the largest entry, because the core would otherwise split entries into pickles (1280-1302).

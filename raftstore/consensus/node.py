@@ -7,7 +7,7 @@ in this module, so a simulator can run it in virtual time (chaos/sim), and the d
 (an asyncio loop) stays thin:
 
     bytes from a peer         node.receive(peer, message), then schedule
-    a timer, every 10 ms      schedule
+    a timer (see idle_s)      schedule
     an fsync is done          node.durable(), then schedule
     schedule                  node.tick() until it returns False; send drain_outbox(); start a journal write
 
@@ -16,6 +16,7 @@ Callbacks may call the node again; they must not raise.
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
@@ -240,6 +241,17 @@ class Node:
         """Leader: whether the voters are those of a committed entry, which cannot be undone."""
         core = self._core
         return core.term_at(core.commit_index) == core.term and not core.changes_after(core.commit_index)
+
+    def idle_s(self) -> float:
+        """For how many seconds after the next advance() no other is needed, unless an event arrives."""
+        core, now = self._core, self._clock()
+        if not core.is_leader:
+            return 0.0 if self._proposals or self._outbox else core.election_deadline - now
+        if self._transfer is not None or not core.is_replicated() or not self.has_quorum(now):
+            return 0.0
+        if not core.replicates():
+            return math.inf
+        return core.heartbeat_at - now if core.heartbeat_at >= now else self.config.idle_heartbeat_s
 
     def has_work(self) -> bool:
         """Whether an immediate tick would commit, apply or send something."""

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 
 from raftstore.limits import KIB, MIB
 
+IDLE_HEARTBEAT_S = 0.1
+
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
@@ -15,8 +17,8 @@ class RaftConfig:
         from a leader for a random time between the two. For the minimum, it also ignores vote
         requests of others (leader stickiness). A leader without a quorum steps down after the
         maximum; earlier, and a stalled event loop would cause an election.
-    heartbeat_s: the interval of an idle leader's messages. At least three must fit into the minimum,
-        so that one lost message does not cause an election.
+    heartbeat_s: the interval of retries, and at least that of an idle leader's messages (idle_heartbeat_s). At
+        least three must fit into the minimum, so that one lost message does not cause an election.
     append_batch_bytes: the size of the entries in one message (a larger entry is sent
         on its own).
     apply_batch, apply_batch_bytes: the number and size of entries applied in one tick (at least one entry),
@@ -31,6 +33,12 @@ class RaftConfig:
     apply_batch: int = 1_000
     apply_batch_bytes: int = 256 * KIB
     read_timeout_s: float = 2.0
+
+    @property
+    def idle_heartbeat_s(self) -> float:
+        """The interval of an idle leader's messages: IDLE_HEARTBEAT_S if five fit into the minimum timeout."""
+        fits = self.election_timeout_min_s >= 5 * IDLE_HEARTBEAT_S
+        return max(self.heartbeat_s, IDLE_HEARTBEAT_S if fits else 0.0)
 
     def __post_init__(self) -> None:
         _require(self.heartbeat_s > 0, "heartbeat_s", self.heartbeat_s, "must be greater than 0")

@@ -3,7 +3,7 @@
     frames from peers ─┐                         ┌─> frames to peers         (Links)
     submit, reads     ─┼─> wake ─> an iteration ─┼─> write + fdatasync       (Driver.run)
     fsync done        ─┤                         ├─> answers to submitters
-    timer, each 10 ms ─┘                         └─> feed
+    tick (ticker.py)  ─┘                         └─> feed
 
 Each event only records what is to be done and *wakes* the replica: one iteration is then due in the next iteration of
 the event loop, and handles everything that has arrived by then. It forwards waiting writes, proposes those of
@@ -45,6 +45,7 @@ from raftstore.replica.snapshots.receiving import Receiver
 from raftstore.replica.snapshots.sending import Sender
 from raftstore.replica.snapshots.transfer import Transfers
 from raftstore.replica.status import StatusReporter
+from raftstore.replica.ticker import IDLE_TICK_S, Ticker
 from raftstore.requests.reads_and_writes import Requests
 from raftstore.settings import StoreConfig
 from raftstore.state.feed import Feed
@@ -54,7 +55,6 @@ from raftstore.state.storage import Storage
 
 log = logging.getLogger(__name__)
 
-TIMER_S = 0.01
 UPKEEP_S = 0.05  # tasks with intervals of seconds do not run in every tick
 STALL_S = 0.08
 FEW_TXNS = 8
@@ -75,6 +75,7 @@ class ReplicaCore:
     disk_type = GroupCommit
     steps_type = LeaderSteps
     feed_commits_max = limits.FEED_COMMITS_MAX
+    idle_tick_s = IDLE_TICK_S
 
     def __init__(
         self,
@@ -100,6 +101,7 @@ class ReplicaCore:
         self.feed = self.feed_type(storage.machine.state, commits_max=self.feed_commits_max)
         self.procedures = Procedures(driver, self.fail)
         self.disk = self.disk_type(storage.wal, driver, on_durable=self._durable, on_failed=self.fail)
+        self._ticker = Ticker(driver, self._on_timer, self.idle_tick_s)
         self.node = self._make_node()
         self.outbound = Outbound(links, self.raft.heartbeat_s / 2, driver.clock)
         self.requests = self.requests_type(
@@ -303,6 +305,7 @@ class ReplicaCore:
     def wake(self) -> None:
         """Schedule an iteration in which the node handles what is due."""
         self._advance_due = True
+        self._ticker.hurry()
         self._wake_lightly()
 
     def _wake_lightly(self) -> None:
@@ -328,17 +331,13 @@ class ReplicaCore:
             return
         try:
             self._tick(self._driver.clock())
+            is_busy = self.requests.waiting or self.outbound.is_backed_up
+            idle_s = 0.0 if is_busy else self.node.idle_s()
         except Exception as error:  # noqa: BLE001 - see the module; without its timer the replica would hang
             self.fail(error)
             return
         self.wake()
-        # Without peers there are no heartbeats and elections, and waking up is most of what an idle replica costs.
-        is_alone = (
-            self.node.is_leader
-            and self.node.voters == (self.id,)
-            and self.addresses.known.keys() <= {self.id}
-        )
-        self._driver.later(UPKEEP_S if is_alone else TIMER_S, self._on_timer)
+        self._ticker.schedule(idle_s)
 
     def _tick(self, now: float) -> None:
         self.requests.tick(now)

@@ -61,6 +61,11 @@ class Outbound:
         self._claims[peer] = claim, now
         return False
 
+    @property
+    def is_backed_up(self) -> bool:
+        """Whether messages wait for a later pump()."""
+        return any(self._queues.values())
+
     def waiting(self, peer: str) -> int:
         return len(self._queues.get(peer, ()))
 

@@ -106,6 +106,11 @@ class Requests:
 
     # --- the replica's iteration -------------------------------------------------------------
 
+    @property
+    def waiting(self) -> bool:
+        """Whether a request of this replica has no answer yet."""
+        return bool(self._forwarder or self._waits or self._reads)
+
     def tick(self, now: float) -> None:
         """Fail the requests whose deadline has passed."""
         self._forwarder.tick(now)

@@ -210,7 +210,7 @@ class Commands:
 
     def _transfer(self, host_id: str, to: str) -> None:
         if self.cluster.hosts[host_id].up:
-            refusal = self.cluster.hosts[host_id].node.transfer_leadership(to)
+            refusal = self.cluster.hosts[host_id].core.direct().transfer_leadership(to)
             if refusal:
                 self.cluster.trace(f"{host_id} refuses: {refusal}")
             else:
@@ -219,14 +219,16 @@ class Commands:
     def _add(self, through: str, host_id: str) -> None:
         if self.cluster.hosts[through].up:
             self.cluster.announce(host_id)
-            self.cluster.hosts[through].node.add_member(host_id, self._count_outcome(f"add {host_id}"))
+            self.cluster.hosts[through].core.direct().add_member(
+                host_id, self._count_outcome(f"add {host_id}")
+            )
 
     def _remove(self, through: str, host_id: str) -> None:
         """Does nothing while a replica that lost its disk waits for readmission: if one of three replicas has lost
         its disk and another is removed, there is no quorum that has all committed entries."""
         hosts = self.cluster.hosts
         if hosts[through].up and self._may_change("remove", ()):
-            hosts[through].node.remove_member(host_id, self._count_outcome(f"remove {host_id}"))
+            hosts[through].core.direct().remove_member(host_id, self._count_outcome(f"remove {host_id}"))
 
     def _timers(self, when: str) -> None:
         if when not in tuple(TimerOrder):

@@ -126,7 +126,7 @@ def isolated_leader_returns(cluster: Cluster) -> None:
     leader = next(leader for leader in cluster.leaders() if leader != "A")
     big = b"z" * 200_000  # more than fits into one message
     for _ in range(40):
-        cluster.hosts[leader].node.propose(big, _ignore)
+        cluster.hosts[leader].core.direct().propose(big, _ignore)
     cluster.run(1)
     network.heal()
     target = cluster.hosts[leader].node.commit_index
@@ -166,7 +166,7 @@ def overlapping_changes(cluster: Cluster) -> None:
     cluster.announce("D", "E")
     cluster.run(0.1)
     network.split(["B", "C"], cluster.ids)
-    node = cluster.hosts["A"].node
+    node = cluster.hosts["A"].core.direct()
     node.add_member("D", _ignore)
     node.add_member("E", _ignore)
     cluster.run(0.15)
@@ -283,7 +283,7 @@ def all_replicas_lose_power(cluster: Cluster) -> None:
 def read_from_deposed_leader(cluster: Cluster) -> None:
     """A deposed leader that has not learned of the new one must not confirm reads."""
     network = cluster.network
-    cluster.hosts["A"].node.transfer_leadership("B")
+    cluster.hosts["A"].core.direct().transfer_leadership("B")
     network.hold = lambda source, target, message: (
         target == "A" or (source == "A" and message["type"] != "timeout_now")
     )

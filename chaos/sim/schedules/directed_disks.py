@@ -73,7 +73,7 @@ def _has_applied(host: Host, index: int) -> bool:
 @directed("ABC")
 def torn_batch_before_a_new_segment(cluster: Cluster) -> None:
     """The rest of a torn batch is not taken for corruption, even if the next batch began a new segment."""
-    host, node = cluster.hosts["C"], cluster.hosts["A"].node
+    host = cluster.hosts["C"]
     host.speed = DiskSpeed(5.0, 5.0)
     acknowledged(cluster, cluster.clients.write("torn", "A"))
     cluster.run(0.1)
@@ -82,7 +82,7 @@ def torn_batch_before_a_new_segment(cluster: Cluster) -> None:
     host.disk.append(segment, batch[:-1])
     host.speed = DiskSpeed()
     cluster.start("C")
-    node.propose(bytes(SEGMENT_BYTES), lambda result: None)
+    cluster.hosts["A"].core.direct().propose(bytes(SEGMENT_BYTES), lambda result: None)
     cluster.run(0.5)
     cluster.stop("C")
     cluster.start("C")

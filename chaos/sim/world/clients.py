@@ -188,7 +188,7 @@ class Clients:
                 history.acknowledged[request_id] = index = result.applied.outcomes[0].index
                 history.highest_index = max(history.highest_index, index)
 
-        self._hosts[host_id].node.propose(command_of(request_id, self._world.now), answered)
+        self._hosts[host_id].core.direct().propose(command_of(request_id, self._world.now), answered)
         return write
 
     def read(self, host_id: str) -> None:
@@ -200,7 +200,7 @@ class Clients:
                 self._world.trace(f"read through {host_id}: index {index}")
                 self._read(host_id, index, floor)
 
-        self._hosts[host_id].node.read_index(answered)
+        self._hosts[host_id].core.direct().read_index(answered)
 
     # --- inside --------------------------------------------------------------------------
 

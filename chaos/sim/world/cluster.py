@@ -274,7 +274,7 @@ class Cluster(World):
             if self.now >= fire_at:
                 # Not in each step, because votes take time to arrive.
                 fire_at = self.now + 0.1
-                self.hosts[host_id].node.election_deadline = 0.0
+                self.hosts[host_id].core.direct().election_deadline = 0.0
             return False
 
         if not self.run(seconds, won):

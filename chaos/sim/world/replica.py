@@ -100,6 +100,11 @@ class ObservedCore(ReplicaCore):
         self._snapshot_restored = self._was_leader = False
         super().__init__(config, storage, host.driver, SimLinks(host), host.failed)
 
+    def direct(self) -> Node:
+        """The node, for a call that bypasses the replica. The next tick comes soon, and handles its effects."""
+        self._ticker.hurry()
+        return self.node
+
     def _signer(self) -> Sign | None:
         """Certificates are not simulated: every replica gets one, and can connect."""
         return lambda asked, node_id: ("the CA", f"a certificate of {node_id}")
