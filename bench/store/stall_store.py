@@ -29,7 +29,7 @@ import uvloop
 from raftstore.driver.interface import Driver, Links
 from raftstore.replica.asyncio_replica import Replica
 from raftstore.replica.core import ReplicaCore
-from raftstore.replica.ticker import TICK_S
+from raftstore.replica.timers import TICK_S
 from raftstore.service.store_process import run_store
 from raftstore.settings import StoreConfig
 from raftstore.state.storage import Storage

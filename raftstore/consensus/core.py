@@ -128,6 +128,11 @@ class Core:
         return self.is_quorum({p for p in self.peers if self.match_index(p) > commit} | {self.node_id})
 
     @property
+    def has_unsent(self) -> bool:
+        """Whether this node leads, and has not sent its entries or its commit index to all peers."""
+        return self.is_leader and self._engine.has_unsent()
+
+    @property
     def heartbeat_at(self) -> float:
         """Leader: when the next heartbeat is due."""
         return self._engine.heartbeat_at
@@ -158,11 +163,11 @@ class Core:
         self.advance()
         return self.apply()
 
-    def advance(self) -> None:
+    def advance(self, announce: bool = True) -> None:
         """Handle everything that is due except applying: elections, commits, messages."""
         self._commit_floor = self.commit_index
         with self._running:
-            self._engine.step()
+            self._engine.step(announce)
 
     def apply(self) -> bool:
         """Apply the next batch of committed entries. True: there is more."""

@@ -227,6 +227,7 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     ) -> None:
         self._owner = owner
         self._sent: tuple[int, int] = (0, 0)
+        self._announces = True
         self.heartbeat_at = 0.0  # leader: the first step after this time sends to all peers
         self._chunk_bytes = BATCHES_PER_CHUNK * config.append_batch_bytes
         self._sending: dict[PeerId, int] = {}  # bytes of entries sent to each peer in the current step
@@ -275,8 +276,13 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     # --- commands --------------------------------------------------------------------------
 
-    def step(self) -> None:
-        """Handle everything that is due: elections, commits, messages."""
+    def has_unsent(self) -> bool:
+        """Leader: whether entries or a commit index have not been sent to all peers."""
+        return self._sent != self._owner.sendable()
+
+    def step(self, announce: bool) -> None:
+        """Handle everything that is due: elections, commits, messages. announce: also a new commit index alone."""
+        self._announces = announce
         self.doTick(0)
 
     def add_voter(self, peer: str) -> None:
@@ -372,7 +378,7 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         done = [node for node in self._chunks if not self._is_busy(node)]
         for node in done:
             del self._chunks[node]
-        if done or self._sent != self._owner.sendable():
+        if done or (self.has_unsent() if self._announces else self._sent[0] != self._owner.last_index):
             self._SyncObj__sendAppendEntries()
 
 

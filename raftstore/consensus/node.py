@@ -242,6 +242,17 @@ class Node:
         core = self._core
         return core.term_at(core.commit_index) == core.term and not core.changes_after(core.commit_index)
 
+    @property
+    def has_unsent(self) -> bool:
+        """Whether the next advance() sends a commit index or entries."""
+        return self._core.has_unsent
+
+    def announce_to(self, peer: str) -> None:
+        """Send the commit index to one peer now, if advance() has held it back."""
+        core = self._core
+        if core.has_unsent and core.replicates_to(peer) and not core.is_behind(peer):
+            core.send_nothing_new(peer)
+
     def idle_s(self) -> float:
         """For how many seconds after the next advance() no other is needed, unless an event arrives."""
         core, now = self._core, self._clock()
@@ -271,12 +282,13 @@ class Node:
         self.advance()
         return self.apply()
 
-    def advance(self) -> None:
+    def advance(self, *, announce: bool = True) -> None:
         """Handle everything that depends on time: elections, heartbeats, commits and their messages.
 
         Send the commit index before applying: so the other replicas apply at the same time.
+        announce=False: do not send a new commit index alone; the next append or the next advance() does.
         """
-        self._core.advance()
+        self._core.advance(announce)
         self.guard.tick()
         self._transfer_if_read_only()
         self._advance_transfer()

@@ -71,13 +71,14 @@ class GroupCommit:
             f"the disk stalls: a write has taken longer than {STALLED_S:g} s" if seconds > STALLED_S else ""
         )
 
-    def schedule(self) -> None:
-        """Start a write if records are waiting and no write is under way."""
+    def schedule(self) -> bool:
+        """Start a write if records are waiting and no write is under way. Returns whether it did."""
         if self.under_way is not None or self.full or self._closed or not self._wal.pending():
-            return
+            return False
         batch = self._wal.take()
         if batch is not None:
             self._start(batch)
+        return batch is not None
 
     def close(self) -> None:
         """Start no more writes. Waiting records are written when the log is closed, after the current batch."""

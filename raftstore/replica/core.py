@@ -3,7 +3,7 @@
     frames from peers ─┐                         ┌─> frames to peers         (Links)
     submit, reads     ─┼─> wake ─> an iteration ─┼─> write + fdatasync       (Driver.run)
     fsync done        ─┤                         ├─> answers to submitters
-    tick (ticker.py)  ─┘                         └─> feed
+    tick (timers.py)  ─┘                         └─> feed
 
 Each event only records what is to be done and *wakes* the replica: one iteration is then due in the next iteration of
 the event loop, and handles everything that has arrived by then. It forwards waiting writes, proposes those of
@@ -45,7 +45,7 @@ from raftstore.replica.snapshots.receiving import Receiver
 from raftstore.replica.snapshots.sending import Sender
 from raftstore.replica.snapshots.transfer import Transfers
 from raftstore.replica.status import StatusReporter
-from raftstore.replica.ticker import IDLE_TICK_S, Ticker
+from raftstore.replica.timers import IDLE_TICK_S, Announcer, Ticker
 from raftstore.requests.reads_and_writes import Requests
 from raftstore.settings import StoreConfig
 from raftstore.state.feed import Feed
@@ -103,6 +103,7 @@ class ReplicaCore:
         self.disk = self.disk_type(storage.wal, driver, on_durable=self._durable, on_failed=self.fail)
         self._ticker = Ticker(driver, self._on_timer, self.idle_tick_s)
         self.node = self._make_node()
+        self._announcer = Announcer(self.node, driver, self.wake)
         self.outbound = Outbound(links, self.raft.heartbeat_s / 2, driver.clock)
         self.requests = self.requests_type(
             *(self.node, driver, links.send, self.wake),
@@ -248,8 +249,9 @@ class ReplicaCore:
             if self.node.has_work():
                 self._commit_soon()
         else:
-            self.disk.schedule()  # first, because all writers wait for this sync
-            if self.node.has_work():
+            is_syncing = self.disk.schedule()  # first, because all writers wait for this sync
+            # The log's thread needs the interpreter lock to start. So applying waits for the sync or the next message.
+            if self.node.has_work() and (self.requests.waiting or not is_syncing):
                 self._wake_lightly()
         self._work = False
 
@@ -321,6 +323,8 @@ class ReplicaCore:
             self.node.durable()
             if not self.node.is_leader:
                 self._send_all()  # the acknowledgement that the leader waits for
+                if self.node.has_work():
+                    self._wake_lightly()
             elif self.node.has_work():
                 self._commit_soon()
         except Exception as error:  # noqa: BLE001 - see the module
@@ -369,27 +373,34 @@ class ReplicaCore:
     def _one_iteration(self, now: float) -> None:
         self._find_leader(now)
         self.requests.flush(now)
-        if self._advance_due or self.node.is_leader:
+        node = self.node
+        if self._advance_due:
             self._advance_due = False
-            self.node.advance()
-        self.node.pause_writes(self.disk.trouble)
-        if self._answers_soon():
+            node.advance()
+        elif node.is_leader:
+            self._announcer.commit(now)
+        node.pause_writes(self.disk.trouble)
+        is_held_back = node.has_unsent
+        if not is_held_back and self._answers_soon():
             # A writer is waiting for it. The answer is sent in the next iteration, other messages in the one after.
             self._driver.soon(partial(self._driver.soon, self._send_all))
         else:
             self._send_all()  # first, so that the other replicas write and apply at the same time
         self.disk.schedule()
-        more = self.node.apply()
+        more = node.apply()
+        if is_held_back:
+            self._send_all()  # a replica that gets answers gets the commit index with them
         self.links.flush()  # answers to other replicas
         if more or self.requests.intake.may_flush:  # applied entries have made room for the next
             self.wake()
 
     def _answers_soon(self) -> bool:
-        """Leader: few writes are committed, so applying them takes less time than sending the commit index."""
+        """Leader: its own clients wait, and applying few writes takes less time than sending the commit index."""
         node, intake = self.node, self.requests.intake
         return (
             node.is_leader
             and node.applied_index < node.commit_index
+            and self.requests.waiting
             and intake.undecided <= FEW_TXNS
             and not intake.may_flush
         )

@@ -188,3 +188,4 @@ class Requests:
             self._forwarder.answered(epoch, answers, self._driver.clock())
         else:
             self._send(to, forwarding.answers_to_wire(epoch, answers))
+            self._node.announce_to(to)  # it answers its clients when it has applied their writes

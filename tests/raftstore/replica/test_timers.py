@@ -13,6 +13,7 @@ from chaos.sim.world.host import DiskSpeed
 from chaos.sim.world.network import LinkConditions
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.replica.core import ReplicaCore
+from raftstore.replica.timers import ANNOUNCE_S, BURST_S
 
 STEP_S = 0.0002
 CONTROL_PLANE = RaftConfig(election_timeout_min_s=0.5, election_timeout_max_s=1.0)
@@ -57,33 +58,55 @@ class Counted:
         for _ in range(count):
             self._written += 1
             write = self.cluster.clients.submit(f"w{self._written}", "r", through)
-            assert self.cluster.run(1.0, lambda write=write: write.done)
+            assert self.cluster.run(BURST_S, lambda write=write: write.done)
 
     def is_applied_everywhere(self) -> bool:
         return len({host.node.applied_index for host in self.cluster.hosts.values()}) == 1
 
 
-@pytest.mark.parametrize(("through", "steps"), [("A", 4), ("B", 6)])
-def test_what_a_lone_write_costs(monkeypatch: pytest.MonkeyPatch, through: str, steps: int) -> None:
-    """For each follower an append, a reply and the commit index; for each replica one sync."""
-    three = Counted(monkeypatch)
-    began = three.cluster.steps
-    three.write(through, 100)
-    counts = three.counts
-    assert three.cluster.steps - began == 100 * steps, "no write waits for a timer"
-    assert (counts["entries"], counts["syncs"]) == (200, 300)
-    assert counts["empty to B"] == counts["empty to C"] == 100
-    # Ticks and signs of life come in addition.
-    assert counts["replies"] <= 205
-    assert counts["iterations of A"] <= 215 and counts["iterations of C"] <= 105
-
-
-def test_an_idle_follower_applies_a_write_without_waiting_for_its_tick(
+def test_writes_in_a_row_cost_one_append_one_reply_and_one_sync_for_each_replica(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     three = Counted(monkeypatch)
+    three.write("A", 100)
+    counts = three.counts
+    assert (counts["entries"], counts["syncs"]) == (200, 300)
+    # The rest is for the first write, and for timers that fall between two writes.
+    assert counts["empty to B"] + counts["empty to C"] <= 50 and counts["replies"] <= 210
+    assert counts["iterations of A"] <= 240 and counts["iterations of B"] <= 130
+
+
+def test_a_follower_whose_client_waits_learns_of_each_commit_and_the_other_does_not(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    three = Counted(monkeypatch)
+    began = three.cluster.now
+    three.write("B", 100)
+    assert three.counts["empty to B"] >= 100 and three.counts["empty to C"] <= 60
+    assert three.cluster.now - began <= 100 * 6.5 * STEP_S, "no write waits for a timer"
+
+
+def test_a_write_after_a_pause_is_announced_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    three = Counted(monkeypatch)
     three.write("A")
     assert three.cluster.run(STEP_S, three.is_applied_everywhere)
+
+
+def test_the_last_write_of_a_row_is_announced_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    three = Counted(monkeypatch)
+    three.write("A", 2)
+    assert not three.cluster.run(STEP_S, three.is_applied_everywhere)
+    assert three.cluster.run(ANNOUNCE_S + STEP_S, three.is_applied_everywhere)
+
+
+def test_a_follower_applies_what_is_committed_although_its_disk_stalls(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    three = Counted(monkeypatch)
+    three.write("A", 2)
+    three.cluster.hosts["C"].speed = DiskSpeed(60.0, 60.0)
+    three.write("A")
+    assert three.cluster.run(ANNOUNCE_S + STEP_S, three.is_applied_everywhere)
 
 
 @pytest.mark.parametrize("ids", ["A", "ABC"])

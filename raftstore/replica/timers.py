@@ -1,4 +1,4 @@
-"""When a replica wakes up without an event (ADR 57). Sans-io.
+"""When a replica wakes up without an event: for its tick, and to announce a commit (ADR 57). Sans-io.
 
 Waking up costs more than most of what a replica does then, because its code and data have left the processor's caches.
 """
@@ -8,12 +8,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from raftstore.consensus.node import Node
 from raftstore.driver.interface import Driver
 
 TICK_S = 0.01
 IDLE_TICK_S = 0.125
 # Deadlines have to be in the past when the tick comes, and the event loop's clock counts milliseconds.
 _SLACK_S = 0.002
+# A commit that follows another one within BURST_S is announced with the next entry, or else after ANNOUNCE_S.
+BURST_S = 0.01
+ANNOUNCE_S = 0.002
 
 
 class Ticker:
@@ -42,3 +46,30 @@ class Ticker:
         if timer == self._timer:
             self._is_idle = False
             self._tick()
+
+
+class Announcer:
+    """Commits for a leader, and saves the message that only has the commit index if another entry is likely to follow.
+
+    wake: schedules an iteration that sends what was held back.
+    """
+
+    def __init__(self, node: Node, driver: Driver, wake: Callable[[], None]) -> None:
+        self._node = node
+        self._driver = driver
+        self._wake = wake
+        self._committed_at = float("-inf")
+        self._is_timer_set = False
+
+    def commit(self, now: float) -> None:
+        """Commit what a majority has acknowledged. The first commit after a pause is announced at once."""
+        in_burst, self._committed_at = now - self._committed_at < BURST_S, now
+        self._node.advance(announce=not in_burst)
+        if in_burst and not self._is_timer_set:
+            self._is_timer_set = True
+            self._driver.later(ANNOUNCE_S, self._announce)
+
+    def _announce(self) -> None:
+        self._is_timer_set = False
+        if self._node.has_unsent:
+            self._wake()
