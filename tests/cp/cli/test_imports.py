@@ -10,7 +10,7 @@ import pytest
 
 from tests.cp.conftest import Api
 
-HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request"
+HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request importlib.metadata"
 RUN = "import sys; from cp.cli import main; assert main(sys.argv[1:]) == 0"
 MESH = "type: Mesh\nname: imported\n"
 
@@ -24,7 +24,7 @@ def imported_by(program: str, *arguments: str) -> set[str]:
 
 @pytest.mark.parametrize(
     ("command", "needless"),
-    [("version", "mesh.kinds"), ("get meshes", "importlib.metadata"), ("apply -f -", "importlib.metadata")],
+    [("version", "mesh.kinds"), ("get meshes", "mesh.admission"), ("apply -f -", "mesh.admission")],
 )
 async def test_a_command_with_one_request_imports_no_server_and_no_event_loop(
     api: Api, command: str, needless: str
