@@ -3,8 +3,8 @@
 A worker derives millions of objects for its proxies, almost without reference cycles. CPython traverses all of
 them whenever their number has grown by a quarter (gc.get_threshold), and blocks the event loop meanwhile: 0.6 s for
 1,500 proxies. Reference counting frees nearly everything, so only young objects are collected regularly.
-A full collection runs when the process has become twice as large as after the last one. So memory stays bounded, and
-a process that does not grow is never blocked.
+A full collection runs when the process has become twice as large as after the last one, and as its proxies and resources
+explain. So memory stays bounded, and a process that only grows with its mesh is never blocked.
 
 CPython counts new objects minus freed ones. Where each new object replaces an old one, as in a full history, it would
 collect the young ones seldom, and then block for 70 ms. So a timer collects them, too.
@@ -31,6 +31,8 @@ CHECK_S = 1.0
 GROWTH = 2.0
 # A process grows to this size while its history fills, and a full collection would free nothing.
 LEAST_BYTES = (128 << 20) + HISTORY_BYTES_MAX
+# What a connected proxy takes, and a resource with its indexes and what is derived from it.
+PROXY_BYTES, RESOURCE_BYTES = 100_000, 10_000
 
 _growth: Growth | None = None  # of this process, once it is configured
 
@@ -56,6 +58,12 @@ def configure_worker_gc(loop: asyncio.AbstractEventLoop) -> None:
     check()
 
 
+def explain_growth(proxies: Callable[[], int], resources: Callable[[], int]) -> None:
+    """Say how much the worker has. No effect in a process without configure_worker_gc()."""
+    if _growth is not None:
+        _growth.explained = lambda: PROXY_BYTES * proxies() + RESOURCE_BYTES * resources()
+
+
 @contextlib.contextmanager
 def loading() -> Iterator[None]:
     """Pause the garbage collector for a step of the start whose objects stay in use, such as imports or the first view.
@@ -78,14 +86,18 @@ def loading() -> Iterator[None]:
 
 
 class Growth:
-    """Decides when a full collection is due. size: returns the resident memory of the process in bytes."""
+    """Decides when a full collection is due. size: returns the resident memory of the process in bytes.
+
+    explained: returns the bytes that are known to be in use.
+    """
 
     def __init__(self, size: Callable[[], int]) -> None:
         self._size = size
         self._after_last = LEAST_BYTES
+        self.explained: Callable[[], int] = lambda: 0
 
     def is_large(self) -> bool:
-        return self._size() > GROWTH * self._after_last
+        return self._size() > GROWTH * max(self._after_last, LEAST_BYTES + self.explained())
 
     def collected(self) -> None:
         """Record the size after a full collection."""

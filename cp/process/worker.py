@@ -41,7 +41,7 @@ from cp.metrics import Metrics
 from cp.monitoring.server import MonitoringAssignments
 from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
 from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
-from cp.process.garbage_collection import loading
+from cp.process.garbage_collection import explain_growth, loading
 from cp.proxy_lifecycle.applied_steps import note_applied_steps
 from cp.proxy_lifecycle.connections import Connections
 from cp.proxy_lifecycle.removal import remove_departed
@@ -130,6 +130,7 @@ class Worker:
         if there is only one worker.
         """
         self.background.keep("feed", self.live.run)
+        explain_growth(proxies=lambda: len(self.connections), resources=lambda: len(self.live.view))
         with loading():
             is_complete = await self.live.wait_for(0, LOADING_S)
         while not is_complete:

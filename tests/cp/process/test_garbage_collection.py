@@ -120,6 +120,15 @@ assert died
     )
 
 
+def test_memory_that_proxies_explain_causes_no_full_collection() -> None:
+    """With 5,000 proxies, one blocked a worker for 4 s, and freed nothing."""
+    growth = Growth(lambda: 3 * LEAST_BYTES)
+    growth.explained = lambda: LEAST_BYTES
+    assert not growth.is_large()
+    growth.explained = lambda: LEAST_BYTES // 4
+    assert growth.is_large()
+
+
 def test_the_next_full_search_is_due_at_twice_the_size_after_the_last() -> None:
     size = LEAST_BYTES
     growth = Growth(lambda: size)
