@@ -3,8 +3,8 @@
 A worker derives millions of objects for its proxies, almost without reference cycles. CPython traverses all of
 them whenever their number has grown by a quarter (gc.get_threshold), and blocks the event loop meanwhile: 0.6 s for
 1,500 proxies. Reference counting frees nearly everything, so only young objects are collected regularly.
-A full collection runs when the process has become twice as large as after the last one, and as its proxies and resources
-explain. So memory stays bounded, and a process that only grows with its mesh is never blocked.
+A full collection runs when the process has become twice as large as after the last one, and as its proxies and
+resources explain. So memory stays bounded, and a process that only grows with its mesh is never blocked.
 
 CPython counts new objects minus freed ones. Where each new object replaces an old one, as in a full history, it would
 collect the young ones seldom, and then block for 70 ms. So a timer collects them, too.

@@ -32,7 +32,8 @@ class Connection:
     """One stream. since_ms: Unix milliseconds. resources_sent, removed: totals since it was opened.
 
     acknowledged_s: Unix seconds of the last ACK, 0 before the first. rejected: number of resources currently rejected.
-    applied_steps: see applied_steps.py.
+    applied_steps: see applied_steps.py. is_running: it has acknowledged clusters, which a proxy that starts does after
+    its certificate.
     """
 
     stream: Stream
@@ -43,6 +44,7 @@ class Connection:
     acknowledged_s: float = 0.0
     rejected: int = 0
     applied_steps: tuple[str, ...] = ()
+    is_running: bool = False
 
     def document(self) -> dict[str, Any]:
         status, node = self.stream.status, self.stream.node
@@ -76,11 +78,6 @@ def _counted(status: TypeStatus) -> dict[str, Any]:
         "acknowledgementMs": round(status.ack_seconds * 1e3, 3),
     }
     return document | ({"lastError": status.last_error} if status.last_error else {})
-
-
-def _was_running(stream: Stream) -> bool:
-    """Whether a proxy that receives a certificate worked before. One that starts acknowledges its clusters later."""
-    return stream.status.of(CLUSTER).acked > 0
 
 
 class Connections:
@@ -136,9 +133,10 @@ class Connections:
             connection.removed += len(effect.removed)
         elif isinstance(effect, Acked):
             connection.acknowledged_s = time.time()
+            connection.is_running |= effect.type_url == CLUSTER
         if isinstance(effect, Acked | Nacked):
             self._note(stream.node.id, connection)
-        if isinstance(effect, Acked) and effect.type_url == SECRET and _was_running(stream):
+        if isinstance(effect, Acked) and effect.type_url == SECRET and connection.is_running:
             self.report_soon(stream.node.id)
 
     def report_soon(self, node_id: str) -> None:

@@ -15,7 +15,7 @@ from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Acked, Nacked, Send
 from xds.protocol.status import Rejection
 from xds.server.stream import Stream
-from xds.types import CLUSTER
+from xds.types import CLUSTER, SECRET
 
 ACKED = Acked(CLUSTER, ("a",), (), 0.1)
 NACKED = Nacked(CLUSTER, ("a",), "bad")
@@ -106,6 +106,18 @@ def test_urgent_reports_take_no_others_along_and_do_not_postpone_them() -> None:
         assert len(reported) == len(others) and max(reported.values()) == 2
 
     run(story())
+
+
+async def test_a_certificate_is_urgent_only_after_clusters_in_the_order_of_the_acknowledgements() -> None:
+    connections = Connections()
+    (web,) = opened(connections, "web")
+    web.status.of(CLUSTER).acked = 1  # both arrived together, so the status is ahead
+    certificate = Acked(SECRET, ("identity",), (), 0.1)
+    connections.stream_effect(web, certificate)
+    connections.stream_effect(web, ACKED)
+    assert not connections.urgent.is_set()
+    connections.stream_effect(web, certificate)
+    assert connections.urgent.is_set()
 
 
 async def test_refusals_that_are_left_over_stay_urgent() -> None:
