@@ -8,6 +8,7 @@ import pytest
 
 from tests.cp.api.resources.test_crud import T1, TIMEOUT, dataplane
 from tests.cp.conftest import Api, ApiFactory
+from tests.identity.documents import identity, sidecar
 
 DRY = "/transactions?dryRun=true"
 CLUSTER = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
@@ -69,6 +70,13 @@ async def test_what_it_told_is_what_happens(api: Api) -> None:
     await api.call("POST", "/transactions", [timeout(7)])
     again = (await api.call("POST", DRY, [timeout(7)])).json
     assert (again["results"][0]["outcome"], again["proxies"]) == ("unchanged", [])
+
+
+async def test_the_record_of_new_proxies_with_identities_is_not_listed(api: Api) -> None:
+    await api.mesh()
+    assert (await api.call("POST", "/transactions", [identity()])).status == 200
+    told = (await api.call("POST", DRY, [sidecar("web")])).json["results"]
+    assert [each["type"] for each in told] == ["Dataplane"]
 
 
 async def test_what_follows_is_told_too(api: Api) -> None:
