@@ -130,6 +130,7 @@ class EnvoyAdmin:
 
     def __init__(self) -> None:
         self._made: tuple[bytes, ssl.SSLContext] | None = None
+        self._making = asyncio.Lock()
 
     @contextlib.asynccontextmanager
     async def get(
@@ -168,9 +169,10 @@ class EnvoyAdmin:
                 f"GlobalSecret {ADMIN_CA}: does not exist yet; it is created for the first proxy",
             )
         bundle: bytes = secret.spec.value()
-        if self._made is None or self._made[0] != bundle:
-            self._made = (bundle, await asyncio.to_thread(client_context, bundle))
-        return self._made[1]
+        async with self._making:
+            if self._made is None or self._made[0] != bundle:
+                self._made = (bundle, await asyncio.to_thread(client_context, bundle))
+            return self._made[1]
 
 
 def _expect_envoy(response: aiohttp.ClientResponse, target: AdminTarget) -> None:

@@ -39,8 +39,16 @@ class Sample(NamedTuple):
     """troubles: by proxy. read: the proxies that answered, out of all `proxies` that could turn clients away."""
 
     troubles: Mapping[ResourceKey, Trouble] = {}
-    read: int = 0
-    proxies: int = 0
+    read: Collection[ResourceKey] = ()
+    proxies: Collection[ResourceKey] = ()
+
+    def of_mesh(self, mesh: str) -> Sample:
+        """The part that concerns one mesh."""
+        return Sample(
+            {key: each for key, each in self.troubles.items() if key.mesh == mesh},
+            [key for key in self.read if key.mesh == mesh],
+            [key for key in self.proxies if key.mesh == mesh],
+        )
 
 
 class HandshakeCheck:
@@ -48,21 +56,20 @@ class HandshakeCheck:
 
     def __init__(self) -> None:
         self._admin = EnvoyAdmin()
-        self._sampling = asyncio.Lock()
+        self._sampling: asyncio.Task[None] | None = None
         self._sample = Sample()
         self._valid_until = 0.0
         self._position = self._reads = 0
 
     async def sample(self, view: View, topology: Topology) -> Sample:
         """The present sample. A new one takes several seconds if a proxy has failures."""
-        async with self._sampling:
-            if time.monotonic() >= self._valid_until:
-                self._reads = 0
-                self._sample = await self._take(view, topology)
-                self._valid_until = time.monotonic() + self._reads / READS_PER_S
-            return self._sample
+        if self._sampling is None or (self._sampling.done() and time.monotonic() >= self._valid_until):
+            self._sampling = asyncio.create_task(self._take(view, topology))
+        await asyncio.shield(self._sampling)  # else each client that gives up would start another sample
+        return self._sample
 
-    async def _take(self, view: View, topology: Topology) -> Sample:
+    async def _take(self, view: View, topology: Topology) -> None:
+        self._reads = 0
         candidates = by_turns(topology.proxies.items())
         keys, self._position = chosen(candidates, self._sample.troubles, self._position)
         rises = await asyncio.gather(
@@ -71,7 +78,9 @@ class HandshakeCheck:
         found = {
             key: _trouble(topology.proxies[key], rise) for key, rise in zip(keys, rises, strict=True) if rise
         }
-        return Sample(found, sum(rise is not None for rise in rises), len(candidates))
+        read = [key for key, rise in zip(keys, rises, strict=True) if rise is not None]
+        self._sample = Sample(found, read, candidates)
+        self._valid_until = time.monotonic() + self._reads / READS_PER_S
 
     async def _read(self, view: View, topology: Topology, key: ResourceKey) -> Failures | None:
         """The counters of a proxy; None if it does not answer."""

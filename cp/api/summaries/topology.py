@@ -70,10 +70,10 @@ class _Handlers:
         view, sample = self._context.live.view, Sample()
         if self._zone:
             sample = await self._handshakes.sample(view, await self._topology_of(view))
-        found = [
-            each for each in sample.troubles.values() if request.query.get("mesh", "") in ("", each.mesh)
-        ]
-        return json_answer(_listed(found) | {"read": sample.read, "proxies": sample.proxies})
+        if mesh := request.query.get("mesh"):
+            sample = sample.of_mesh(mesh)
+        counts = {"read": len(sample.read), "proxies": len(sample.proxies)}
+        return json_answer(_listed(list(sample.troubles.values())) | counts)
 
     async def topology(self, request: web.Request) -> web.Response:
         since = read_number("since", request.query["since"]) if "since" in request.query else None

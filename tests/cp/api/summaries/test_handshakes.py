@@ -12,11 +12,13 @@ from typing import Any
 import pytest
 
 from cp.api.summaries import handshakes
-from cp.api.summaries.handshakes import PROXIES_MAX, Failures, chosen, lasting_rise
+from cp.api.summaries.handshakes import PROXIES_MAX, Failures, HandshakeCheck, Sample, chosen, lasting_rise
 from cp.cli import main
 from cp.up.scenario import until
 from dp.ports import free_ports
+from mesh.health.topology import Topology
 from mesh.resource import ResourceKey
+from mesh.view import View
 from tests.identity.documents import MTLS, PERMISSIVE, permission
 from tests.identity.harness import apply
 from tests.policies.harness import DEADLINE_S, HOST, World
@@ -54,6 +56,29 @@ def test_samples_are_limited_reach_all_proxies_and_keep_those_that_fail() -> Non
         assert len(sample) <= PROXIES_MAX and proxies[-1] in sample
         seen.update(sample)
     assert seen == set(proxies)
+
+
+async def test_clients_that_give_up_start_no_further_sample() -> None:
+    taken, finish = [], asyncio.Event()
+
+    class Slow(HandshakeCheck):
+        async def _take(self, view: View, topology: Topology) -> None:
+            taken.append(view)
+            await finish.wait()
+
+    check = Slow()
+    for _ in range(3):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await check.sample(View.empty(), Topology())
+    finish.set()
+    await check.sample(View.empty(), Topology())
+    assert len(taken) == 1
+
+
+def test_a_sample_counts_only_the_proxies_of_the_mesh_that_is_asked_for() -> None:
+    read, unread = ResourceKey("Dataplane", "large", "a"), ResourceKey("Dataplane", "small", "b")
+    assert Sample({}, [read], [read, unread]).of_mesh("small") == ({}, [], [unread])
 
 
 @pytest.fixture
