@@ -158,6 +158,7 @@ def test_a_task_that_does_not_stop_is_named(caplog: pytest.LogCaptureFixture) ->
 # Tasks that somebody awaits, or whose end ends something that somebody sees.
 WATCHED = {
     "cp/background_tasks.py": "where they are started",
+    "cp/api/summaries/handshakes.py": "the requests that ask for a sample await it",
     "cp/dp_server/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
     "cp/certificates/issuer.py": "",
     "cp/up/traffic.py": "the clients' ends are awaited",
