@@ -14,7 +14,8 @@ replica stops between the end of a proxy and its removal: the other replicas, an
 If a replica has failed, the deregistration delay of its proxies begins then: the time to reconnect is a part of it.
 Only a leader with a quorum decides that another replica has failed, and only if it was connected to it before. After
 an outage of all replicas, or a restore, it is unknown whether the missing proxies are gone, unless most of the others
-have reconnected (cp/proxy_lifecycle/stale_streams.py).
+have reconnected (cp/proxy_lifecycle/stale_streams.py). A stream that is older than this process may have ended in such
+an outage, so its proxy gets the time to return from that, even if its replica has run and failed since.
 
 A wrong decision is corrected: a worker whose open stream is closed in the log opens it there again
 (cp/proxy_lifecycle/served_proxies.py).
@@ -207,6 +208,8 @@ class Departures:
             interrupted = has_acknowledged(last) and not (now >= at and self._most_are_back(node_id))
         else:
             at, interrupted = max(lost_at, leading_since) + self._detection_s(node_id, insight), False
+            if self._alive.get(key) != last.id:
+                at = max(at, self._started_at + RETURN_S)
             self._failed[key] = last.id, lost_at
         return at if now < at else closing(key, insight, self._wall_time(), interrupted=interrupted)
 

@@ -9,7 +9,15 @@ import pytest
 from msgspec import structs
 
 from chaos.stored_resources import resource
-from cp.proxy_lifecycle.departures import ORPHAN_S, OTHERS_S, STALE_S_MAX, TCP_DETECTION_S, Delays, Departures
+from cp.proxy_lifecycle.departures import (
+    ORPHAN_S,
+    OTHERS_S,
+    PING_DETECTION_S,
+    STALE_S_MAX,
+    TCP_DETECTION_S,
+    Delays,
+    Departures,
+)
 from cp.proxy_lifecycle.presence import connected, disconnected
 from cp.proxy_lifecycle.stale_streams import RETURN_S
 from cp.reconciliation.provisioning import ACTOR
@@ -172,6 +180,21 @@ def test_a_machine_that_died_is_gone_within_the_delay(delay_s: float) -> None:
     at, attempt = rig.next(closed_at)
     assert at == max(100.0 + delay_s, closed_at + OTHERS_S)
     assert deleted(attempt) == {"Dataplane", "DataplaneInsight"}
+
+
+@pytest.mark.parametrize("is_back", [False, True])
+def test_a_replica_that_fails_soon_after_an_outage_takes_no_proxy_along(is_back: bool) -> None:
+    """Envoy was still waiting for its next attempt; it was deleted, and requests to its service failed."""
+    metadata = {"dataplane.admin.socket": "admin.sock"}
+    stale = insight(node_id="cp-1", registered=5)
+    stale = replace(stale, spec=structs.replace(stale.spec, metadata=metadata))
+    rig = Rig(proxy(), stale)
+    if is_back:
+        rig.view = View.of([proxy(), replace(stale, version=11)], 11)
+    rig.core.members({"cp-0": True, "cp-1": True}, 0.0, leads=True)
+    assert rig.next()[1] is None
+    rig.core.members({"cp-0": True, "cp-1": False}, 3.0, leads=True)
+    assert rig.next(3.0)[0] == (3.0 + PING_DETECTION_S if is_back else RETURN_S)
 
 
 def test_who_never_saw_the_replica_alive_spares_its_proxies() -> None:
