@@ -135,9 +135,9 @@ class ResourceWriter:
 
     def _without_signing_key(self, made: Plan) -> list[str]:
         """Meshes that the plan creates without a key to sign their proxies' tokens."""
-        if not signs_dataplane_tokens(self._config, made.view):
+        created = [each.key.name for each in made.results if each.created and each.key.kind == "Mesh"]
+        if not created or not signs_dataplane_tokens(self._config, made.view):
             return []
-        created = (each.key.name for each in made.results if each.created and each.key.kind == "Mesh")
         without = (mesh for mesh in created if not tokens.of_dataplanes(mesh).exist(made.view))
         return list(islice(without, KEYS_PER_WRITE_MAX))
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from itertools import islice
 from typing import Any
 
 import msgspec
@@ -17,8 +16,6 @@ from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, Resource
 # Keys that Dataplanes have as tags only.
 _TAGS_ONLY = (SERVICE_TAG, PROTOCOL_TAG)
 _NUMBER = re.compile(r"\[[0-9]+\]")
-# For the advice about labels: a write must not look at all proxies of a large mesh.
-DATAPLANES_CHECKED_MAX = 100
 
 
 def without_effect(resource: Resource) -> Iterator[str]:
@@ -69,16 +66,11 @@ def selecting_by_tags(resource: Resource, reader: Reader) -> Iterator[str]:
         for key, value in (labels or {}).items():
             if reader.lookup("by_label", "Dataplane", resource.mesh, key, value):
                 continue
-            if key in _TAGS_ONLY or _is_tag(reader, resource.mesh, key, value):
+            if key in _TAGS_ONLY or reader.lookup("dataplane_by_tag", resource.mesh, key, value):
                 yield (
                     f'{path}["{key}"]: has no effect: it is a tag of Dataplanes, not a label, so none is selected; '
                     "use a label that your Dataplanes have, or give them this one"
                 )
-
-
-def _is_tag(reader: Reader, mesh: str, key: str, value: str) -> bool:
-    dataplanes = islice(reader.list("Dataplane", mesh), DATAPLANES_CHECKED_MAX)
-    return any(tags.get(key) == value for each in dataplanes for tags in each.spec.tag_sets)
 
 
 def _dataplane_selectors(resource: Resource) -> Iterator[tuple[str, Mapping[str, str] | None]]:
