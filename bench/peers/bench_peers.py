@@ -49,11 +49,21 @@ def run(report: Report) -> None:
 
 
 def _measured(report: Report, side: str, proxies: int) -> Samples:
-    report.note(f"{side}, {proxies} proxies: starting at a load average of {os.getloadavg()[0]:.1f}")
+    load, (used_before, stolen_before) = os.getloadavg()[0], _ticks()
     program, source = kuma() if side == KUMA else "", report.against if side == FORMER else None
     turns = 1 if report.quick or side == KUMA else TURNS
     with scratch_directory() as scratch, a_durable_zone(Path(scratch), program, source) as plane:
-        return asyncio.run(Race(plane, proxies, turns, quick=report.quick).run())
+        samples = asyncio.run(Race(plane, proxies, turns, quick=report.quick).run())
+    used, stolen = _ticks()
+    share = (stolen - stolen_before) / (used - used_before)
+    report.note(f"{side}, {proxies} proxies: load average {load:.1f} at the start, steal time {share:.0%}")
+    return samples
+
+
+def _ticks() -> tuple[int, int]:
+    """For how long the CPUs had work, and the part of that in which the host of this virtual machine ran others."""
+    user, nice, system, _, _, irq, softirq, steal = map(int, Path("/proc/stat").read_text().split()[1:9])
+    return user + nice + system + irq + softirq + steal, steal
 
 
 def _print(report: Report, proxies: int, found: dict[str, Samples]) -> None:
