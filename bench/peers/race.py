@@ -23,6 +23,8 @@ TIMEOUT_S = 600.0
 QUIET_S, QUIET_CPU_S = 0.3, 0.02
 # Both write the status of their proxies every ten seconds, at most 500 at a time.
 STATUS_S, STATUSES = 12.0, 500
+# Includes all periodic work: pings, and the check of the view.
+IDLE_S = 60.0
 REQUESTS = 21
 
 # In this order; each stays in the mesh.
@@ -47,7 +49,7 @@ class Race:
         self._plane = plane
         self._proxies = proxies
         self._turns = turns
-        self._status_s = QUIET_S if quick else STATUS_S
+        self._status_s, self._idle_s = (QUIET_S, QUIET_S) if quick else (STATUS_S, IDLE_S)
         self._idle = self._empty_mb = self._registered_mb = 0.0
 
     async def run(self) -> Samples:
@@ -90,7 +92,7 @@ class Race:
         # Twice: the first status makes services ready for TLS, which changes their clients.
         await asyncio.sleep(2 * self._status_s * -(-self._proxies // workers // STATUSES))
         start, before = time.perf_counter(), plane.cpu_s()
-        await asyncio.sleep(self._status_s)
+        await asyncio.sleep(self._idle_s)
         self._idle = (plane.cpu_s() - before) / (time.perf_counter() - start)
         self.samples["idle", "% of a core"].append(self._idle * 100)
         for name, since_mb in (("", self._registered_mb), (", with its Dataplane", self._empty_mb)):

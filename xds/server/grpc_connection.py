@@ -28,6 +28,9 @@ logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain hea
 _WINDOW_BYTES = 1 << 30
 # A loop that was busy runs a timer before it reads the answer to a ping, so it checks more than once.
 _PING_CHECKS = 2
+# Connections are checked together at multiples of this, because waking the process costs more than a ping. With longer
+# steps, all proxies that acknowledged one change would be pinged in one event-loop iteration.
+_CHECK_STEP_S = 0.25
 
 
 class GrpcConnection(asyncio.Protocol):
@@ -58,7 +61,7 @@ class GrpcConnection(asyncio.Protocol):
         self.h2.initiate_connection()
         self.h2.increment_flow_control_window(_WINDOW_BYTES)
         self.flush()
-        self._timer = self._loop.call_later(limits.KEEPALIVE_INTERVAL_S, self._keep_alive)
+        self._check_after(limits.KEEPALIVE_INTERVAL_S)
 
     def data_received(self, data: bytes) -> None:
         self._received_at, self._unanswered_checks = self._loop.time(), 0
@@ -193,7 +196,11 @@ class GrpcConnection(asyncio.Protocol):
                 self.flush()
             self._unanswered_checks += 1
             wait_s = limits.KEEPALIVE_TIMEOUT_S / _PING_CHECKS
-        self._timer = self._loop.call_later(wait_s, self._keep_alive)
+        self._check_after(wait_s)
+
+    def _check_after(self, wait_s: float) -> None:
+        step = round((self._loop.time() + wait_s) / _CHECK_STEP_S)
+        self._timer = self._loop.call_at(step * _CHECK_STEP_S, self._keep_alive)
 
     def _detach(self) -> None:
         self._transport, self._postponed = None, b""

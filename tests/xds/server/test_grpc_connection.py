@@ -86,6 +86,22 @@ async def test_a_client_stays_as_long_as_it_answers_pings() -> None:
 
 
 @virtual
+async def test_connections_that_fell_silent_at_nearly_the_same_time_are_pinged_together() -> None:
+    loop, clients, pinged_at = asyncio.get_running_loop(), [], {}
+    for _ in range(100):
+        clients.append(Client())
+        await asyncio.sleep(0.01)
+    await asyncio.sleep(limits.KEEPALIVE_INTERVAL_S - 2)
+    for _ in range(600):
+        await asyncio.sleep(0.005)
+        for client in clients:
+            if client.got(events.PingReceived):
+                pinged_at.setdefault(client, loop.time())
+    assert len(pinged_at) == len(clients)
+    assert 4 <= len(set(pinged_at.values())) <= 5
+
+
+@virtual
 async def test_a_connection_without_a_call_is_sent_away() -> None:
     client = Client()
     client.call.end("OK", "")
