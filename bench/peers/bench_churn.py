@@ -1,4 +1,4 @@
-"""One replica, as store and worker, under endless changes: its memory, its disk, and its longest pauses.
+"""One replica, as store and worker, under endless changes: its memory, its disk, and its longest event-loop iterations.
 
 Each second, 19 instances get another address, and a route changes; each of these reaches 100 proxies. Each minute, 100
 proxies are replaced by new ones. RAFTMESH_BENCH_PROXIES and RAFTMESH_BENCH_MINUTES choose size and duration. Memory
@@ -11,14 +11,16 @@ import asyncio
 import contextlib
 import itertools
 import os
-import sys
+import signal
+import statistics
 import time
 from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
-from bench.harness import Report, cpu_s, digits, percentile, scratch_directory
-from bench.peers import documents
+from bench.harness import Report, cpu_s, digits, scratch_directory, timed
+from bench.peers import documents, stopwatch
 from bench.peers.bench_peers import sizes
 from bench.peers.race import TIMEOUT_S, Race
 from bench.xds.envoys import open_many_files
@@ -29,10 +31,8 @@ QUICK_PROXIES, QUICK_S = "20", 3.0
 CHANGES_PER_S, REPLACED_PER_S = 20, 100 / 60
 # Each waits for its answer; several, so that a slow answer does not lower the load.
 WRITERS = 4
-SAMPLES = 50
-PAUSE_MS = 50
-# The store takes part in a linearizable read.
-PROBED = {"worker-0": "/meshes/default", "store": "/meshes/default?consistency=linearizable"}
+SAMPLES, GETS = 50, 11
+LONG_MS = 50
 
 
 def run(report: Report) -> None:
@@ -42,9 +42,10 @@ def run(report: Report) -> None:
         -1
     ]
     seconds = QUICK_S if report.quick else 60 * float(os.environ.get("RAFTMESH_BENCH_MINUTES") or MINUTES)
+    modules = os.pathsep.join((os.getcwd(), *stopwatch.__path__))
     with (
         scratch_directory() as scratch,
-        a_durable_zone(Path(scratch), RAFTMESH_RAFT_EMBEDDED="never") as plane,
+        a_durable_zone(Path(scratch), RAFTMESH_RAFT_EMBEDDED="never", PYTHONPATH=modules) as plane,
     ):
         asyncio.run(Churn(report, plane, proxies).run(seconds))
 
@@ -59,13 +60,15 @@ class Churn:
         self._pids = plane.children()
         self._done = {"changes": 0, "replaced proxies": 0}
         self._memory_mb: dict[str, list[float]] = defaultdict(list)
-        self._pauses_ms: dict[str, list[float]] = defaultdict(list)
+        self._get_ms: list[float] = []
         self._disk_mb: list[float] = []
 
     async def run(self, seconds: float) -> None:
         """Raises ConnectionError if a stream was ended, and the errors of failed writes."""
         with contextlib.closing(self._race.fleet):
             await self._race.connect()
+            for pid in self._pids.values():
+                os.kill(pid, signal.SIGUSR2)
             start = time.monotonic()
             before_s = {role: cpu_s(pid) for role, pid in self._pids.items()}
             async with asyncio.TaskGroup() as group:
@@ -77,7 +80,6 @@ class Churn:
                         for first in range(WRITERS)
                     ),
                     group.create_task(self._repeat("replaced proxies", self._replace, REPLACED_PER_S)),
-                    *(group.create_task(self._probe(role, path)) for role, path in PROBED.items()),
                 ]
                 await self._observe(seconds)
                 for task in load:
@@ -88,6 +90,10 @@ class Churn:
         for role, pid in self._pids.items():
             self._report.figure(f"{role}: CPU", (cpu_s(pid) - before_s[role]) / seconds * 100, "% of a core")
             self._summarise(role)
+        early_ms, late_ms = map(
+            statistics.median, (self._get_ms[: SAMPLES // 2], self._get_ms[SAMPLES // 2 :])
+        )
+        self._report.figure("GET in the last half", late_ms, "ms", early_ms, "the first half")
         self._report.figure("disk, most", max(self._disk_mb), "MB")
 
     async def _repeat(
@@ -115,46 +121,36 @@ class Churn:
         await self._race.fleet.connect(new)
         self._running.append(new)
 
-    async def _probe(self, role: str, path: str) -> None:
-        arguments = map(str, (self._plane.ports["API_SERVER_HTTP"], path, self._pids[role]))
-        probe = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "bench.peers.probe", *arguments, stdout=asyncio.subprocess.PIPE
-        )
-        assert probe.stdout is not None
-        try:
-            async for line in probe.stdout:
-                self._pauses_ms[role].append(float(line))
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                probe.kill()
-            await probe.wait()
-        raise ConnectionError(f"GET {path} failed")
-
     async def _observe(self, seconds: float) -> None:
         async with asyncio.timeout(TIMEOUT_S):
-            while not (all(self._done.values()) and all(self._pauses_ms[role] for role in PROBED)):
+            while not all(self._done.values()):
                 await asyncio.sleep(0.05)
         seen = dict.fromkeys(self._pids, 0)
+        get = partial(self._plane.call, "GET", f"/meshes/{documents.MESH}")
         for number in range(1, SAMPLES + 1):
             await asyncio.sleep(seconds / SAMPLES)
             self._race.fleet.check()
             self._disk_mb.append(_size_mb(self._plane.log.parent / "data"))
-            parts = [f"disk {digits(self._disk_mb[-1])} MB"]
+            self._get_ms.append(statistics.median(await asyncio.to_thread(timed, get, GETS)) * 1e3)
+            parts = [f"disk {digits(self._disk_mb[-1])} MB", f"GET {digits(self._get_ms[-1])} ms"]
             for role, pid in self._pids.items():
                 self._memory_mb[role].append(memory_mb := pss_kb(pid) / 1024)
-                longest_ms = max(self._pauses_ms[role][seen[role] :], default=0)
-                seen[role] = len(self._pauses_ms[role])
-                parts.append(f"{role} {digits(memory_mb)} MB, longest pause {longest_ms:.0f} ms")
+                found_ms = self._iterations_ms(role)
+                longest_ms, seen[role] = max(found_ms[seen[role] :], default=0), len(found_ms)
+                parts.append(f"{role} {digits(memory_mb)} MB, longest iteration {longest_ms:.0f} ms")
             self._report.note(f"after {seconds * number / SAMPLES:.0f} s: {'; '.join(parts)}")
 
+    def _iterations_ms(self, role: str) -> list[float]:
+        """The CPU time of each event-loop iteration so far that was not short (stopwatch/sitecustomize.py)."""
+        lines = (self._plane.log.parent / f"iterations-{self._pids[role]}").read_text().split()
+        return [float(line) for line in lines]
+
     def _summarise(self, role: str) -> None:
-        memory_mb, pauses_ms, figure = self._memory_mb[role], self._pauses_ms[role], self._report.figure
-        late_mb = memory_mb[SAMPLES // 2 :]
+        found_ms, figure = self._iterations_ms(role), self._report.figure
+        late_mb = self._memory_mb[role][SAMPLES // 2 :]
         figure(f"{role}: memory, most in the last half", max(late_mb), "MB", min(late_mb), "the least")
-        figure(f"{role}: pause, p99", percentile(pauses_ms, 0.99), "ms")
-        figure(f"{role}: pause, longest", max(pauses_ms), "ms")
-        long = sum(each > PAUSE_MS for each in pauses_ms)
-        figure(f"{role}: pauses above {PAUSE_MS} ms", long, "", len(pauses_ms), "all requests")
+        figure(f"{role}: longest iteration", max(found_ms, default=0), "ms")
+        figure(f"{role}: iterations above {LONG_MS} ms", sum(each > LONG_MS for each in found_ms), "")
 
 
 def _size_mb(directory: Path) -> float:
