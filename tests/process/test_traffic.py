@@ -202,14 +202,20 @@ async def errors_are_counted_exactly(world: World) -> None:
 
 async def top_runs_on_a_terminal(world: World) -> None:
     ours, theirs = pty.openpty()
-    process = await asyncio.create_subprocess_exec(*world.command("top"), stdout=theirs)
+    # If the tests run as a background job of a shell, their children inherit that SIGINT is ignored.
+    command = ("env", "--default-signal=INT", *world.command("top"))
+    process = await asyncio.create_subprocess_exec(*command, stdout=theirs)
     os.close(theirs)
     shown = b""
     try:
-        while shown.count(b"Ctrl-C") < 2:
-            shown += await asyncio.to_thread(os.read, ours, 4096)
+        async with asyncio.timeout(STEP_S):
+            while shown.count(b"Ctrl-C") < 2:
+                shown += await asyncio.to_thread(os.read, ours, 4096)
+            process.send_signal(signal.SIGINT)
+            await process.wait()
     finally:
-        process.send_signal(signal.SIGINT)
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
         await process.wait()
         os.close(ours)
     assert process.returncode == 0 and b"conn/s" in shown and b"LATENCY" in shown
