@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import json
 import logging
 import os
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -16,7 +18,7 @@ from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.http.client import Address, Failed, requested
 from dp.options import Options
 from dp.otel import environment as otel
-from dp.ports import free_port, has_ipv6
+from dp.ports import has_ipv6, reserved_port
 from dp.versions import installed
 from mesh.backoff import Backoff
 
@@ -68,6 +70,27 @@ _NO_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "HTTP_REQUEST")
 _FINAL = (400, 403, 422)
 
 
+@contextlib.contextmanager
+def with_admin_port(options: Options) -> Iterator[Options]:
+    """The options with a reserved port for Envoy's admin listener, unless the user chose one, or none.
+
+    The ports of the proxy's own resource look free until Envoy opens them; it would refuse the second listener.
+    """
+    if options.admin_port is not None:
+        yield options
+        return
+    with reserved_port(unless=set(_integers(options.resource))) as port:
+        yield replace(options, admin_port=port)
+
+
+def _integers(value: object) -> Iterator[int]:
+    if isinstance(value, int):
+        yield value
+    elif isinstance(value, Mapping | list):
+        for each in value.values() if isinstance(value, Mapping) else value:
+            yield from _integers(each)
+
+
 def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[str, Any]:
     """The body of `POST /bootstrap`, as Kuma 2.14 defines it."""
     request: dict[str, Any] = {
@@ -89,9 +112,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         "systemCaPath": next(filter(os.path.exists, SYSTEM_CAS), ""),
         "ipv6Enabled": has_ipv6(),
     }
-    if options.admin_port != 0:
-        # If another process takes the port first, Envoy rejects only that listener and continues to serve.
-        request["adminPort"] = options.admin_port or free_port()
+    if options.admin_port:
+        request["adminPort"] = options.admin_port
     if options.readiness_port:
         request["readinessPort"] = options.readiness_port
     if options.redirection is not None:

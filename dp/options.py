@@ -40,6 +40,7 @@ class Options:
     token_file: absolute path of the token; Envoy reads a changed one from it, if the control plane allows that.
     access_log_bytes: the limit of each file of access logs, 0 for none.
     probe_port: of the application probe proxy, 0 for none.
+    admin_port: of Envoy's admin listener; None for a free one, 0 for none.
     readiness_port: None for the usual one, or a free one if that is taken; 0 for none.
     """
 

@@ -2,7 +2,8 @@
 
 A port that the kernel assigned (bind to 0) and that was closed again may be reused by any outgoing connection,
 because those use the same range (`ip_local_port_range`, ip(7)): the listener then fails with "address already in
-use" once in a few thousand times. So these ports are below that range, where a port is only used on request.
+use" once in a few thousand times. So `free_ports` are below that range, where a port is only used on request, and a
+`reserved_port` is not closed.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Iterator
 from pathlib import Path
 
 EPHEMERAL = Path("/proc/sys/net/ipv4/ip_local_port_range")
@@ -51,6 +52,23 @@ def free_among(candidates: Iterable[int], count: int) -> list[int]:
 def free_port() -> int:
     """One free port. Raises OSError."""
     return free_ports(1)[0]
+
+
+@contextlib.contextmanager
+def reserved_port(unless: Container[int] = ()) -> Iterator[int]:
+    """A port that the kernel gives to nobody else meanwhile. Raises OSError.
+
+    A listener that names it and sets SO_REUSEADDR, as Envoy does, can open it, because the reservation does not listen.
+    unless: ports that others will open later.
+    """
+    while True:
+        with socket.socket() as reservation:
+            reservation.bind(("", 0))
+            reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            port = reservation.getsockname()[1]
+            if port not in unless:
+                yield port
+                return
 
 
 def _first_ephemeral() -> int:

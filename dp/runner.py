@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from dp.control_plane import with_admin_port
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parsed
 from dp.envoy.draining import drain, drain_inbounds
@@ -90,6 +91,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         port = 0 if probed is None else probed.getsockname()[1]
         token_file = options.token_file or str(write_private(directory / TOKEN, options.token.encode()))
         options = replace(options, readiness_port=port, token_file=token_file)
+        options = stack.enter_context(with_admin_port(options))
         log_path = directory / log_file.NAME
         launcher = Launcher(options, directory, stack.enter_context(log_file.opened(log_path)))
         await stack.enter_async_context(launcher)

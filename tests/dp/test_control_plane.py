@@ -20,9 +20,11 @@ from dp.control_plane import (
     bootstrap_request,
     fetch_bootstrap,
     fetch_or_cached,
+    with_admin_port,
 )
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
 from dp.options import Options
+from dp.ports import EPHEMERAL
 from tests.certificates import Certificate, make_certificate
 
 Handler = Callable[[web.Request], Awaitable[web.Response]]
@@ -196,11 +198,23 @@ def test_a_proxy_without_a_file_sends_no_resource() -> None:
 def test_a_port_for_the_admin_listener_is_offered_unless_nobody_wants_one() -> None:
     def offered(port: int | None) -> object:
         made = Options(cp_addresses=("https://a:1",), name="n", mesh="m", admin_port=port)
-        return bootstrap_request(made, "a", "1.40.0").get("adminPort")
+        with with_admin_port(made) as completed:
+            return bootstrap_request(completed, "a", "1.40.0").get("adminPort")
 
     assert offered(9901) == 9901
     assert offered(0) is None
     assert isinstance(free := offered(None), int) and free > 0
+
+
+def test_the_admin_port_is_none_that_the_dataplane_names() -> None:
+    """They are free until Envoy starts. It refused an outbound whose port the admin listener had got."""
+    first, last = map(int, EPHEMERAL.read_text().split())
+    named = [port for port in range(first, last + 1) if port % 10 != 1]
+    resource = {"networking": {"outbound": [{"port": port} for port in named]}}
+    made = Options(cp_addresses=("https://a:1",), name="n", mesh="m", resource=resource)
+    for _ in range(10):
+        with with_admin_port(made) as completed:
+            assert completed.admin_port is not None and completed.admin_port % 10 == 1
 
 
 @pytest.mark.parametrize(("delays_s", "expected"), [("60 60 2", (b"new", 2)), ("60 60 4", (b"cached", 3))])

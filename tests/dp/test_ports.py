@@ -1,10 +1,11 @@
 """Ports for others to listen on: never from where the kernel takes those of outgoing connections."""
 
+import contextlib
 import socket
 
 import pytest
 
-from dp.ports import EPHEMERAL, LOWEST, PART, free_among, free_port, free_ports
+from dp.ports import EPHEMERAL, LOWEST, PART, free_among, free_port, free_ports, reserved_port
 
 
 def test_none_is_the_same_as_another_and_none_is_listened_on() -> None:
@@ -37,3 +38,13 @@ def test_parts_of_the_range_share_no_port(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setenv(PART, "1/100")
     second = free_ports(50)
     assert max(first) < min(second) < LOWEST + 1000
+
+
+def test_a_reserved_port_is_only_for_a_listener_that_names_it() -> None:
+    with contextlib.ExitStack() as held:
+        ports = [held.enter_context(reserved_port()) for _ in range(500)]
+        assert len(set(ports)) == 500
+        assert free_among([*ports, other := free_port()], 1) == [other]
+        for port, is_shared in zip(ports, (False, True), strict=False):
+            with socket.create_server(("127.0.0.1", port), reuse_port=is_shared):
+                socket.create_connection(("127.0.0.1", port)).close()

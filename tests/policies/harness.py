@@ -25,7 +25,7 @@ from aiohttp import web
 from cp.process.worker import Worker
 from cp.settings.loader import load
 from cp.up.scenario import until
-from dp.control_plane import fetch_bootstrap
+from dp.control_plane import fetch_bootstrap, with_admin_port
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import command_line, envoy_version, find_envoy
 from dp.options import Options
@@ -296,6 +296,7 @@ class World:
             envoy_log_level="warning",
             drain_time_s=self.drain_time_s,
         )
+        options = self._stack.enter_context(with_admin_port(options))
         binary = find_envoy("")
         bootstrap = await fetch_bootstrap(options, envoy_version(binary), time.monotonic)
         directory = self._stack.enter_context(work_dir(options.work_dir))

@@ -108,7 +108,11 @@ async def first_response(mesh: Demo) -> None:
             return probe.tally.ok >= 10
 
         print("waiting for the first requests through the proxies", flush=True)
-        await until("the first requests are answered", answered)
+        try:
+            await until("the first requests are answered", answered)
+        except ScenarioFailed as error:
+            last = probe.tally.failures[-1] if probe.tally.failures else "none"
+            raise ScenarioFailed(f"{error}\nthe last failure of a request: {last}") from None
 
 
 async def show_traffic(mesh: Demo, replicas: Sequence[Replica]) -> None:
