@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import Any
 
 import msgspec
@@ -20,13 +21,15 @@ _NUMBER = re.compile(r"\[[0-9]+\]")
 
 def without_effect(resource: Resource) -> Iterator[str]:
     """One sentence for each field that is set in a resource, but has no effect."""
-    fields = FIELDS.get(resource.kind)
-    if fields:
-        document = {"spec": msgspec.to_builtins(resource.spec)}
-        for path, reason in fields.items():
-            for found in _places(document, ["spec", *path.split(".")] if path else ["spec"], ""):
-                shown = found if KINDS[resource.kind].wrapped else found.removeprefix("spec.")
-                yield f"{shown}: has no effect: {reason}"
+    for steps, reason in _declared(resource.kind):
+        for found in _places(resource.spec, steps, "spec"):
+            shown = found if KINDS[resource.kind].wrapped else found.removeprefix("spec.")
+            yield f"{shown}: has no effect: {reason}"
+
+
+@cache
+def _declared(kind: str) -> tuple[tuple[list[str], str], ...]:
+    return tuple((path.split(".") if path else [], reason) for path, reason in FIELDS.get(kind, {}).items())
 
 
 def stored_without_effect(reader: Reader) -> Iterator[str]:
@@ -34,8 +37,10 @@ def stored_without_effect(reader: Reader) -> Iterator[str]:
     for kind in FIELDS:
         found: dict[str, list[Resource]] = {}
         for resource in reader.list(kind):
-            for sentence in {_NUMBER.sub("[]", each): None for each in without_effect(resource)}:
-                found.setdefault(sentence, []).append(resource)
+            for each in without_effect(resource):
+                resources = found.setdefault(_NUMBER.sub("[]", each), [])
+                if not resources or resources[-1] is not resource:
+                    resources.append(resource)
         for sentence, resources in found.items():
             first = resources[0]
             where = f" in mesh {first.mesh!r}" if first.mesh else ""
@@ -49,15 +54,29 @@ def _places(value: Any, steps: list[str], path: str) -> Iterator[str]:
         yield path
         return
     name = steps[0].removesuffix("[]")
-    if not isinstance(value, Mapping) or value.get(name) is None:
+    found, where = _field(value, name), f"{path}.{name}"
+    if found is None:
         return
-    found, where = value[name], f"{path}.{name}" if path else name
     if not steps[0].endswith("[]"):
         yield from _places(found, steps[1:], where)
         return
     for number, item in enumerate(found):
-        if (name, isinstance(item, Mapping) and item.get("type")) not in EXCEPTIONS:
+        if (name, _field(item, "type")) not in EXCEPTIONS:
             yield from _places(item, steps[1:], f"{where}[{number}]")
+
+
+def _field(value: Any, name: str) -> Any:
+    """The field of a struct or mapping that documents call `name`; None if it is absent."""
+    if isinstance(value, msgspec.Struct):
+        field = _fields(type(value)).get(name)
+        found = getattr(value, field.name) if field else None
+        return None if field is None or found == field.default else found
+    return value.get(name) if isinstance(value, Mapping) else None
+
+
+@cache
+def _fields(struct: type[msgspec.Struct]) -> Mapping[str, msgspec.structs.FieldInfo]:
+    return {field.encode_name: field for field in msgspec.structs.fields(struct)}
 
 
 def selecting_by_tags(resource: Resource, reader: Reader) -> Iterator[str]:
