@@ -9,6 +9,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from functools import cache
 from types import MappingProxyType
 
 from mesh.registry import KINDS
@@ -46,8 +47,8 @@ def _by_service(dataplane: Resource) -> Iterable[Parts]:
 
 
 def _by_service_shard(dataplane: Resource) -> Iterable[Parts]:
-    for service in dataplane.spec.services:
-        yield dataplane.mesh, SERVICE_SHARDS[zlib.crc32(service.encode()) % len(SERVICE_SHARDS)]
+    for mesh, service in _by_service(dataplane):
+        yield mesh, SERVICE_SHARDS[zlib.crc32(service.encode()) % len(SERVICE_SHARDS)]
 
 
 def _by_label(resource: Resource) -> Iterable[Parts]:
@@ -122,11 +123,13 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
 )
 
 
+@cache
+def _rules(kind: str) -> tuple[tuple[Parts, Rule], ...]:
+    return tuple(
+        ((each.name,), each.rule) for each in INDEXES.values() if each.kinds is None or kind in each.kinds
+    )
+
+
 def entries(resource: Resource) -> frozenset[tuple[str, ...]]:
     """All index keys that list a resource: (index name, *parts)."""
-    return frozenset(
-        (index.name, *parts)
-        for index in INDEXES.values()
-        if index.kinds is None or resource.kind in index.kinds
-        for parts in index.rule(resource)
-    )
+    return frozenset([name + parts for name, rule in _rules(resource.kind) for parts in rule(resource)])

@@ -14,14 +14,12 @@ and the changes since, and patches that tuple at the next read.
 
 from __future__ import annotations
 
-import hashlib
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeVar
 
 import immutables
 
-from mesh.documents.codec import encode_value
 from mesh.indexes import INDEXES, entries
 from mesh.resource import Resource, ResourceKey
 
@@ -29,11 +27,12 @@ __all__ = ["INDEXES", "Change", "Changes", "View"]
 
 Change = tuple[ResourceKey, Resource | None]
 IndexKey = tuple[Any, ...]
+_T = TypeVar("_T")
 KIND: Final = "kind"
-_DIGEST_BYTES = 16
-_DIGEST_MODULUS = 1 << (8 * _DIGEST_BYTES)
 # If a larger share of the members changed, sorting is cheaper than patching.
 _PATCH_SHARE = 8
+# Up to so many keys under an index key are a sorted tuple: most have one, and a bucket is five times as large.
+_FEW = 16
 
 
 class Changes(NamedTuple):
@@ -151,31 +150,29 @@ class _Resources(Sequence[Resource]):
 
 
 _EMPTY_BUCKET = _Bucket(immutables.Map())
-_EMPTY: tuple[Any, ...] = ()
+_Listed = _Bucket | tuple[ResourceKey, ...]
 
 
 class View:
     """The resources at `index`. Implements `mesh.reader.Reader`."""
 
-    __slots__ = ("__weakref__", "_digest", "_entries", "_kinds", "_records", "index")
+    __slots__ = ("__weakref__", "_entries", "_kinds", "_records", "index")
 
     def __init__(
         self,
         index: int,
         records: immutables.Map[ResourceKey, Resource],
         kinds: immutables.Map[tuple[str, str | None], _Bucket],
-        entries_by_key: immutables.Map[IndexKey, _Bucket],
-        digest: int,
+        entries_by_key: immutables.Map[IndexKey, _Listed],
     ) -> None:
         self.index = index
         self._records = records
         self._kinds = kinds
         self._entries = entries_by_key
-        self._digest = digest
 
     @staticmethod
     def empty() -> View:
-        return View(0, immutables.Map(), immutables.Map(), immutables.Map(), 0)
+        return View(0, immutables.Map(), immutables.Map(), immutables.Map())
 
     @staticmethod
     def of(resources: Iterable[Resource], index: int = 0) -> View:
@@ -211,12 +208,12 @@ class View:
         declared = INDEXES[index]
         if len(parts) != len(declared.parts):
             raise KeyError(f"index {index} takes {', '.join(declared.parts)}; got {parts}")
-        bucket = self._entries.get((index, *parts), _EMPTY_BUCKET)
-        return tuple(key for key, _ in bucket.ordered())
+        listed = self._entries.get((index, *parts), ())
+        return listed if isinstance(listed, tuple) else tuple(key for key, _ in listed.ordered())
 
-    def digest(self) -> str:
-        """A hash of the contents, independent of the order and grouping of the changes that led to them."""
-        return f"{self._digest:032x}"
+    def keys(self) -> Iterable[ResourceKey]:
+        """The keys of all resources, in any order."""
+        return self._records.keys()
 
     def everything(self) -> Changes:
         """The difference from the empty view."""
@@ -239,33 +236,28 @@ class View:
         """
         real = self._differing(changes)
         if not real:
-            return View(index, self._records, self._kinds, self._entries, self._digest), _NO_CHANGES
-        digest = self._digest
+            return View(index, self._records, self._kinds, self._entries), _NO_CHANGES
         kinds: dict[tuple[str, str | None], dict[Any, Any]] = {}
         found: dict[IndexKey, dict[ResourceKey, bool | None]] = {}
         with self._records.mutate() as draft:
             for key, (old, new) in real.items():
-                if old is not None:
-                    digest -= _fingerprint(old)
                 if new is None:
                     del draft[key]
                 else:
                     draft[key] = new
-                    digest += _fingerprint(new)
                 kinds.setdefault((key.kind, key.mesh), {})[key.name] = new
                 kinds.setdefault((key.kind, None), {})[key.mesh, key.name] = new
                 _index_changes(key, old, new, found)
             records = draft.finish()
-        view = View(
-            index, records, _apply(self._kinds, kinds), _apply(self._entries, found), digest % _DIGEST_MODULUS
-        )
+        lists, indexes = _apply(self._kinds, kinds, _next_list), _apply(self._entries, found, _next_listed)
+        view = View(index, records, lists, indexes)
         kind_keys = ((KIND, *bucket) for bucket in kinds)
         return view, Changes(frozenset(real), frozenset((*kind_keys, *found)))
 
     def _differing(
         self, changes: Iterable[Change]
     ) -> dict[ResourceKey, tuple[Resource | None, Resource | None]]:
-        final = {ResourceKey(*key): resource for key, resource in changes}
+        final = {key if type(key) is ResourceKey else ResourceKey(*key): new for key, new in changes}
         real = {}
         for key, new in final.items():
             old = self._records.get(key)
@@ -280,31 +272,46 @@ def _index_changes(
     new: Resource | None,
     found: dict[IndexKey, dict[ResourceKey, bool | None]],
 ) -> None:
-    before = entries(old) if old is not None else frozenset()
     after = entries(new) if new is not None else frozenset()
-    for gone in before - after:
-        found.setdefault(gone, {})[key] = None
-    for come in after - before:
+    if old is not None:
+        before = entries(old)
+        for gone in before - after:
+            found.setdefault(gone, {})[key] = None
+        after -= before
+    for come in after:
         found.setdefault(come, {})[key] = True
 
 
 def _apply(
-    buckets: immutables.Map[Any, _Bucket], changed: Mapping[Any, Mapping[Any, Any]]
-) -> immutables.Map[Any, _Bucket]:
+    groups: immutables.Map[Any, _T],
+    changed: Mapping[Any, Mapping[Any, Any]],
+    following: Callable[[_T | None, Mapping[Any, Any]], _T | None],
+) -> immutables.Map[Any, _T]:
+    """following: a group after changes of its members. None is a group without members."""
     if not changed:
-        return buckets
-    draft = buckets.mutate()
+        return groups
+    draft = groups.mutate()
     for name, members in changed.items():
-        bucket = draft.get(name, _EMPTY_BUCKET).with_members(members)
-        if bucket.members:
-            draft[name] = bucket
-        else:
+        group = following(draft.get(name), members)
+        if group is None:
             del draft[name]
+        else:
+            draft[name] = group
     return draft.finish()
 
 
-def _fingerprint(resource: Resource) -> int:
-    head = "\0".join((resource.kind, resource.mesh, resource.name, str(resource.version))).encode()
-    times = f"\0{resource.created_ms}\0{resource.modified_ms}\0".encode()
-    content = hashlib.blake2b(head + times + encode_value(resource), digest_size=_DIGEST_BYTES)
-    return int.from_bytes(content.digest(), "big")
+def _next_list(bucket: _Bucket | None, changed: Mapping[Any, Any]) -> _Bucket | None:
+    bucket = (bucket or _EMPTY_BUCKET).with_members(changed)
+    return bucket if bucket.members else None
+
+
+def _next_listed(listed: _Listed | None, changed: Mapping[ResourceKey, bool | None]) -> _Listed | None:
+    if isinstance(listed, _Bucket):
+        return _next_list(listed, changed)
+    if listed is None:
+        keys = list(changed)
+    else:
+        keys = [key for key, is_listed in {**dict.fromkeys(listed, True), **changed}.items() if is_listed]
+    if len(keys) > _FEW:
+        return _Bucket(immutables.Map(dict.fromkeys(keys, True)))
+    return tuple(sorted(keys)) or None

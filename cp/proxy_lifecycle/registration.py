@@ -79,7 +79,7 @@ class Registrar:
         self._reconciling = ReconcilerDriver(self._served.reconciler, store, live)
         self._by_node: dict[int, Registration] = {}  # by identity: each stream has a NodeInfo of its own
         self._stopping = False
-        self._follow(live.view, live.view.everything(), None)
+        self._review()
         self._unsubscribe = live.subscribe(self._follow)
         self._tasks = BackgroundTasks()
         self._tasks.start("waiting for a quorum", self._start_stale_streams())
@@ -88,7 +88,12 @@ class Registrar:
         """Start the time in which the proxies of this worker's former process can reconnect."""
         await self._live.become_current()
         self._stale.start(self._loop.time())
-        self._follow(self._live.view, self._live.view.everything(), None)
+        self._review()
+
+    def _review(self) -> None:
+        """Treat every resource as changed."""
+        self._served.changed(self._live.view, self._live.view.keys(), None)
+        self._reconciling.wake()
 
     async def stop(self) -> None:
         """Stop recording. Streams that end from now on end because the worker stops: no proxy is removed for it."""

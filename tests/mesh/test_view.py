@@ -102,7 +102,7 @@ def test_a_view_equals_the_naive_one_and_its_changes_are_exact(batches: list[Any
         assert told.index_keys == {k for k in {*before, *after} if before.get(k) != after.get(k)}
         assert_answers(view, after)
         assert view.index == index
-        assert view.digest() == View.of(naive.records.values()).digest()
+        assert set(view.keys()) == set(naive.records)
         assert len(view) == len(naive.records)
         history.append((view, dict(naive.records)))
     for old, records in history:  # no view was changed by what came after it
@@ -153,16 +153,19 @@ def test_equal_content_is_no_change() -> None:
     assert told == Changes.none()
     assert not told
     assert same.index == 9
-    assert same.digest() == view.digest()
+    assert list(same) == list(view)
 
 
-def test_digest_depends_on_version_and_content() -> None:
-    digests = {
-        View.of([dataplane("a", "m", (service,), {}, version)]).digest()
-        for service in ("web", "db")
-        for version in (1, 2)
-    }
-    assert len(digests) == 4
+@pytest.mark.parametrize("step", [1, 7, 40])
+def test_an_index_grows_from_a_few_keys_to_many_and_shrinks_to_none(step: int) -> None:
+    proxies = [dataplane(f"dp-{n * 17 % 40:02d}", "m", ("web",), {}, 1) for n in range(40)]
+    writes: list[tuple[ResourceKey, Resource | None]] = [(each.key, each) for each in proxies]
+    writes += [(each.key, None) for each in proxies]
+    view = View.empty()
+    for start in range(0, len(writes), step):
+        view, _ = view.with_changes(start + 1, writes[start : start + step])
+        assert view.lookup("dataplane_by_service", "m", "web") == tuple(each.key for each in view)
+    assert not view.everything().index_keys
 
 
 def test_unknown_indexes_are_errors() -> None:

@@ -62,7 +62,7 @@ async def test_three_replicas_create_everything_once(make_api: ApiFactory) -> No
     assert {key: counts[key] for key in WANTED} == dict.fromkeys(WANTED, 1)
     own = [event for event in await events(replicas[1]) if (event["type"], event["name"]) in WANTED]
     assert {event["actor"] for event in own} == {"mesh-system:control-plane"}
-    assert {api.worker.live.view.digest() for api in replicas[:2]} == {replicas[1].worker.live.view.digest()}
+    assert list(replicas[0].worker.live.view) == list(replicas[1].worker.live.view)
     mesh = [event["index"] for event in await events(replicas[1]) if event["type"] == "Mesh"][-1]
     with_it = {(e["type"], e["name"]) for e in await events(replicas[1]) if e["index"] == mesh}
     # Nobody ever saw a mesh without its policies, or without a key for its tokens.

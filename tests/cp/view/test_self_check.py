@@ -110,7 +110,7 @@ async def test_what_is_wrong_is_named_counted_and_repaired(
     assert [key.name for key in report.differences] == [name]
     assert f"Mesh/{name}" in caplog.text
     assert checked.metric("view_differences_total") == 1
-    assert checked.live.view.digest() == right.digest()
+    assert list(checked.live.view) == list(right)
     assert checked.names == ["a", "b", "c"]
     assert mesh(name).key in checked.told[-1].keys, "who derives from the view has to look again"
     assert (await checked.check.check()).consistent
