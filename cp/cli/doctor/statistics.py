@@ -24,9 +24,11 @@ class Symptom(NamedTuple):
 
 
 _APPLICATION = r"cluster\.((?:localhost|self_inbound)_[^.]+)\."
-# Envoy counts responses again by origin and zone. Its connections to a replica fail with each failover.
+# Envoy's connections to a replica fail with each failover.
+_REPLICAS = "ads_cluster|system_ads|system_reports"
+# Envoy counts responses again by origin and zone.
 _AGAIN = r".*\.(?:internal|external|canary|retry|zone\.[^.]*\.[^.]*)\.upstream_rq_\w+$"
-_CLUSTER = rf"cluster\.(?!ads_cluster|{_AGAIN})(.+)\."
+_CLUSTER = rf"cluster\.(?!{_REPLICAS}|{_AGAIN})(.+)\."
 _OTHER_SIDE = "run `raftmesh doctor dataplane` for a proxy of that service"
 _SERVICES = "see `raftmesh inspect dataplanes`"
 
@@ -100,7 +102,7 @@ SYMPTOMS = (
     ),
     Symptom(
         "mTLS",
-        r"(?:listener|cluster)\.(?!ads_cluster)(.+)\.ssl\.(?:connection_error|fail_verify_no_cert)",
+        rf"(?:listener|cluster)\.(?!{_REPLICAS})(.+)\.ssl\.(?:connection_error|fail_verify_no_cert)",
         "TLS connections at {} failed",
         "call through a proxy of the same mesh, and check the clocks of both hosts",
     ),
@@ -124,7 +126,7 @@ def state(where: str, now: Statistics) -> Iterator[Finding]:
     for name, healthy in now.items():
         found = None if healthy else re.fullmatch(r"cluster\.(.+)\.membership_healthy", name)
         # These clusters take their endpoints from each connection.
-        if found and not re.search("passthrough|direct_access|ads_cluster", found[1]):
+        if found and not re.search(f"passthrough|direct_access|{_REPLICAS}", found[1]):
             yield Finding(where, "endpoints", "warning", f"{found[1]} has no healthy endpoint; {_SERVICES}")
 
 
