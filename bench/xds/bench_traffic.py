@@ -2,7 +2,7 @@
 
 The replicas are real, with TLS and tokens. The proxies are gRPC clients, each with its own connection, that report when
 they are told to: 50 busy clusters, and a node as large as Envoy's. Before that, each only has a health stream.
-A proxy that knows one address of the control plane reports on that connection; one that knows several opens another.
+It reports on that connection, as Envoy does (tests/process/test_service_health.py).
 """
 
 from __future__ import annotations
@@ -41,33 +41,24 @@ HEALTH_REQUEST = "envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResp
 
 
 class Proxy:
-    """channels: that of the health stream, and the one for reports if that is another."""
-
-    def __init__(self, number: int, services: int, cluster: Cluster, token: str, connections: int) -> None:
+    def __init__(self, number: int, services: int, cluster: Cluster, token: str) -> None:
         self.reports = 0
         self._number, self._services = number, services
         self._node = {"id": f"default.p{number}", "extensions": EXTENSIONS}
         self._headers = (("authorization", token),)
-        self.channels: list[Any] = [
-            grpc.aio.secure_channel(
-                cluster.replicas[number % 3].cp.removeprefix("https://"),
-                grpc.ssl_channel_credentials(cluster.ca_path.read_bytes()),
-                (
-                    ("grpc.use_local_subchannel_pool", 1),
-                    ("grpc.enable_retries", 0),
-                    ("grpc.http2.bdp_probe", 0),
-                ),
-            )
-            for _ in range(connections)
-        ]
-        self._health = self._call(0, HEALTH_SERVICE, HEALTH_METHOD)
+        self.channel: Any = grpc.aio.secure_channel(
+            cluster.replicas[number % 3].cp.removeprefix("https://"),
+            grpc.ssl_channel_credentials(cluster.ca_path.read_bytes()),
+            (("grpc.use_local_subchannel_pool", 1), ("grpc.enable_retries", 0), ("grpc.http2.bdp_probe", 0)),
+        )
+        self._health = self._call(HEALTH_SERVICE, HEALTH_METHOD)
 
     async def connect(self) -> None:
         await self._health.write(serialize(msg(HEALTH_REQUEST)(health_check_request={"node": self._node})))
 
     async def report(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
-        call = self._call(-1, LOAD_SERVICE, LOAD_METHOD)
+        call = self._call(LOAD_SERVICE, LOAD_METHOD)
         node = serialize(msg(REQUEST)(node=self._node))
         await call.write(node)
         response = await call.read()
@@ -91,8 +82,8 @@ class Proxy:
             msg(REQUEST)(cluster_stats=[{"cluster_name": f"s{each}", **stats} for each in called])
         )
 
-    def _call(self, channel: int, service: str, method: str) -> Any:
-        return self.channels[channel].stream_stream(f"/{service}/{method}")(metadata=self._headers)
+    def _call(self, service: str, method: str) -> Any:
+        return self.channel.stream_stream(f"/{service}/{method}")(metadata=self._headers)
 
 
 def _put(number: int) -> dict[str, Any]:
@@ -179,7 +170,7 @@ async def _measure(report: Report, cluster: Cluster, api: Api, proxies: Sequence
     report.figure("CPU of all replicas for GET /traffic", query_s * 1000, "ms")
 
 
-async def _run(report: Report, directory: Path, connections: int) -> None:
+async def _run(report: Report, directory: Path) -> None:
     count = BATCH if report.quick else PROXIES
     cluster = Cluster(directory, ["n1", "n2", "n3"], iter(free_ports(15)))
     address = cluster.replicas[0].api
@@ -197,9 +188,8 @@ async def _run(report: Report, directory: Path, connections: int) -> None:
             await api.transact(address, [_put(first + each) for each in range(BATCH)], f"proxies-{first}")
         proxies, before_mb = [], _memory_mb(cluster)
         for number in range(count):
-            proxies.append(Proxy(number, count // PER_SERVICE, cluster, token, connections))
-            for channel in proxies[-1].channels:
-                stack.push_async_callback(channel.close)
+            proxies.append(Proxy(number, count // PER_SERVICE, cluster, token))
+            stack.push_async_callback(proxies[-1].channel.close)
             await proxies[-1].connect()
         report.figure(
             "memory of a replica for the connections, before any report",
@@ -209,14 +199,8 @@ async def _run(report: Report, directory: Path, connections: int) -> None:
         await _measure(report, cluster, api, proxies)
 
 
-async def _run_both(report: Report) -> None:
-    for connections, how in ((1, "an existing connection"), (2, "a connection of their own")):
-        report.note(f"reports on {how}")
-        with scratch_directory() as directory:
-            await _run(report, Path(directory), connections)
-
-
 def run(report: Report) -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    uvloop.run(_run_both(report))
+    with scratch_directory() as directory:
+        uvloop.run(_run(report, Path(directory)))

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import base64
 import ipaddress
+import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,7 +21,7 @@ TYPE = "type.googleapis.com/envoy."
 DELTA_FEATURE = "feature-delta-grpc"
 NAMING_FEATURE = "feature-unified-resource-naming"
 DNS_FEATURE = "feature-embedded-dns"
-LOAD_CLUSTER = "system_load_reports"
+REPORTS_CLUSTER = "system_reports"
 ADMIN_SOCKET = "kuma-envoy-admin.sock"
 
 # A Unix socket's path has at most 107 bytes; Kuma cuts the part before ".sock" at 98.
@@ -95,10 +96,10 @@ class Parameters:
         return "system_ads" if NAMING_FEATURE in self.features else "ads_cluster"
 
     @property
-    def load_cluster(self) -> str:
-        """With several control planes, a third stream gets a connection of its own anyway. In the ADS cluster, that
-        would be pinged every 5 s, which costs more than the reports."""
-        return LOAD_CLUSTER if self.load_reports and len(self.addresses) > 1 else self.ads_cluster
+    def reports_cluster(self) -> str:
+        """For the streams of health and load. In the ADS cluster, each would go to the next control plane, on a
+        connection of its own."""
+        return REPORTS_CLUSTER if self.load_reports and len(self.addresses) > 1 else self.ads_cluster
 
     @property
     def access_log_cluster(self) -> str:
@@ -128,9 +129,9 @@ def build(p: Parameters) -> dict[str, Any]:
         "statsConfig": {"statsTags": [{"tagName": name, "regex": regex} for name, regex in _STATS_TAGS]},
     }
     if p.hds:
-        config["hdsConfig"] = _api_config(p, "GRPC")
+        config["hdsConfig"] = _api_config(p, "GRPC", p.reports_cluster)
     if p.load_reports:
-        config["clusterManager"] = {"loadStatsConfig": _api_config(p, "GRPC", p.load_cluster)}
+        config["clusterManager"] = {"loadStatsConfig": _api_config(p, "GRPC", p.reports_cluster)}
     if p.admin is not None:
         config["admin"] = _admin(p.admin)
     overload = _overload(p)
@@ -259,7 +260,7 @@ def _clusters(p: Parameters) -> list[dict[str, Any]]:
     pipe = {"pipe": {"path": socket_path(p.workdir, "kuma-al", p.name, p.mesh)}}
     clusters = [_cluster(p, p.access_log_cluster, "STATIC", [pipe])]
     if not p.token_path:
-        clusters += [_control_planes(p, name) for name in dict.fromkeys((p.load_cluster, p.ads_cluster))]
+        clusters += [_control_planes(p, name) for name in dict.fromkeys((p.reports_cluster, p.ads_cluster))]
     return clusters
 
 
@@ -292,15 +293,13 @@ def _cluster(
 def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
     addresses = [{"socketAddress": {"address": host, "portValue": port}} for host, port in p.addresses]
     numeric = all(_is_ip(host) for host, _ in p.addresses)
-    # A control plane that lost power does not close its connections: pings detect that.
-    http2 = (
-        {"connectionKeepalive": {"interval": "5s", "timeout": "3s"}}
-        if p.fail_over and name == p.ads_cluster
-        else {}
-    )
+    # A control plane that lost power does not close its connections: pings detect that. They would cost more than the
+    # load reports, if those are alone on a connection.
+    is_pinged = p.fail_over and (name == p.ads_cluster or p.hds)
+    http2 = {"connectionKeepalive": {"interval": "5s", "timeout": "3s"}} if is_pinged else {}
     cluster = _cluster(p, name, "STATIC" if numeric else "STRICT_DNS", addresses, http2)
-    if name == LOAD_CLUSTER:
-        cluster["waitForWarmOnInit"] = False  # reports must not delay the start
+    if name == REPORTS_CLUSTER:
+        cluster |= _one_at_a_time(p, addresses)
     if p.fail_over and not numeric:
         # Envoy prefers IPv6, and would resolve "localhost" to ::1 even if nothing listens there.
         cluster["dnsLookupFamily"] = "V4_PREFERRED"
@@ -316,6 +315,23 @@ def _control_planes(p: Parameters, name: str) -> dict[str, Any]:
         },
     }
     return cluster
+
+
+def _one_at_a_time(p: Parameters, addresses: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """The fields with which all streams of a cluster go to one control plane, and after a failure to the next.
+
+    The name of the proxy decides which is the first, so that they are used evenly.
+    """
+    first = zlib.crc32(f"{p.mesh}.{p.name}".encode()) % len(addresses)
+    endpoints = [
+        {"lbEndpoints": [{"endpoint": {"address": address}}], "priority": priority}
+        for priority, address in enumerate((*addresses[first:], *addresses[:first]))
+    ]
+    return {
+        "loadAssignment": {"clusterName": REPORTS_CLUSTER, "endpoints": endpoints},
+        "outlierDetection": {"consecutive5xx": 1, "maxEjectionPercent": 100},
+        "waitForWarmOnInit": False,  # reports must not delay the start
+    }
 
 
 def _validation(p: Parameters) -> dict[str, Any]:

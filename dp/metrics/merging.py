@@ -21,7 +21,7 @@ _INTERNAL = {
         "kuma_metrics_hijacker",
         "system_access_log_sink",
         "system_ads",
-        "system_load_reports",
+        "system_reports",
     },
     LISTENER: {"admin", "kuma_envoy_admin", "kuma_metrics_prometheus"},
 }

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import re
+import signal
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
@@ -10,7 +13,9 @@ from dataclasses import replace
 import pytest
 import yaml
 
+from cp.cli.doctor import statistics
 from cp.up.client import Api, ApiError
+from cp.up.cluster import Replica
 from cp.up.local import LocalMesh
 from cp.up.processes import Process, python
 from cp.up.proxies import Service
@@ -18,7 +23,7 @@ from cp.up.scenario import until
 from cp.up.traffic import Traffic
 from dp.envoy.admin import Admin
 from dp.http.client import Address
-from tests.process.conftest import default_mesh, ready
+from tests.process.conftest import add_probe, default_mesh, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
@@ -127,3 +132,47 @@ async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) 
         await until("both answer after the drain", answered_by(traffic, "v1", "v2"))
         await second.proxy.stop()
         assert traffic.tally.failed == failed, list(traffic.tally.failures)
+
+
+async def reports_go_to(admin: Admin, replicas: list[Replica]) -> Replica:
+    """Wait until one of these replicas has the streams of health and load, on one connection."""
+    found: list[Replica] = []
+
+    async def has_both() -> bool:
+        clusters = (await admin.request("GET", "/clusters"))[1]
+        active = re.findall(r"^system_reports::(\S+)::(?:cx|rq)_active::([1-9]\d*)$", clusters, re.MULTILINE)
+        for replica in replicas:
+            address = replica.cp.removeprefix("https://")
+            if active == [(address, "1"), (address, "2")]:
+                found.append(replica)
+        return bool(found)
+
+    await until("both streams share a connection", has_both)
+    return found[0]
+
+
+async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
+    cluster: LocalMesh, api: Api
+) -> None:
+    service = cluster.services[0]
+    add_probe(cluster, service)
+    await cluster.start_service(service, api)
+    await wait_for(api, cluster, service, "Ready")
+    admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
+    killed = await reports_go_to(admin, cluster.replicas)
+    await killed.process.kill()
+    frozen = await reports_go_to(admin, cluster.running_replicas())
+    counters = statistics.parse((await admin.request("GET", "/stats"))[1])
+    assert not [each for each in statistics.failures("", counters, None) if "system_" in each.message]
+    await service.process.kill()
+    await wait_for(api, cluster, service, "NotReady")
+
+    await killed.process.start()
+    await ready(api, cluster.replicas)
+    os.killpg(frozen.process.pid, signal.SIGSTOP)  # as after a loss of power, its connections stay open
+    try:
+        await reports_go_to(admin, [each for each in cluster.replicas if each is not frozen])
+    finally:
+        await frozen.process.kill()
+    await service.process.start()
+    await wait_for(api, cluster, service, "Ready")
