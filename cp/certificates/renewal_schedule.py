@@ -87,6 +87,10 @@ class RenewalSchedule:
         if not of_issuer:
             self._entries.pop(entry.identity.issuer, None)
             self._signers.pop(entry.identity.issuer, None)
+        # Closed entries would keep their keys until their renewal, which may be days away.
+        if len(self._renewals) > 2 * sum(map(len, self._entries.values())):
+            self._renewals = [each for each in self._renewals if each[2].open and each[2].renew_s == each[0]]
+            heapq.heapify(self._renewals)
 
     def set_signer(self, issuer: str, signer: Signer | None) -> None:
         """Set the signer of an issuer. While there is none, issued certificates stay in use."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from dataclasses import replace
 
 import pytest
@@ -139,3 +140,16 @@ def test_who_left_is_not_due(signer: Signer) -> None:
     schedule.close(entry)
     schedule.close(entry)
     assert due(schedule, 200) == [] and schedule.issuers == frozenset()
+
+
+def test_proxies_that_left_are_not_kept_until_their_renewal(signer: Signer) -> None:
+    schedule = RenewalSchedule()
+    schedule.set_signer("m", signer)
+    staying, left = schedule.open(identity("a")), weakref.WeakSet[Entry]()
+    for number in range(100):
+        left.add(entry := schedule.open(identity(f"b{number}")))
+        for each in due(schedule, number / 10):
+            schedule.issued(each, signer, leaf(0), number / 10)
+        schedule.close(entry)
+    assert len(left) <= 3
+    assert (schedule.next_renewal_s(), due(schedule, 99)) == (50, [staying])
