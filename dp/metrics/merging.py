@@ -22,6 +22,8 @@ _INTERNAL = {
         "system_access_log_sink",
         "system_ads",
         "system_reports",
+        "system_runner",
+        "system_runner_or_ads",
     },
     LISTENER: {"admin", "kuma_envoy_admin", "kuma_metrics_prometheus"},
 }

@@ -24,8 +24,8 @@ class Symptom(NamedTuple):
 
 
 _APPLICATION = r"cluster\.((?:localhost|self_inbound)_[^.]+)\."
-# Envoy's connections to a replica fail with each failover.
-_REPLICAS = "ads_cluster|system_ads|system_reports"
+# Envoy's connections to a replica fail with each failover, and those to a runner with a cache when that restarts.
+_REPLICAS = "ads_cluster|system_ads|system_reports|system_runner"
 # Envoy counts responses again by origin and zone.
 _AGAIN = r".*\.(?:internal|external|canary|retry|zone\.[^.]*\.[^.]*)\.upstream_rq_\w+$"
 _CLUSTER = rf"cluster\.(?!{_REPLICAS}|{_AGAIN})(.+)\."
