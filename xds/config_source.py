@@ -97,11 +97,17 @@ class Freshness(Protocol):
         resumed: the client has resources from an earlier stream, here or at another replica.
         """
 
+    async def confirm(self) -> None:
+        """Return once a quorum has confirmed that this replica is current; raise StreamRefused if none does soon."""
+
 
 class AlwaysFresh:
     """For a single source, than which nothing can be newer."""
 
     async def wait(self, resumed: bool) -> None:
+        return None
+
+    async def confirm(self) -> None:
         return None
 
 

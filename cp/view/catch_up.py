@@ -54,20 +54,23 @@ class CatchUp:
         """
         loop = asyncio.get_running_loop()
         until = loop.time() + (RESUMED_PROXY_WAIT_S if resumed else NEW_PROXY_WAIT_S)
-        current: asyncio.Future[None] = loop.create_future()
+        if not await self._current(until):
+            if resumed or not self._was_current:
+                raise _stale(self._live.stale_reason)
+        elif resumed and not await self._derived(until):
+            raise _stale("changes are still being processed")
+
+    async def confirm(self) -> None:
+        """Return once the view is current, for a client that needs a replica that can write. Raises StreamRefused."""
+        if not await self._current(asyncio.get_running_loop().time() + NEW_PROXY_WAIT_S):
+            raise _stale(self._live.stale_reason)
+
+    async def _current(self, until: float) -> bool:
+        """Wait until the view includes what is committed now."""
+        current: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(current)
         self._asked.set()
-        if not await _done(current, until):
-            if self._was_current and not resumed:
-                return
-            reason = self._live.stale_reason or "the view has not caught up"
-        elif not resumed or await self._derived(until):
-            return
-        else:
-            reason = "changes are still being processed"
-        raise StreamRefused(
-            "UNAVAILABLE", f"this replica's configuration may be stale: {reason}; connect to another replica"
-        )
+        return await _done(current, until)
 
     async def _derived(self, until: float) -> bool:
         """Wait until the configuration is derived from the view."""
@@ -111,6 +114,13 @@ class CatchUp:
             log.info(
                 "the configuration is current (index %d); new proxy streams are served", self._live.index
             )
+
+
+def _stale(reason: str) -> StreamRefused:
+    reason = reason or "the view has not caught up"
+    return StreamRefused(
+        "UNAVAILABLE", f"this replica's configuration may be stale: {reason}; connect to another replica"
+    )
 
 
 def _settle(future: asyncio.Future[None]) -> None:

@@ -23,6 +23,7 @@ from cp.up.scenario import until
 from cp.up.traffic import Traffic
 from dp.envoy.admin import Admin
 from dp.http.client import Address
+from tests.cp.test_run import store_of
 from tests.process.conftest import add_probe, default_mesh, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
@@ -176,3 +177,28 @@ async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
         await frozen.process.kill()
     await service.process.start()
     await wait_for(api, cluster, service, "Ready")
+
+
+async def test_results_leave_a_replica_that_answers_but_cannot_write(cluster: LocalMesh, api: Api) -> None:
+    service = cluster.services[0]
+    add_probe(cluster, service)
+    # Written by a user: one that the proxy registered would be deleted if the same replica configures it (ADR 4).
+    path = f"/meshes/default/dataplanes/{service.name}"
+    document = yaml.safe_load((cluster.directory / f"{service.name}.yaml").read_text())
+    await api.put(cluster.replicas[0].api, path, document)
+    await cluster.start_service(service, api)
+    await wait_for(api, cluster, service, "Ready")
+    admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
+    cut_off = await reports_go_to(admin, cluster.replicas)
+    other = next(each for each in cluster.replicas if each is not cut_off)
+
+    async def is_recorded() -> bool:
+        found = await api.get(other.api, path)
+        return bool(found["networking"]["inbound"][0].get("state") == "NotReady")
+
+    os.kill(store_of(cut_off.process.pid), signal.SIGSTOP)
+    try:
+        await service.process.kill()
+        await until("another replica has recorded the failure", is_recorded)
+    finally:
+        await cut_off.process.kill()

@@ -93,7 +93,7 @@ class AdsServer:
         self._source = source
         self._admission = admission if admission is not None else AdmitAll()
         self._health = HealthStreams(
-            authentication or self._admission, first_request_timeout, health, watch_token
+            authentication or self._admission, first_request_timeout, health, watch_token, freshness
         )
         self._loads = LoadStreams(
             authentication or self._admission, first_request_timeout, loads, watch_token

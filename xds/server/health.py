@@ -2,7 +2,8 @@
 
 Envoy opens one stream, besides that of its configuration and possibly to another replica. What it should check and
 what the results mean is up to a HealthSource. The stream is admitted and counted like others, and ends
-with its token: results decide whether a proxy gets traffic.
+with its token: results decide whether a proxy gets traffic. A replica without a quorum cannot record them, so it sends
+Envoy elsewhere: when the stream opens, and when a result changes.
 """
 
 from __future__ import annotations
@@ -11,7 +12,15 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Protocol
 
-from xds.config_source import Admission, NodeInfo, StreamRefused, WatchToken, unwatched
+from xds.config_source import (
+    Admission,
+    AlwaysFresh,
+    Freshness,
+    NodeInfo,
+    StreamRefused,
+    WatchToken,
+    unwatched,
+)
 from xds.limits import (
     FIRST_REQUEST_CHECKS,
     HEALTH_ADMISSION_S,
@@ -104,7 +113,9 @@ class HealthStreams:
         first_request_timeout: float,
         source: HealthSource | None = None,
         watch_token: WatchToken = unwatched,
+        freshness: Freshness | None = None,
     ) -> None:
+        self._freshness = freshness if freshness is not None else AlwaysFresh()
         self._admission = admission
         self._watch_token = watch_token
         self._source = source if source is not None else NoChecks()
@@ -127,6 +138,7 @@ class HealthStreams:
         self._quota.begin(stream, address)
         try:
             node = await self._node(requests)
+            await self._freshness.confirm()  # first: a stale view may lack the key of the token
             await self._admission.admit(node, headers)
             self._quota.admit(stream, node.id)
             handle = self._source.connect(node, stream.wake)
@@ -152,6 +164,7 @@ class HealthStreams:
         """Send what to check whenever that changes, and pass on the reports."""
         loop = asyncio.get_running_loop()
         sent: bytes | None = None
+        reported: Statuses = {}
         admitted_at = loop.time()
         reading = asyncio.ensure_future(anext(requests, b""))
         try:
@@ -167,7 +180,10 @@ class HealthStreams:
                 if reading.done():
                     if not (data := reading.result()):
                         return
-                    handle.report(_statuses_in(data))
+                    before, reported = reported, _statuses_in(data)
+                    handle.report(reported)
+                    if reported != before:
+                        await self._freshness.confirm()
                     # A client that reports without a pause is slowed down, and gRPC's flow control with it.
                     await asyncio.sleep(HEALTH_REPORT_PAUSE_S)
                     reading = asyncio.ensure_future(anext(requests, b""))

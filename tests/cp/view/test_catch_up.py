@@ -99,6 +99,21 @@ def test_when_the_quorum_was_lost_later_only_who_has_nothing_is_served() -> None
     run(work())
 
 
+def test_only_a_quorum_confirms_the_view_for_a_health_stream() -> None:
+    async def work() -> None:
+        store, clock = Quorum(), asyncio.get_running_loop().time
+        async with catching_up(store) as (catch_up, _):
+            store.answers.put_nowait(7)
+            await catch_up.confirm()
+            store.answers.put_nowait(Unavailable(NO_QUORUM))
+            began = clock()
+            with pytest.raises(StreamRefused, match=NO_QUORUM):
+                await catch_up.confirm()
+            assert clock() - began == pytest.approx(NEW_PROXY_WAIT_S)
+
+    run(work())
+
+
 def test_a_stream_waits_for_the_view_to_reach_what_is_committed() -> None:
     async def work() -> None:
         store = Quorum()

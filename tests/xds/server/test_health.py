@@ -12,7 +12,7 @@ import pytest
 from tests.virtualtime import run
 from tests.xds.fixtures import StaticSource
 from tests.xds.server.test_ads_server import TokenAdmission
-from xds.config_source import AdmitAll, NodeInfo, StreamRefused
+from xds.config_source import AdmitAll, AlwaysFresh, NodeInfo, StreamRefused
 from xds.limits import HEALTH_ADMISSION_S, HEALTH_REPORT_PAUSE_S, STREAMS_PER_PROXY_MAX
 from xds.proto import msg, serialize
 from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, STOPPING, AdsServer
@@ -187,5 +187,27 @@ def test_reports_are_read_at_a_limited_rate() -> None:
         await asyncio.sleep(10)
         assert len(checks.reports) <= 10 / HEALTH_REPORT_PAUSE_S + 1
         serving.cancel()
+
+    run(work())
+
+
+@pytest.mark.parametrize(("confirmed", "received"), [(0, 0), (1, 1), (2, 4)])
+def test_a_replica_without_a_quorum_ends_a_new_stream_and_one_with_a_new_result(
+    confirmed: int, received: int
+) -> None:
+    class Quorum(AlwaysFresh):
+        left = confirmed
+
+        async def confirm(self) -> None:
+            self.left -= 1
+            if self.left < 0:
+                raise StreamRefused("UNAVAILABLE", "no quorum")
+
+    async def work() -> None:
+        checks = Checks()
+        streams = HealthStreams(AdmitAll(), 10.0, checks, freshness=Quorum())
+        results = map(reporting, ("HEALTHY", "HEALTHY", "HEALTHY", "TIMEOUT"))
+        assert await ended(streams, asking(), *results) == "UNAVAILABLE"
+        assert (len(checks.reports), checks.is_open) == (received, False)
 
     run(work())
