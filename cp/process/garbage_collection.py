@@ -7,8 +7,7 @@ A full collection runs when the process has become twice as large as after the l
 resources explain. So memory stays bounded, and a process that only grows with its mesh is never blocked.
 
 CPython counts new objects minus freed ones. Where each new object replaces an old one, as in a full history, it would
-collect the young ones seldom, and then block for 70 ms. So a timer collects them, too: the more often, the
-longer that takes.
+collect the young ones seldom, and then block for 70 ms. So a timer collects them, too.
 
 The store process has its own configuration (raftstore/replica/garbage_collection.py), because Raft tolerates even
 shorter pauses.
@@ -20,7 +19,6 @@ import asyncio
 import contextlib
 import gc
 import os
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -29,8 +27,7 @@ from cp.limits import HISTORY_BYTES_MAX
 # New objects before a collection of generation 0, and such collections before one of generation 1: some 3 ms.
 YOUNG, OLDER_EVERY = 2_000, 10
 NEVER = 1 << 30
-# The timer's longest and shortest pause, and the CPU time that one of its collections should take.
-CHECK_S, CHECK_S_MIN, COLLECTION_S = 1.0, 0.1, 0.003
+CHECK_S = 1.0
 GROWTH = 2.0
 # A process grows to this size while its history fills, and a full collection would free nothing.
 LEAST_BYTES = (128 << 20) + HISTORY_BYTES_MAX
@@ -48,25 +45,17 @@ def configure_worker_gc(loop: asyncio.AbstractEventLoop) -> None:
     gc.set_threshold(YOUNG, OLDER_EVERY, NEVER)
     growth = _growth = Growth(resident_bytes)
 
-    def check(pause_s: float) -> None:
+    def check() -> None:
+        loop.call_later(CHECK_S, check)
         if not gc.isenabled():  # see loading()
-            loop.call_later(pause_s, check, pause_s)
             return
-        began_s = time.thread_time()
         gc.collect(1)
-        pause_s = next_pause_s(pause_s, time.thread_time() - began_s)
-        loop.call_later(pause_s, check, pause_s)
         with contextlib.suppress(OSError):  # e.g. no free file descriptor: retry at the next check
             if growth.is_large():
                 gc.collect()
                 growth.collected()
 
-    check(CHECK_S)
-
-
-def next_pause_s(pause_s: float, took_s: float) -> float:
-    """The pause before the next collection of young objects, if one after `pause_s` took `took_s` of CPU time."""
-    return min(CHECK_S, max(CHECK_S_MIN, pause_s * COLLECTION_S / max(took_s, COLLECTION_S / 2)))
+    check()
 
 
 def explain_growth(proxies: Callable[[], int], resources: Callable[[], int]) -> None:

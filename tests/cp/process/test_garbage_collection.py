@@ -5,17 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
-from cp.process.garbage_collection import (
-    CHECK_S,
-    CHECK_S_MIN,
-    COLLECTION_S,
-    GROWTH,
-    LEAST_BYTES,
-    Growth,
-    next_pause_s,
-)
+from cp.process.garbage_collection import GROWTH, LEAST_BYTES, Growth
 
 TAMED = """
 import asyncio, gc
@@ -67,18 +57,6 @@ async def until_collected():
 loop.run_until_complete(until_collected())
 """
     )
-
-
-def test_a_busy_worker_collects_more_often_and_an_idle_one_seldom() -> None:
-    def settled(pause_s: float, share: float) -> float:
-        """share: of the time that collections take."""
-        for _ in range(10):
-            pause_s = next_pause_s(pause_s, pause_s * share)
-        return pause_s
-
-    assert settled(CHECK_S, 0.02) * 0.02 == pytest.approx(COLLECTION_S)
-    assert settled(CHECK_S, 0.5) == CHECK_S_MIN
-    assert settled(CHECK_S_MIN, 0) == CHECK_S
 
 
 def test_a_cycle_that_died_old_is_found_when_the_process_has_grown() -> None:
