@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import shutil
+import socket
 import sqlite3
 import subprocess
 import time
@@ -162,7 +163,7 @@ def running(directory: Path) -> Iterator[Glewlwyd]:
     with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
         try:
             deadline = time.monotonic() + 60
-            while "started on port" not in log.read_text():
+            while not _listens(port):  # its log says "started" a moment earlier
                 assert process.poll() is None and time.monotonic() < deadline, log.read_text()
                 time.sleep(0.02)
             provider = Glewlwyd(directory, port)
@@ -170,3 +171,8 @@ def running(directory: Path) -> Iterator[Glewlwyd]:
             yield provider
         finally:
             process.kill()
+
+
+def _listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
