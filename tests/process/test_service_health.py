@@ -9,6 +9,7 @@ import signal
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 
 import pytest
 import yaml
@@ -135,70 +136,52 @@ async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) 
         assert traffic.tally.failed == failed, list(traffic.tally.failures)
 
 
-async def reports_go_to(admin: Admin, replicas: list[Replica]) -> Replica:
-    """Wait until one of these replicas has the streams of health and load, on one connection."""
-    found: list[Replica] = []
-
-    async def has_both() -> bool:
-        clusters = (await admin.request("GET", "/clusters"))[1]
-        active = re.findall(r"^system_reports::(\S+)::(?:cx|rq)_active::([1-9]\d*)$", clusters, re.MULTILINE)
-        for replica in replicas:
-            address = replica.cp.removeprefix("https://")
-            if active == [(address, "1"), (address, "2")]:
-                found.append(replica)
-        return bool(found)
-
-    await until("both streams share a connection", has_both)
-    return found[0]
+async def active(admin: Admin, replica: Replica) -> tuple[int, ...]:
+    """Envoy's connections and streams to a replica for health and load."""
+    _, clusters = await admin.request("GET", "/clusters")
+    host = re.escape(replica.cp.removeprefix("https://"))
+    return tuple(
+        map(int, re.findall(rf"^system_reports::{host}::(?:cx|rq)_active::(\d+)$", clusters, re.MULTILINE))
+    )
 
 
+@pytest.mark.parametrize("fault", ["killed", "without power", "without a quorum"])
 async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
-    cluster: LocalMesh, api: Api
+    cluster: LocalMesh, api: Api, fault: str
 ) -> None:
     service = cluster.services[0]
     add_probe(cluster, service)
-    await cluster.start_service(service, api)
-    await wait_for(api, cluster, service, "Ready")
-    admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
-    killed = await reports_go_to(admin, cluster.replicas)
-    await killed.process.kill()
-    frozen = await reports_go_to(admin, cluster.running_replicas())
-    counters = statistics.parse((await admin.request("GET", "/stats"))[1])
-    assert not [each for each in statistics.failures("", counters, None) if "system_" in each.message]
-    await service.process.kill()
-    await wait_for(api, cluster, service, "NotReady")
-
-    await killed.process.start()
-    await ready(api, cluster.replicas)
-    os.killpg(frozen.process.pid, signal.SIGSTOP)  # as after a loss of power, its connections stay open
-    try:
-        await reports_go_to(admin, [each for each in cluster.replicas if each is not frozen])
-    finally:
-        await frozen.process.kill()
-    await service.process.start()
-    await wait_for(api, cluster, service, "Ready")
-
-
-async def test_results_leave_a_replica_that_answers_but_cannot_write(cluster: LocalMesh, api: Api) -> None:
-    service = cluster.services[0]
-    add_probe(cluster, service)
-    # Written by a user: one that the proxy registered would be deleted if the same replica configures it (ADR 4).
+    # Written by a user: a Dataplane that its proxy registered is deleted if its replica is cut off (ADR 4).
     path = f"/meshes/default/dataplanes/{service.name}"
     document = yaml.safe_load((cluster.directory / f"{service.name}.yaml").read_text())
     await api.put(cluster.replicas[0].api, path, document)
     await cluster.start_service(service, api)
     await wait_for(api, cluster, service, "Ready")
     admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
-    cut_off = await reports_go_to(admin, cluster.replicas)
-    other = next(each for each in cluster.replicas if each is not cut_off)
+    counts: list[tuple[int, ...]] = []
+
+    async def both_streams_are_at(replicas: list[Replica]) -> bool:
+        counts[:] = [await active(admin, each) for each in replicas]
+        return sum(streams for _, streams in counts) == 2
+
+    await until("both streams are open", partial(both_streams_are_at, cluster.replicas))
+    assert sorted(counts) == [(0, 0), (0, 0), (1, 2)]
+    failed = cluster.replicas[counts.index((1, 2))]
+    others = [each for each in cluster.replicas if each is not failed]
 
     async def is_recorded() -> bool:
-        found = await api.get(other.api, path)
+        found = await api.get(others[0].api, path)
         return bool(found["networking"]["inbound"][0].get("state") == "NotReady")
 
-    os.kill(store_of(cut_off.process.pid), signal.SIGSTOP)
     try:
+        if fault == "without a quorum":  # its worker still answers
+            os.kill(store_of(failed.process.pid), signal.SIGSTOP)
+        else:
+            os.killpg(failed.process.pid, signal.SIGKILL if fault == "killed" else signal.SIGSTOP)
+            await until("both streams have moved", partial(both_streams_are_at, others))
         await service.process.kill()
         await until("another replica has recorded the failure", is_recorded)
     finally:
-        await cut_off.process.kill()
+        await failed.process.kill()
+    counters = statistics.parse((await admin.request("GET", "/stats"))[1])
+    assert not [each for each in statistics.failures("", counters, None) if "system_" in each.message]
