@@ -20,17 +20,24 @@ ADDRESSES_IPV6 = Path("/proc/net/if_inet6")
 LOWEST = 20_000
 # "1/3": use only the second of three parts of the range. Tests that run side by side then never get the same port.
 PART = "FREE_PORTS_PART"
+# Where the next search begins. At random first, so that two processes rarely get the same port.
+_next = int.from_bytes(os.urandom(4))
 
 
 def free_ports(count: int) -> list[int]:
-    """`count` different ports without a listener. Raises OSError if there are fewer."""
+    """`count` different ports without a listener, after those of the last call, which may not have one yet.
+
+    Raises OSError if there are fewer.
+    """
+    global _next
     beyond = _first_ephemeral()
     span = range(LOWEST, beyond) if beyond > LOWEST + 1000 else range(LOWEST, 65_536)
     part, parts = map(int, os.environ.get(PART, "0/1").split("/"))
     span = span[len(span) * part // parts : len(span) * (part + 1) // parts]
-    # From a random one on, so that two concurrent callers rarely get the same port.
-    start = int.from_bytes(os.urandom(4)) % len(span)
-    return free_among((*span[start:], *span[:start]), count)
+    start = _next % len(span)
+    found = free_among((*span[start:], *span[:start]), count)
+    _next = span.index(found[-1]) + 1 if found else start
+    return found
 
 
 def free_among(candidates: Iterable[int], count: int) -> list[int]:

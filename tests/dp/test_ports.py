@@ -16,6 +16,10 @@ def test_none_is_the_same_as_another_and_none_is_listened_on() -> None:
             assert server.getsockname()[1] == port
 
 
+def test_a_port_is_not_given_again_while_its_listener_is_still_to_come() -> None:
+    assert len({port for _ in range(100) for port in free_ports(10)}) == 1000
+
+
 def test_no_outgoing_connection_can_take_one_in_between() -> None:
     first = int(EPHEMERAL.read_text().split()[0])
     assert all(LOWEST <= port < first for port in free_ports(200))
