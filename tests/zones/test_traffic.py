@@ -122,6 +122,11 @@ async def test_traffic_leaves_through_the_egress_if_the_mesh_wants_it(zones: Two
         return (await west.request(west.ports.elsewhere)).text == "east" and await passed() > 0
 
     await until("the egress passes requests on", used, DEADLINE_S)
+    # The cluster that fails over checks its new endpoint on its own, and may not have found it healthy yet.
+    await west.kill("backend")
+    await answers(west, west.ports.everywhere, {"east"})
+    await west.revive("backend")
+    await answers(west, west.ports.everywhere, {"west"})
     await fail_over(west)
     await zones.top.call("PUT", f"/meshes/{MESH}", body)
 
