@@ -39,7 +39,7 @@ class Signer:
 class Entry:
     """One proxy. `leaf`: its certificate; `signer`: the issuer of it; renew_s: when to replace it (Unix seconds).
 
-    waits: it was due while its mesh had no authority.
+    waits: it was due while its mesh had no authority, or it has no name for a certificate.
     """
 
     identity: Identity
@@ -111,7 +111,7 @@ class RenewalSchedule:
                 self._queue.add(entry)
         for entry in self._queue.take(clock_s):
             signer = self._signers.get(entry.identity.issuer)
-            if signer is None:
+            if signer is None or not entry.identity.uris:  # a mere ingress may have no name
                 entry.waits = True
                 self._queue.done(entry)
             else:

@@ -41,6 +41,16 @@ def test_a_proxy_is_due_once_its_mesh_has_an_authority(signer: Signer) -> None:
     assert due(schedule, 0) == []  # it is being issued
 
 
+def test_an_ingress_without_a_name_is_never_due(signer: Signer) -> None:
+    """No certificate can be issued for it, and each attempt would be logged as an error."""
+    schedule = RenewalSchedule()
+    schedule.set_signer("m", signer)
+    schedule.open(identity("ingress")._replace(services=()))
+    assert (due(schedule, 0), schedule.next_retry_s()) == ([], None)
+    schedule.set_signer("m", replace(signer, key="rsa"))
+    assert (due(schedule, 0), schedule.next_retry_s()) == ([], None)
+
+
 def test_it_is_due_again_after_half_of_the_certificates_life(signer: Signer) -> None:
     schedule = RenewalSchedule()
     schedule.set_signer("m", signer)
