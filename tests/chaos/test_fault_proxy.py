@@ -62,16 +62,14 @@ async def test_it_carries_every_byte_in_order_and_the_end() -> None:
 
 
 async def test_delay_holds_for_each_direction_and_changes_at_once() -> None:
-    async with connected(Misbehaviour(delay_s=0.1)) as (proxy, reader, writer):
+    async with connected(Misbehaviour(delay_s=2 * DEADLINE_S)) as (proxy, reader, writer):
+        while not proxy.connections:
+            await asyncio.sleep(0.01)
+        proxy.how.delay_s = 0.1  # with the former delay, nothing would arrive within the deadline
         began = time.monotonic()
         writer.write(b"ping")
         assert await reader.readexactly(4) == b"ping"
         assert time.monotonic() - began >= 0.2
-        proxy.how.delay_s = 0.0
-        began = time.monotonic()
-        writer.write(b"ping")
-        await reader.readexactly(4)
-        assert time.monotonic() - began < 0.2
 
 
 async def test_throttling_bounds_the_rate() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import time
 from typing import Any
 
 import pytest
@@ -13,6 +12,7 @@ from mesh import signing_secrets
 from mesh.documents.codec import decode, to_document
 from mesh.redaction import hidden_fields, may_hold_keys, redacted, secret_references, without_keys
 from mesh.registry import KINDS
+from tests.costs import cost_ratio
 
 PEM = "-----BEGIN RSA PRIVATE KEY-----\nMIIEow+/abc\n-----END RSA PRIVATE KEY-----\n"
 CERTIFICATE = "-----BEGIN CERTIFICATE-----\nMIIDxyz\n-----END CERTIFICATE-----\n"
@@ -124,15 +124,10 @@ def test_other_text_stays(text: str) -> None:
     assert without_keys(text) == text
 
 
-def test_no_text_takes_long() -> None:
-    for part in (
-        "eyJ",
-        ".eyJaaaaaaaa",
-        "-----BEGIN PRIVATE KEY-----",
-        "LS0tLS1CRUdJTi",
-        "LS0tLS1CRUdJTi\n\n",
-    ):
-        text = "PRIVATE KEY-----LS0tLS1CRUdJTi.eyJ" + part * 100_000
-        started = time.process_time()
-        without_keys(text)
-        assert time.process_time() - started < 1.0, part
+@pytest.mark.parametrize(
+    "part", ["eyJ", ".eyJaaaaaaaa", "-----BEGIN PRIVATE KEY-----", "LS0tLS1CRUdJTi", "LS0tLS1CRUdJTi\n\n"]
+)
+def test_no_text_takes_long(part: str) -> None:
+    """A long text costs as much as a hundred short ones; in quadratic time, it would cost a hundred times more."""
+    short, long = ("PRIVATE KEY-----LS0tLS1CRUdJTi.eyJ" + part * count for count in (200, 20_000))
+    assert cost_ratio(lambda: without_keys(long), lambda: [without_keys(short) for _ in range(100)]) < 10

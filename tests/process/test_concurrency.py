@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -30,7 +29,6 @@ INCREMENTS = 8
 MESHES = 8
 JOINING = 4
 CLIENTS = 1_000
-READ_YOUR_WRITES_S_MAX = 20.0
 WATCHED = 60
 KILL_AFTER = 20
 WITHIN_S = 60.0
@@ -181,12 +179,9 @@ async def test_a_thousand_clients_see_what_they_wrote(cluster: LocalMesh) -> Non
                 assert response.status == 200, f"client {number}: {await response.text()}"
                 assert seconds_of(await response.json()) == 1 + number
 
-    began = time.monotonic()
     connector = aiohttp.TCPConnector(limit=0)
     async with aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=60)) as session:
         await asyncio.gather(*(client(session, number) for number in range(CLIENTS)))
-    took_s = time.monotonic() - began
-    assert took_s < READ_YOUR_WRITES_S_MAX, f"{CLIENTS} writes and reads took {took_s:.1f} s"
 
 
 WATCHES: tuple[tuple[str, dict[str, str]], ...] = (

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -20,9 +19,6 @@ from tests.process.conftest import default_mesh, ready
 from tests.process.telemetry import telemetry_arrives
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
-
-# Today's machine may be busy; without a drain the end itself takes some 0.3 s.
-SOON_S = 4.0
 
 
 async def run(*arguments: str) -> asyncio.subprocess.Process:
@@ -80,10 +76,8 @@ async def test_what_a_runner_says_and_how_it_ends(mesh: LocalMesh, api: Api, tmp
         await until("the proxy listens", lambda: listens(service.inbound))
         await telemetry_arrives(api, mesh.replicas[0], service)
         _, idle = await asyncio.open_connection(HOST, service.inbound)  # which a drain would wait for
-        began = time.monotonic()
         running.send_signal(signal.SIGINT)
-        await asyncio.wait_for(running.wait(), 60)
-        assert (running.returncode, time.monotonic() - began < SOON_S) == (0, True)
+        assert await asyncio.wait_for(running.wait(), 25) == 0  # a drain would take 30 s
         idle.close()
     finally:
         if running.returncode is None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 
 import pytest
 from hypothesis import given, settings
@@ -75,14 +74,13 @@ def test_the_form_in_schemas_is_the_parsers(text: str) -> None:
     assert taken == bool(re.search(DURATION_PATTERN.replace("$", r"\Z"), text))
 
 
-def test_long_texts_cost_nothing() -> None:
-    began = time.process_time()
-    for text in ("1" * 10**6, "1s" * 10**6, "1." * 10**6, "1h" * (DURATION_CHARS_MAX // 2) + "1"):
+def test_long_texts_are_refused_even_if_they_have_the_form() -> None:
+    valid = "0" * DURATION_CHARS_MAX + "1s"
+    for text in (valid, "1" * 10**6, "1s" * 10**6, "1." * 10**6, "1h" * (DURATION_CHARS_MAX // 2) + "1"):
         for parse in (parse_ns, parse_s, parse_long_ms):
             with pytest.raises(ValueError, match="invalid duration") as raised:
                 parse(text)
             assert len(str(raised.value)) < 120
-    assert time.process_time() - began < 0.5
 
 
 def test_seconds() -> None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import time
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.formats.go_templates import TemplateError, parse
+from tests.costs import cost_ratio
 
 FIELDS = {"Name": "web", "Zone": "z"}
 LABELS = {"team": "a", "k8s.kuma.io/x": "y"}
@@ -134,12 +134,22 @@ def test_nothing_else_is_raised(text: str) -> None:
         assert str(error)
 
 
-def test_no_template_takes_long() -> None:
+def parse_again(text: str) -> None:
+    parse.cache_clear()
+    with contextlib.suppress(TemplateError):
+        parse(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["{{ " + " " * 4_000, "{{ .A }}\n" * 450, "{{" * 2_000, "{{ " + " -" * 2_000 + "}}"],
+    ids=["spaces", "lines", "braces", "dashes"],
+)
+def test_no_template_takes_long(text: str) -> None:
     """It is parsed for whoever sends it; some took a second for each kilobyte."""
-    for text in ("{{ " + " " * 4_000, "{{ .A }}\n" * 450, "{{" * 2_000, "{{ " + " -" * 2_000 + "}}"):
-        started = time.process_time()
-        with contextlib.suppress(TemplateError):
-            parse(text)
-        assert time.process_time() - started < 0.05, text[:20]
+    assert cost_ratio(lambda: parse_again(text), lambda: parse_again("{{ .A }}" * 500)) < 10
+
+
+def test_the_length_of_a_template_is_limited() -> None:
     with pytest.raises(TemplateError, match="longer than"):
         parse("a" * 5_000)

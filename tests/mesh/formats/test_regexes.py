@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import time
+import re
 
 import pytest
 
 from mesh.formats.regexes import fault
+from tests.costs import cost_ratio
 
 
 @pytest.mark.parametrize(
@@ -39,6 +40,9 @@ def test_what_is_refused(pattern: str) -> None:
 @pytest.mark.parametrize("text", ["[\x01-\uffff]", "[\\u0001-\\uffff]"])
 def test_no_pattern_takes_long(text: str) -> None:
     """Python takes milliseconds for each such class."""
-    started = time.process_time()
-    fault("(?i)" + text * (1_000 // len(text)))
-    assert time.process_time() - started < 0.2
+
+    def check(part: str) -> None:
+        re.purge()
+        fault(part * (1_000 // len(part)))
+
+    assert cost_ratio(lambda: check(text), lambda: check("[\x01-\xfe]")) < 10
