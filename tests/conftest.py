@@ -7,8 +7,10 @@ what it finds becomes an `@example`.
 
 from __future__ import annotations
 
+import gc
 import os
 
+import pytest
 from hypothesis import settings
 
 from dp.ports import PART
@@ -22,3 +24,13 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER"):
 settings.register_profile("same", derandomize=True, deadline=None)
 settings.register_profile("explore", deadline=None, print_blob=True)
 settings.load_profile("explore" if os.environ.get("RAFTMESH_EXPLORE") else "same")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _short_garbage_collections() -> None:
+    """Hide what earlier modules left from the garbage collector.
+
+    A look at all of it took up to 4 s, in whichever test was running: longer than an election timeout.
+    """
+    gc.collect()
+    gc.freeze()
