@@ -148,22 +148,19 @@ async def test_alone_it_says_that_there_is_no_quorum(three: Replicas) -> None:
 
 
 async def test_the_status_of_a_leader_tells_how_far_each_is(three: Replicas) -> None:
-    leader = await three.leader()
-    outcome = await leader.submit(put("w"))
-    await until(
-        lambda: all(
-            leader.core.node.match_index(f.id) >= outcome.index
-            for f in three.running.values()
-            if f is not leader
-        ),
-        "both followers hold it",
-    )
-    status = await leader.status()
-    assert status.role == "leader" and status.leader == leader.id and status.has_quorum
-    assert {
-        m.id for m in status.members if m.role == "follower" and (m.match_index or 0) >= outcome.index
-    } == {f.id for f in await three.followers()}
-    assert status.commit_index == status.applied_index == status.durable_index == outcome.index
+    outcome = await (await three.leader()).submit(put("w"))
+    async with asyncio.timeout(DEADLINE_S):
+        while True:  # after a pause of this process, the leader may be another one, or doubt its quorum
+            leader = await three.leader()
+            status = await leader.status()
+            last = leader.core.node.last_index
+            followers = {m.id for m in status.members if m.role == "follower" and m.match_index == last}
+            if status.has_quorum and len(followers) == 2 and status.durable_index == last:
+                break
+            await asyncio.sleep(0.005)
+    assert (status.role, status.leader) == ("leader", leader.id)
+    assert followers == set(three.running) - {leader.id}
+    assert status.commit_index == status.applied_index == last >= outcome.index
 
 
 async def test_an_unexpected_error_ends_the_replica(three: Replicas) -> None:

@@ -236,7 +236,8 @@ async def test_what_is_not_wanted_is_declined(three: Replicas) -> None:
 
 async def test_the_log_behind_a_transfer_is_kept(three: Replicas) -> None:
     """Or who gets the snapshot would at once need the next one."""
-    leader, away, index = await behind(three)
+    leader, away, _ = await behind(three)
+    index = leader.core.compactor.index
     leader.core.transfers.needed(away)
     assert set(leader.core.transfers.held().values()) == {index}
     for number in range(30):
