@@ -63,10 +63,11 @@ async def api(top: str, zone: str) -> AsyncIterator[str]:
             yield theirs.api
 
 
-async def test_proxy_inspected(api: str) -> None:
+async def inspect(api: str) -> None:
+    """Ask Global for each aspect of both Dataplanes. Raises TimeoutError if a request is not answered."""
     path = f"{api}/meshes/{MESH}/dataplanes"
     copies: dict[str, str] = {}
-    async with aiohttp.ClientSession() as session:
+    async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=DEADLINE_S / 2)) as session:
 
         async def ask(name: str, aspect: str) -> tuple[int, str]:
             async with session.get(f"{path}/{copies[name]}/{aspect}") as answer:
@@ -76,7 +77,8 @@ async def test_proxy_inspected(api: str) -> None:
             async with session.get(path) as answer:
                 items = (await answer.json())["items"]
             copies.update({each["labels"]["kuma.io/display-name"]: each["name"] for each in items})
-            return len(copies) == 2 and (await ask("running", "stats"))[0] == 200
+            # Each aspect has its own stream.
+            return len(copies) == 2 and all([(await ask("running", each))[0] == 200 for each in ASPECTS])
 
         await until("Global reaches the proxy", is_reached, DEADLINE_S)
         for aspect, expected in ASPECTS.items():
@@ -86,3 +88,13 @@ async def test_proxy_inspected(api: str) -> None:
             assert (status, expected in text) == (200, True), text[:500]
         assert "EndpointsConfigDump" not in (await ask("running", "xds"))[1]
         assert "EndpointsConfigDump" in (await ask("running", "xds?include_eds=true"))[1]
+
+
+async def test_proxy_inspected(api: str, caplog: pytest.LogCaptureFixture) -> None:
+    try:
+        await inspect(api)
+    except TimeoutError:
+        # Rarely, a Global that runs Kuma loses an answer and ends the stream. The zone connects again.
+        if "could not mark the response as received" not in caplog.text:
+            raise
+        await inspect(api)
