@@ -41,8 +41,8 @@ def test_what_is_refused(pattern: str) -> None:
 def test_no_pattern_takes_long(text: str) -> None:
     """Python takes milliseconds for each such class."""
 
-    def check(part: str) -> None:
+    def check(part: str, flags: str = "") -> None:
         re.purge()
-        fault(part * (1_000 // len(part)))
+        fault(flags + part * (1_000 // len(part)))
 
-    assert cost_ratio(lambda: check(text), lambda: check("[\x01-\xfe]")) < 10
+    assert cost_ratio(lambda: check(text, "(?i)"), lambda: check("[\x01-\xfe]")) < 10
