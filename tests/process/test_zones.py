@@ -201,15 +201,20 @@ async def test_a_zone_is_cut_off_from_global(started: Running, traffic: Traffic)
 
 
 async def test_zones_are_cut_off_from_each_other(started: Running, traffic: Traffic) -> None:
-    """Requests that need the other zone fail, instead of waiting, and succeed again once it is reached."""
+    """Requests that need the other zone fail after their timeout, and succeed again once it is reached."""
+    # Well below the 5 s after which the calling service and the client of this test give up.
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"http": {"requestTimeout": "1s"}}}]
+    document = {"type": "MeshTimeout", "mesh": "default", "name": "impatient", "spec": {"to": to}}
+    path = "/meshes/default/meshtimeouts/impatient"
+    await started.api.put(started.zones.global_.running_replicas()[0].api, path, document)
+    await until("the zone has the policy", lambda: started.has(started.zones.zones[0].cluster, path))
     started.to_ingress.how.silent = True
     started.to_ingress.reset()
 
     async def refused() -> bool:
-        return traffic.tally.failed > 0
+        return any("504" in failure for failure in traffic.tally.failures)
 
-    await until("requests fail", refused, timeout_s=15.0)
-    assert "503" in traffic.tally.failures[-1] or "504" in traffic.tally.failures[-1]
+    await until("the proxy ends requests with 504", refused)
     started.to_ingress.how.silent = False
     started.to_ingress.reset()
     await flows(started)
