@@ -1,4 +1,4 @@
-"""A child process of a replica: `python -m cp.process.child ROLE`, started by `cp.process.supervisor`.
+"""A child process of a replica: `python -P -m cp.process.child ROLE`, started by `cp.process.supervisor`.
 
 It reads its settings from the first line of standard input, which then stays open: its end
 means that the supervisor has exited.

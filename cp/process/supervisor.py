@@ -36,7 +36,8 @@ from cp.settings.schema import Config
 
 log = logging.getLogger(__name__)
 
-CHILD = (sys.executable, "-m", "cp.process.child")
+# Without -P, a file such as mesh.py in the working directory would be imported in place of our package.
+CHILD = (sys.executable, "-P", "-m", "cp.process.child")
 
 
 class ChildSettings(msgspec.Struct, frozen=True):

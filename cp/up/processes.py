@@ -79,5 +79,5 @@ async def stop_all(processes: Iterable[Process]) -> None:
 
 
 def python(module: str, *arguments: str) -> list[str]:
-    """The command that runs a module with this Python interpreter."""
-    return [sys.executable, "-m", module, *arguments]
+    """The command that runs a module with this Python interpreter, and imports nothing from the working directory."""
+    return [sys.executable, "-P", "-m", module, *arguments]

@@ -74,7 +74,7 @@ def _expect_ssh(port: int) -> None:
 def _greeting(port: int) -> str:
     """The first bytes that a client on another machine gets from a port of this one. Raises CannotInstall."""
     with _other_machine() as command:
-        return call([*command, sys.executable, "-c", _GREETING, HERE, str(port), str(CONNECT_S)])
+        return call([*command, sys.executable, "-P", "-c", _GREETING, HERE, str(port), str(CONNECT_S)])
 
 
 @contextlib.contextmanager
