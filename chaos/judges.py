@@ -7,7 +7,8 @@ A broken build of the simulation lacks one rule (chaos/sim/broken_builds.py). It
 schedules, and random ones if these find nothing. A broken server violates one guarantee towards its clients
 (chaos/wrong_servers.py). It runs with the workload and the validators that are also used for real
 processes. The correct build and the correct server run the same tests, and must pass. Broken cores of KDS
-(chaos/kds/broken_cores.py) run over a simulated call between two stores.
+(chaos/kds/broken_cores.py) run over a simulated call between two stores. Builds that lack a security check
+(chaos/hostile/broken_builds.py) run as real replicas, and are attacked by hostile peers.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import repeat
 
 from chaos import wrong_servers
+from chaos.hostile import broken_builds as insecure
+from chaos.hostile import trial
 from chaos.kds import broken_cores, simulated_link
 from chaos.sim.broken_builds import BROKEN, by_name
 from chaos.sim.schedules.directed import SCENARIOS, Directed
@@ -52,6 +55,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     known = [build.name for build in BROKEN] + [wrong.name for wrong in WRONG]
     known += [link.name for link in broken_links.BROKEN]
     known += [core.name for core in broken_cores.BROKEN]
+    known += [build.name for build in insecure.BROKEN]
     unknown = set(options.names) - set(known)
     if unknown:
         print(f"unknown name {min(unknown)!r}; use one of {', '.join(known)}", file=sys.stderr)
@@ -136,8 +140,31 @@ def _judge(names: set[str], seeds: int) -> int:
         caught += _report(core.name, of_cores(core))
     for link in links:
         caught += _report(link.name, of_link(link))
+    attacked = [build for build in insecure.BROKEN if build.name in names]
+    if attacked and (reason := trial.unsupported()):
+        print(f"*** HOSTILE PEERS ARE SKIPPED: cannot create a network namespace: {reason} ***")
+        names = names - {build.name for build in attacked}
+    elif attacked:
+        caught += _attack(attacked, false_alarms)
     print(f"judges: caught {caught} of {len(names)}")
     return int(bool(false_alarms) or caught < len(names))
+
+
+def _attack(builds: list[insecure.Build], false_alarms: list[str]) -> int:
+    """The number of these builds that their attacks catch. Adds what they find in the correct one to `false_alarms`."""
+    attacks = list(dict.fromkeys(build.attack for build in builds))
+    found = trial.outcomes([(each, "") for each in attacks] + [(each.attack, each.name) for each in builds])
+    for attack, outcome in zip(attacks, found, strict=False):
+        if outcome.violated or not outcome.is_complete:
+            false_alarms += _false_alarms([f"{attack}: {outcome.report}"], servers=False)
+        else:
+            print(f"hostile {attack}: {outcome.report}", flush=True)
+    caught = 0
+    for build, outcome in zip(builds, found, strict=True):
+        if not _report(build.name, [outcome.report] if outcome.violated == build.breaks else []):
+            print(f"    {outcome.report}")
+        caught += outcome.violated == build.breaks
+    return caught
 
 
 def _of_builds(builds: list[Build], seeds: int) -> list[list[str]]:

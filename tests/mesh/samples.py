@@ -10,12 +10,12 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from chaos.hostile.documents import documents_of
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.base import Kind
 from mesh.registry import KINDS
-from tests.mesh.strategies import documents_of
 
 Json = dict[str, Any]
 MESH: Json = {"kind": "Mesh"}

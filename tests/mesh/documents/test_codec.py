@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from chaos.hostile import documents as strategies
 from mesh.admission.validation import validate, warnings
 from mesh.documents.codec import (
     decode,
@@ -24,7 +25,6 @@ from mesh.documents.codec import (
 from mesh.errors import BadRequest, FieldError, Invalid, Undecodable
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
-from tests.mesh import strategies
 
 QUICK = settings(max_examples=100, deadline=None, suppress_health_check=list(HealthCheck))
 

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from msgspec import Meta
 
+from chaos.hostile import documents as strategies
 from mesh.errors import FieldError
 from mesh.formats import structural
 from mesh.kinds.base import Duration, Model
 from mesh.limits import ERRORS_MAX
-from tests.mesh import strategies
 
 
 class Part(Model):

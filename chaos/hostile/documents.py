@@ -1,4 +1,4 @@
-"""Documents for property tests, made from the declarations of the kinds themselves."""
+"""Hypothesis strategies for documents, derived from the declarations of the kinds."""
 
 from __future__ import annotations
 
