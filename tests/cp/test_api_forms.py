@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from chaos.hostile.samples import WRITTEN, sample
 from mesh.documents.codec import decode
 from mesh.kinds.base import Kind
 from mesh.registry import KINDS
 from tests.cp.conftest import Api
-from tests.mesh.samples import WRITTEN, sample
 
 BY_NAME = pytest.mark.parametrize("kind", WRITTEN, ids=lambda kind: kind.name)
 

@@ -22,12 +22,12 @@ from schemathesis.checks import not_a_server_error
 from schemathesis.core.failures import Failure, FailureGroup
 from schemathesis.specs.openapi import checks
 
+from chaos.hostile.samples import WRITTEN, sample
 from cp.process.worker import Worker
 from cp.settings.loader import load
 from mesh.registry import KINDS
 from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import ENVIRON
-from tests.mesh.samples import WRITTEN, sample
 
 WAITS = ("watch", "since", "at", "index", "X-Raftmesh-Min-Index")
 CHECKS = [

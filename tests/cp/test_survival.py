@@ -14,6 +14,7 @@ import orjson
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
+from chaos.hostile.samples import WRITTEN, valid_documents
 from chaos.stored_resources import resource
 from cp.process.worker import Worker
 from cp.settings.loader import load
@@ -25,7 +26,6 @@ from raftstore.service.backup import restore
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.settings import StoreConfig
 from tests.cp.conftest import ENVIRON
-from tests.mesh.samples import WRITTEN, valid_documents
 
 Json = dict[str, Any]
 NODE = "cp-1"

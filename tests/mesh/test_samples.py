@@ -8,10 +8,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from chaos.hostile.samples import WRITTEN, is_valid, sample, valid_documents
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode, decode_value, encode_value, to_document
 from mesh.kinds.base import Kind
-from tests.mesh.samples import WRITTEN, is_valid, sample, valid_documents
 
 
 @pytest.mark.parametrize("kind", WRITTEN, ids=lambda kind: kind.name)

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from chaos.hostile.samples import sample
 from mesh.admission.validation import warnings
 from mesh.documents.codec import decode
 from mesh.registry import KINDS
-from tests.mesh.samples import sample
 
 Json = dict[str, Any]
 MESH = {"kind": "Mesh"}

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from chaos.fault_proxy import FaultProxy
+from chaos.hostile.samples import WRITTEN, sample
 from cp.http.api_client import FAILURES
 from cp.up.client import Api, ApiError
 from cp.up.cluster import HOST, Cluster, Replica
@@ -24,7 +25,6 @@ from cp.up.scenario import until
 from cp.up.zone_changes import policy
 from dp.ports import free_ports
 from mesh.kinds.base import Kds
-from tests.mesh.samples import WRITTEN, sample
 
 pytestmark = pytest.mark.process
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from chaos.hostile.samples import WRITTEN, sample
 from kds.rules.receiver import Withheld
 from kds.rules.rewriting import rewritten
 from mesh.documents.codec import decode, to_document
 from mesh.kinds.base import Kds, Kind
 from tests.kds.rules.clusters import kuma_3_0
-from tests.mesh.samples import WRITTEN, sample
 from tests.zones.changes import mesh_document
 from tests.zones.peers import ControlPlane, linked
 from tests.zones.stores import until_equal

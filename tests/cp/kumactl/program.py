@@ -16,7 +16,7 @@ from typing import Any, Protocol
 import aiohttp
 import yaml
 
-from tests.mesh.samples import Json
+from chaos.hostile.samples import Json
 
 PROFILES = ("all", "federation", "federation-with-policies", "no-dataplanes")
 # Kinds that kumactl of 2.14.3 knows, beside those of its control plane, are of no interest here.

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from chaos.hostile.samples import WRITTEN, Json, sample
 from mesh.registry import KINDS
 from tests.cp.conftest import Api, ApiFactory, api, make_api
 from tests.cp.kumactl.program import PROFILES, UNKNOWN_TO_KUMACTL, Kumactl, Real, SameRequests
-from tests.mesh.samples import WRITTEN, Json, sample
 
 __all__ = ["api", "make_api"]
 MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.hostile.samples import sample
 from kds.rules import outgoing
 from kds.rules.expected import Diverged, check_convergence
 from kds.rules.incoming import FromGlobal, FromZone
@@ -20,7 +21,6 @@ from mesh.documents.codec import decode
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from tests.kds.rules.clusters import Clusters, kuma_2_14, kuma_3_0
-from tests.mesh.samples import sample
 
 GLOBAL = ControlPlane(mode="global")
 MESH = {"type": "Mesh", "name": "default"}

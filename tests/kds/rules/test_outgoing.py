@@ -9,6 +9,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from chaos.hostile.samples import sample
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, changed_copies
@@ -19,7 +20,6 @@ from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
 from tests.kds.rules.clusters import kuma_2_14, kuma_3_0
-from tests.mesh.samples import sample
 
 G2Z, Z2G, SHARED = Kds.GLOBAL_TO_ZONES, Kds.ZONE_TO_GLOBAL, Kds.TO_OTHER_ZONES
 # Kuma's table of kinds. What it lacks never travels.

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.hostile.samples import valid_documents
 from kds.rules.outgoing import ToZone
 from kds.rules.policies_3_0 import INBOUND_PART, inbound_part, outbound_part, rewritten_policy
 from kds.rules.receiver import Withheld
@@ -25,7 +26,6 @@ from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
 from tests.kds.rules.clusters import kuma_3_0
-from tests.mesh.samples import valid_documents
 
 Json = dict[str, Any]
 MESH: Json = {"kind": "Mesh"}

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from chaos.hostile.samples import sample
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.rewriting import rewritten
@@ -18,7 +19,6 @@ from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
 from tests.kds.rules.clusters import kuma_2_14, kuma_3_0
-from tests.mesh.samples import sample
 
 RAFTMESH, OLD, NEW = Receiver(name="z", is_kuma=False), kuma_2_14("z"), kuma_3_0("z")
 LAST_2_14 = replace(OLD, version=(2, 14, 7))
