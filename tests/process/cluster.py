@@ -220,13 +220,18 @@ class Cluster:
         return found
 
     async def caught_up(self, within_s: float = DEADLINE_S) -> int:
-        """The index that all running replicas have applied, when they are equal."""
+        """The index that all running replicas have applied, when they are equal and know the same leader.
+
+        A write is acknowledged before the followers know that it is committed: call this before killing the leader.
+        """
 
         async def equal() -> int:
             found = [await node.status() for node in self.running()]
             indexes = {status.applied_index if status else -1 for status in found}
             commits = {status.commit_index if status else -1 for status in found}
-            return indexes.pop() if len(indexes) == 1 and len(commits) == 1 and indexes == commits else 0
+            leaders = {status.leader if status else None for status in found}
+            is_led = len(leaders) == 1 and None not in leaders
+            return indexes.pop() if is_led and len(indexes) == 1 and indexes == commits else 0
 
         return int(await self.until("all replicas are equally far", equal, within_s))
 

@@ -39,7 +39,7 @@ def put(name: str, value: bytes = b"v", request_id: str = "") -> Txn:
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     async with Cluster(tmp_path) as made:
         made.start()
-        await made.leader()
+        await made.caught_up()
         yield made
 
 
@@ -180,7 +180,8 @@ async def test_kill_all_during_writes_and_start_again(cluster: Cluster) -> None:
 
 
 async def test_a_minority_refuses_and_says_why(cluster: Cluster) -> None:
-    outcome = await cluster["n1"].store.submit(put("before"))
+    outcome = await cluster.written(cluster["n1"], put("before"))
+    await cluster.caught_up()
     leader, left = await cluster.leader(), await cluster.follower()
     (other,) = (node for node in cluster if node not in (leader, left))
     other.kill()
@@ -199,7 +200,6 @@ async def test_a_minority_refuses_and_says_why(cluster: Cluster) -> None:
     for node in cluster:
         if not node.running:
             node.start()
-    await cluster.leader()
     outcome = await cluster.written(left, put("after"))
     assert await names(left.store, outcome.index) == {"before", "after"}
 
@@ -211,17 +211,22 @@ async def test_a_leader_that_loses_its_quorum_accepts_nothing_more(cluster: Clus
             node.kill()
     with pytest.raises((UnknownOutcome, Unavailable)):
         await leader.store.submit(put("lost"), timeout_s=2.0)
-    status = await leader.status()
-    assert status is not None and status.role != "leader"
+
+    async def stepped_down() -> bool:
+        status = await leader.status()
+        return status is not None and status.role != "leader"
+
+    await cluster.until("the leader steps down", stepped_down)
 
 
 async def test_stopping_the_leader_hands_over_and_loses_no_time(cluster: Cluster) -> None:
     leader = await cluster.leader()
     other = await cluster.follower()
+    term = (await leader.store.status()).term
     assert leader.stop() == 0
     outcome = await cluster.written(other, put("after"))
     assert isinstance(outcome, Outcome)
-    assert "is leader in term 2" in "".join(node.log() for node in cluster if node is not leader)
+    assert f"is leader in term {term + 1}" in "".join(node.log() for node in cluster if node is not leader)
 
 
 async def test_leadership_moves_on_request(cluster: Cluster) -> None:
@@ -236,8 +241,8 @@ async def test_leadership_moves_on_request(cluster: Cluster) -> None:
 
     await is_led_by(leader.id)
     await cluster["n1"].store.transfer(follower.id)
-    assert (await cluster.leader()).id == follower.id
     await is_led_by(follower.id)
+    assert (await cluster.leader()).id == follower.id
     with pytest.raises(StoreError, match="not another voter"):
         await cluster["n1"].store.transfer("n9")
 
@@ -248,13 +253,15 @@ async def test_a_replica_joins_and_another_leaves(cluster: Cluster) -> None:
     joiner.start()
     await cluster["n2"].store.add("n0", f"127.0.0.1:{joiner.port}")
     assert "before" in await names(joiner.store, outcome.index)
+    await cluster.caught_up()
     status = await cluster["n1"].store.status()
     assert [member.id for member in status.members] == ["n0", "n1", "n2", "n3"]
     if (await cluster.leader()).id == "n3":
         await cluster["n1"].store.transfer("n1")
+        await cluster.caught_up()
     await cluster["n1"].store.remove("n3")
     cluster["n3"].kill()
-    outcome = await joiner.store.submit(put("after"))
+    outcome = await cluster.written(joiner, put("after"))
     assert await names(cluster["n2"].store, outcome.index) == {"before", "after"}
     joiner.kill()
     joiner.start()
@@ -264,6 +271,7 @@ async def test_a_replica_joins_and_another_leaves(cluster: Cluster) -> None:
 async def test_a_follower_that_was_away_for_long_gets_a_snapshot(tmp_path: Path) -> None:
     async with Cluster(tmp_path, snapshot_entries=100, keep_entries=10) as cluster:
         cluster.start()
+        await cluster.caught_up()
         away = await cluster.follower()
         outcome = await away.store.submit(put("first"))
         away.kill()

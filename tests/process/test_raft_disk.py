@@ -43,7 +43,7 @@ async def status_of(node: StoreProcess) -> Status:
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     async with Cluster(tmp_path) as made:
         made.start()
-        await made.leader()
+        await made.caught_up()
         yield made
 
 
@@ -52,7 +52,7 @@ async def test_a_leader_whose_disk_is_full_hands_over_and_comes_back(cluster: Cl
     await other.store.submit(put("before"))
     fill_up(leader, True)
     for number in range(20):
-        assert (await other.store.submit(put(f"during-{number}"), timeout_s=10.0)).applied
+        assert (await cluster.written(other, put(f"during-{number}"))).applied
 
     async def said() -> bool:
         return (await status_of(leader)).read_only_reason != ""
@@ -60,7 +60,7 @@ async def test_a_leader_whose_disk_is_full_hands_over_and_comes_back(cluster: Cl
     await cluster.until("the full disk is in the status", said)
     status = await status_of(leader)
     assert status.role != "leader" and "File too large" in status.read_only_reason
-    assert (await leader.store.submit(put("through-it"), timeout_s=10.0)).applied, "it still forwards"
+    assert (await cluster.written(leader, put("through-it"))).applied, "it still forwards"
     fill_up(leader, False)
 
     async def resumed() -> bool:
@@ -89,7 +89,7 @@ async def test_a_cluster_of_one_refuses_writes_and_serves_reads(tmp_path: Path) 
             return (await status_of(node)).read_only_reason == ""
 
         await cluster.until("space is noticed", writable)
-        assert (await node.store.submit(put("after"))).applied
+        assert (await cluster.written(node, put("after"))).applied
         node.kill()
         node.start()
         await cluster.leader()

@@ -26,6 +26,7 @@ async def voters_are_three(cluster: Cluster) -> bool:
 async def test_a_corrupt_replica_is_rebuilt_and_votes_again(tmp_path: Path) -> None:
     async with Cluster(tmp_path) as cluster:
         cluster.start()
+        await cluster.caught_up()
         broken = await cluster.follower()
         store = (await cluster.leader()).store
         for number in range(50):
@@ -42,8 +43,7 @@ async def test_a_corrupt_replica_is_rebuilt_and_votes_again(tmp_path: Path) -> N
             return "is a voter again" in broken.log(1000)
 
         await cluster.until("it is readmitted", votes)
-        await cluster.caught_up()
-        assert await voters_are_three(cluster)
+        await cluster.until("it is a voter in the leader's list", lambda: voters_are_three(cluster))
         assert (broken.data_dir / "set-aside-1" / "wal" / segment.name).exists(), "the old log is kept"
         # It counts: with another replica gone, it makes the quorum.
         broken.kill()
@@ -58,6 +58,7 @@ async def test_with_one_peer_only_it_stays_silent(tmp_path: Path) -> None:
     """The peer that is left may lack what the lost disk had acknowledged."""
     async with Cluster(tmp_path) as cluster:
         cluster.start()
+        await cluster.caught_up()
         leader, lost = await cluster.leader(), await cluster.follower()
         await leader.store.submit(put("acknowledged"))
         await cluster.caught_up()
@@ -65,6 +66,13 @@ async def test_with_one_peer_only_it_stays_silent(tmp_path: Path) -> None:
             node.kill()
         lost.start(recover_from_peers=True)
         left = next(node for node in cluster.running() if node is not lost)
+
+        async def noticed() -> bool:
+            status = await left.status()
+            return status is not None and status.leader is None
+
+        # Until then a write would be forwarded to the dead leader, and its outcome would be unknown.
+        await cluster.until("the leader is known to be lost", noticed)
         with pytest.raises(Unavailable):
             await left.store.submit(put("too-early"), timeout_s=2.0)
         leader.start()
