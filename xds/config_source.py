@@ -77,6 +77,10 @@ class StreamRefused(Exception):
         self.detail = detail
 
 
+class AdmittedHeaders(dict[str, str]):
+    """The headers of an open stream, for a later check: its token may have expired since it was admitted."""
+
+
 class Admission(Protocol):
     """Decides whether a proxy may open a stream, and prepares for it (e.g. registers the proxy)."""
 
@@ -84,7 +88,7 @@ class Admission(Protocol):
         """Return to admit; raise StreamRefused("UNAUTHENTICATED", "...") otherwise.
 
         headers: the call's initial metadata, lower-case names; the token is in "authorization".
-        Called before `ConfigSource.connect`, once per stream.
+        Called before `ConfigSource.connect`, once per stream; later checks have AdmittedHeaders.
         """
 
 

@@ -13,26 +13,38 @@ from typing import Any
 
 from cp.auth.tokens import InvalidToken, Keys, read_public_key, verify
 from cp.settings.ports import Unusable
-from cp.settings.schema import PublicKey, Validator
+from cp.settings.schema import ProxyToken, PublicKey, Validator
 from mesh.reader import Reader
 
 
 @dataclass(frozen=True, slots=True)
 class Verifier:
-    """Verifies tokens according to one section of the settings. public: by mesh, then by key id."""
+    """Verifies tokens according to one section of the settings. public: by mesh, then by key id.
+
+    closes_on_expiry: whether the token of an open stream must not have expired either.
+    """
 
     use_secrets: bool
     public: Mapping[str, Mapping[str, bytes]]
+    closes_on_expiry: bool = True
 
-    def verify(self, reader: Reader, keys: Keys, token: str, now_s: float) -> dict[str, Any]:
-        """The claims of the token. Raises InvalidToken."""
-        public = dict(self.public.get("", {})) | dict(self.public.get(keys.mesh, {}))
+    def public_keys(self, keys: Keys) -> dict[str, bytes]:
+        """The keys in the settings for one type of token, by key id."""
+        return dict(self.public.get("", {})) | dict(self.public.get(keys.mesh, {}))
+
+    def verify(
+        self, reader: Reader, keys: Keys, token: str, now_s: float, *, is_open: bool = False
+    ) -> dict[str, Any]:
+        """The claims of the token. is_open: it is that of an open stream. Raises InvalidToken."""
+        public, ignore_expiry = self.public_keys(keys), is_open and not self.closes_on_expiry
         if not self.use_secrets and not public:
             raise InvalidToken("no key is configured that verifies such tokens")
-        return verify(reader, keys, token, now_s, public, use_secrets=self.use_secrets)
+        return verify(
+            reader, keys, token, now_s, public, use_secrets=self.use_secrets, ignore_expiry=ignore_expiry
+        )
 
 
-def verifier(settings: Validator, path: str) -> Verifier:
+def verifier(settings: Validator, path: str, closes_on_expiry: bool = True) -> Verifier:
     """Read the keys of the section at `path`. Raises Unusable, which names the invalid key."""
     public: dict[str, dict[str, bytes]] = {}
     for number, key in enumerate(settings.public_keys):
@@ -45,7 +57,12 @@ def verifier(settings: Validator, path: str) -> Verifier:
         except ValueError as error:
             raise Unusable(f"{where}: must be an RSA public key in PEM format: {error}") from error
         public.setdefault(key.mesh, {})[key.kid] = pem
-    return Verifier(settings.use_secrets, public)
+    return Verifier(settings.use_secrets, public, closes_on_expiry)
+
+
+def stream_verifier(settings: ProxyToken, path: str) -> Verifier:
+    """The same for the tokens of proxies or zones, whose section is at `path`."""
+    return verifier(settings.validator, f"{path}.validator", settings.close_streams_on_expiry)
 
 
 def _pem(key: PublicKey, where: str) -> bytes:

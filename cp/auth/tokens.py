@@ -146,27 +146,41 @@ def public_pem(pem: bytes) -> str:
 
 def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, valid_s: float) -> str:
     """Sign a token with the newest key. Raises NoSigningKey."""
+    issued_s = revoked(reader, keys).issue_time(name_in(claims), now_s)
+    return signed_with_newest(reader, keys, _completed({**claims, "iat": issued_s}, now_s, valid_s))
+
+
+def signed_with_newest(reader: Reader, keys: Keys, claims: dict[str, Any]) -> str:
+    """A token with exactly these claims. Raises NoSigningKey."""
     found = max(keys.serials(reader), default=None)
     if found is None:
         where = f" in mesh {keys.mesh!r}" if keys.mesh else ""
         raise NoSigningKey(f"there is no signing key {keys.prefix}-N{where}")
     serial, pem = found
-    issued_s = revoked(reader, keys).issue_time(name_in(claims), now_s)
     try:
-        return sign(pem, str(serial), {**claims, "iat": issued_s}, now_s, valid_s)
+        return _signed(pem, str(serial), claims)
     except ValueError as error:
         raise NoSigningKey(f"the signing key {keys.prefix}-{serial} is not usable: {error}") from error
 
 
 def sign(pem: bytes, kid: str, claims: Mapping[str, Any], now_s: int, valid_s: float) -> str:
     """Sign a token with a private key in PEM format, which verifiers know as `kid`. Raises ValueError."""
+    return _signed(pem, kid, _completed(claims, now_s, valid_s))
+
+
+def _signed(pem: bytes, kid: str, claims: dict[str, Any]) -> str:
+    return jwt.encode(claims, _private(pem), algorithm=ALGORITHM, headers={"kid": kid})
+
+
+def _completed(claims: Mapping[str, Any], now_s: int, valid_s: float) -> dict[str, Any]:
+    """The claims with an id and times."""
     times = {
         "iat": claims.get("iat", now_s),
         "nbf": now_s - SKEW_S,
         "exp": int(now_s + valid_s),
         "jti": str(uuid.uuid4()),
     }
-    return jwt.encode({**claims, **times}, _private(pem), algorithm=ALGORITHM, headers={"kid": kid})
+    return {**claims, **times}
 
 
 def dataplane_claims(
@@ -206,6 +220,11 @@ def unverified_claims(token: str) -> dict[str, Any]:
         return {}
 
 
+def key_id(token: str) -> str:
+    """The id of the key that a token claims to be signed with. Raises jwt.PyJWTError."""
+    return str(jwt.get_unverified_header(token).get("kid", "0"))
+
+
 def verify(
     reader: Reader,
     keys: Keys,
@@ -214,16 +233,18 @@ def verify(
     public_keys: Mapping[str, bytes] | None = None,
     *,
     use_secrets: bool = True,
+    ignore_expiry: bool = False,
 ) -> dict[str, Any]:
     """The claims of a token, if one of the keys signed it and it is not revoked. Raises InvalidToken.
 
     public_keys: further keys by their `kid`, for tokens that were issued elsewhere.
     use_secrets: whether the keys in the log are used as well.
+    ignore_expiry: for a stream that was admitted while its token was valid.
     """
     if len(token) > TOKEN_CHARS_MAX:
         raise InvalidToken(f"the token is longer than {TOKEN_CHARS_MAX} characters")
     try:
-        kid = str(jwt.get_unverified_header(token).get("kid", "0"))
+        kid = key_id(token)
         configured = dict(public_keys or {}).get(kid)
         pems = [configured] if configured is not None else []
         if configured is None and use_secrets:
@@ -237,7 +258,8 @@ def verify(
         raise InvalidToken(f"the token is not valid: {error}") from error
     if foreign := claims.keys() & (_OF_USERS | _OF_ZONES | _OF_DATAPLANES) - keys.claims:
         raise InvalidToken(f"the token is of another type: it has the claims {', '.join(sorted(foreign))}")
-    _check_times(claims, now_s)
+    if not ignore_expiry:
+        _check_times(claims, now_s)
     if revoked(reader, keys).covers(claims):
         raise InvalidToken("the token is revoked")
     return dict(claims)

@@ -13,6 +13,7 @@ from cp.dp_server.balance import Balancer
 from cp.dp_server.bootstrap import Bootstrap, Settings
 from cp.dp_server.listener import DpServer
 from cp.dp_server.stream_authorization import TokenAdmission
+from cp.dp_server.token_renewal import TokenRenewal
 from cp.dp_server.token_watch import ProxyTokens
 from cp.dp_server.xds_metrics import XdsMetrics
 from cp.metrics import Metrics
@@ -50,6 +51,7 @@ class Proxies:
         self._config = config
         self._live = live
         self._admission = TokenAdmission(live, config)
+        self._renewal = TokenRenewal(live, config)
         self._tokens = ProxyTokens(TokenWatch(live), self._admission.check)
         self._registrar = Registrar(
             config,
@@ -135,6 +137,7 @@ class Proxies:
         )
         app = web.Application()
         app.add_routes(Bootstrap(settings, self._find, self._admission).routes())
+        app.add_routes(self._renewal.routes())
         self._server = DpServer(
             self._ads,
             app,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 from cp.auth.proxy_claims import (
     check_dataplane,
@@ -17,15 +18,15 @@ from cp.auth.proxy_claims import (
     check_zone_label,
     check_zone_proxy,
 )
-from cp.auth.token_keys import verifier
-from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, token_in, unverified_claims
+from cp.auth.token_keys import Verifier, stream_verifier
+from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
 from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
 from cp.settings.schema import Config
 from cp.view.live import LiveView
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.resource import Resource
-from xds.config_source import NodeInfo, StreamRefused
+from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 
 
 class TokenAdmission:
@@ -40,12 +41,8 @@ class TokenAdmission:
         self._zone = config.multizone.zone.name
         self._dataplanes = authn.dp_proxy.type != "none"
         self._zone_proxies = authn.zone_proxy.type != "none"
-        self._of_dataplanes = verifier(
-            authn.dp_proxy.dp_token.validator, "dpServer.authn.dpProxy.dpToken.validator"
-        )
-        self._of_zones = verifier(
-            authn.zone_proxy.zone_token.validator, "dpServer.authn.zoneProxy.zoneToken.validator"
-        )
+        self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
+        self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
         self._clock = clock
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
@@ -54,13 +51,12 @@ class TokenAdmission:
     def check(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """Raises StreamRefused. For a proxy without a stored or sent Dataplane, only mesh and name are checked."""
         proxy = proxy_of(node)
-        token = token_in(headers)
         try:
             if proxy.kind == "Dataplane":
                 if self._dataplanes:
-                    self._check_dataplane(proxy, token)
+                    self._check_dataplane(proxy, headers)
             elif self._zone_proxies:
-                self._check_zone_proxy(proxy, token)
+                self._check_zone_proxy(proxy, headers)
         except InvalidToken as error:
             raise StreamRefused("UNAUTHENTICATED", f"authentication failed: {error}") from error
 
@@ -77,21 +73,23 @@ class TokenAdmission:
             return False
         return True
 
-    def _check_dataplane(self, proxy: NodeIdentity, token: str) -> None:
-        claims = self._of_dataplanes.verify(
-            self._live.view, of_dataplanes(proxy.mesh), _given(token), self._clock()
-        )
+    def _check_dataplane(self, proxy: NodeIdentity, headers: Mapping[str, str]) -> None:
+        claims = self._verified(self._of_dataplanes, of_dataplanes(proxy.mesh), headers)
         check_names(claims, proxy.mesh, proxy.name)
         for dataplane in self._as_brought_and_stored(proxy):
             check_dataplane(claims, dataplane)
             check_zone_label(self._zone, dataplane)
             check_workload(claims, dataplane, self._live.view)
 
-    def _check_zone_proxy(self, proxy: NodeIdentity, token: str) -> None:
-        claims = self._of_zones.verify(self._live.view, ZONE, _given(token), self._clock())
+    def _check_zone_proxy(self, proxy: NodeIdentity, headers: Mapping[str, str]) -> None:
+        claims = self._verified(self._of_zones, ZONE, headers)
         check_scope(claims, proxy.kind, self._zone)
         for zone_proxy in self._as_brought_and_stored(proxy):
             check_zone_proxy(self._zone, zone_proxy)
+
+    def _verified(self, tokens: Verifier, keys: Keys, headers: Mapping[str, str]) -> dict[str, Any]:
+        is_open = isinstance(headers, AdmittedHeaders)
+        return tokens.verify(self._live.view, keys, _given(token_in(headers)), self._clock(), is_open=is_open)
 
     def _as_brought_and_stored(self, proxy: NodeIdentity) -> Iterable[Resource]:
         stored = self._live.view.get(*proxy.key)

@@ -1,4 +1,4 @@
-"""Ends the streams of proxies whose token is no longer valid.
+"""Ends the streams of proxies whose token is revoked or has lost its key; with `closeStreamsOnExpiry`, also expired.
 
 The stream ends with the status that a new one would get, and the proxy is sent nothing more, in particular no new
 certificate. cp/auth/token_watch.py decides when a token is checked again.
@@ -13,7 +13,7 @@ from functools import partial
 from cp.auth.token_watch import TokenWatch, WatchedToken
 from cp.auth.tokens import ZONE, Keys, of_dataplanes, token_in
 from cp.proxy_lifecycle.node_identity import key_of
-from xds.config_source import EndStream, NodeInfo, StreamRefused
+from xds.config_source import AdmittedHeaders, EndStream, NodeInfo, StreamRefused
 from xds.protocol.effects import Effect
 from xds.server.stream import Stream
 
@@ -54,7 +54,7 @@ class ProxyTokens:
 
     def _verify(self, node: NodeInfo, headers: Mapping[str, str], end: EndStream) -> None:
         try:
-            self._check(node, headers)
+            self._check(node, AdmittedHeaders(headers))
         except StreamRefused as refused:
             end(refused.code, refused.detail)
 

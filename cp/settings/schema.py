@@ -308,9 +308,11 @@ class Access(Section, frozen=True):
 
 
 class ProxyToken(Section, frozen=True):
-    """enable_issuer: whether the API issues such tokens."""
+    """enable_issuer: whether the control plane issues and renews such tokens.
+    close_streams_on_expiry: end an open stream when the token expires with which it was opened."""
 
     enable_issuer: bool = True
+    close_streams_on_expiry: bool = False
     validator: Validator = Validator()
 
 

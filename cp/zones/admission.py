@@ -17,13 +17,14 @@ import re
 import time
 from collections.abc import Callable, Mapping
 
-from cp.auth.token_keys import verifier
+from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, token_in
 from cp.proxy_lifecycle.registration import wall_time
 from cp.settings.schema import Config
 from cp.view.live import LiveView
 from kds.link_status import WITHOUT_TOKEN
 from kds.port import CallRefused
+from xds.config_source import AdmittedHeaders
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +42,7 @@ class ZoneAdmission:
     def __init__(self, config: Config, live: LiveView, clock: Callable[[], float] = time.time) -> None:
         auth = config.multizone.global_.kds.auth
         self._is_required = auth.type != "none"
-        self._tokens = verifier(auth.zone_token.validator, "multizone.global.kds.auth.zoneToken.validator")
+        self._tokens = stream_verifier(auth.zone_token, "multizone.global.kds.auth.zoneToken")
         self._live = live
         self._clock = clock
 
@@ -64,12 +65,12 @@ class ZoneAdmission:
                 "Zone CP did not provide a zone token. Generate one on Global for the scope cp and set it in "
                 f"multizone.zone.kds.auth; for a zone of Kuma 2.14, run `raftmesh zone allow {zone} --without-token`",
             )
-        self._check(zone, token)
+        self._check(zone, token, isinstance(headers, AdmittedHeaders))
         return True
 
-    def _check(self, zone: str, token: str) -> None:
+    def _check(self, zone: str, token: str, is_open: bool) -> None:
         try:
-            claims = self._tokens.verify(self._live.view, ZONE, token, self._clock())
+            claims = self._tokens.verify(self._live.view, ZONE, token, self._clock(), is_open=is_open)
         except InvalidToken as error:
             raise CallRefused("UNAUTHENTICATED", f"invalid zone token: {error}") from error
         if claims.get("Zone") != zone:

@@ -46,6 +46,7 @@ from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.view import View
 from raftstore.port import Store
 from raftstore.types import Exists, Key
+from xds.config_source import AdmittedHeaders
 
 log = logging.getLogger(__name__)
 
@@ -138,7 +139,7 @@ class GlobalSide:
     def readmit(self, call: ZoneCall, connection: ZoneConnection) -> None:
         """End the connection if this call would no longer be admitted."""
         try:
-            self.admit(call.zone, call.headers)
+            self.admit(call.zone, AdmittedHeaders(call.headers))
         except CallRefused as refused:
             connection.end(refused.code, refused.detail)
 

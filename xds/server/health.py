@@ -14,6 +14,7 @@ from typing import Any, Protocol
 
 from xds.config_source import (
     Admission,
+    AdmittedHeaders,
     AlwaysFresh,
     Freshness,
     NodeInfo,
@@ -140,12 +141,13 @@ class HealthStreams:
             node = await self._node(requests)
             await self._freshness.confirm()  # first: a stale view may lack the key of the token
             await self._admission.admit(node, headers)
+            admitted = AdmittedHeaders(headers)
             self._quota.admit(stream, node.id)
             handle = self._source.connect(node, stream.wake)
             try:
                 with self._watch_token(node, headers, stream.end):
                     await self._converse(
-                        stream, handle, requests, send, lambda: self._admission.admit(node, headers)
+                        stream, handle, requests, send, lambda: self._admission.admit(node, admitted)
                     )
             finally:
                 handle.close()

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
-from xds.config_source import Admission, NodeInfo, StreamRefused, WatchToken
+from xds.config_source import Admission, AdmittedHeaders, NodeInfo, StreamRefused, WatchToken
 from xds.limits import LOAD_REPORT_BYTES_MAX, LOAD_REPORT_PAUSE_S, LOAD_UNWANTED_INTERVAL_S
 from xds.proto import duration, msg, parse, serialize
 from xds.server.grpc_call import Call
@@ -137,7 +137,7 @@ class LoadStreams:
         if data is None:
             return False
         if stream.handle is not None and stream.handle.has_changed():
-            await self._admission.admit(node, stream.call.headers)
+            await self._admission.admit(node, AdmittedHeaders(stream.call.headers))
         _deliver(stream, _decoded(without_node(data)))
         return True
 

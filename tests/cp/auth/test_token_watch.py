@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from cp.auth import tokens
 from cp.auth.revocations import name_in
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import issue, unverified_claims
@@ -58,3 +59,22 @@ async def test_a_revocation_ends_open_streams(
             assert outcome == "OK" if client == "user" else "the token is revoked" in outcome, (path, outcome)
             assert "the token is revoked" in await endpoints.outcome(REQUESTS[client], token)
     assert len(api.worker.context.tokens) == 0
+
+
+@pytest.mark.parametrize("client", ["sidecar", "ingress", "zone"])
+async def test_streams_of_proxies_and_zones_outlive_their_token_until_it_is_revoked(
+    make_api: ApiFactory, tmp_path: Path, client: str, admitted: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(health, "HEALTH_ADMISSION_S", 0.01)
+    endpoints = await started(make_api, tmp_path, client)
+    api, (keys, claims) = endpoints.api, CLIENTS[client]
+    for path in STREAMS[client]:
+        token = issue(api.worker.live.view, keys, claims, int(time.time()), 600)
+        stream = asyncio.ensure_future(endpoints.outcome(path, token))
+        await until(lambda: token in admitted or stream.done())  # noqa: B023
+        with monkeypatch.context() as later:
+            later.setattr(tokens, "SKEW_S", -3600)
+            assert "the token has expired" in await endpoints.outcome(REQUESTS[client], token)
+            asked = {"type": TYPES[client], "mesh": keys.mesh, "id": unverified_claims(token)["jti"]}
+            assert (await api.call("POST", "/tokens/revocations", asked)).status == 200
+            assert "the token is revoked" in await asyncio.wait_for(stream, 30), path

@@ -1,4 +1,4 @@
-"""Streams end when their token does, is revoked, or loses its key; in virtual time, with real views and tokens."""
+"""Streams end when their token is revoked or loses its key; in virtual time, with real views and tokens."""
 
 from __future__ import annotations
 
@@ -31,6 +31,7 @@ from xds.server.stream import Stream
 NOW = 1_700_000_000
 KEYS = of_dataplanes("default")
 PEM = new_key()
+CLOSING = {"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_CLOSE_STREAMS_ON_EXPIRY": "true"}
 
 
 class World:
@@ -148,9 +149,26 @@ def test_a_zone_ends_the_streams_of_a_key_that_global_has_removed() -> None:
     run(work())
 
 
-def test_the_stream_ends_with_its_token() -> None:
+@pytest.mark.parametrize("reason", ["revoked", "no signing key"])
+def test_a_stream_outlives_its_token_but_not_a_revocation(reason: str) -> None:
     async def work() -> None:
-        world = World()
+        world, given = World(), token(600)
+        wire = await world.connect(given)
+        await asyncio.sleep(6000)
+        world.revoke(token())
+        world.put(key_document(KEYS, PEM, 2))  # all tokens are checked again
+        world.source.put(cluster("b"))
+        await settle()
+        assert wire.ends == [] and ended(await world.connect(given), "expired")
+        world.revoke(given) if reason == "revoked" else world.put(key_document(KEYS, PEM), present=False)
+        assert ended(wire, reason)
+
+    run(work())
+
+
+def test_the_stream_ends_with_its_token_if_the_settings_say_so() -> None:
+    async def work() -> None:
+        world = World(**CLOSING)
         short, long = await world.connect(token(600)), await world.connect(token(6000))
         await asyncio.sleep(600 + SKEW_S - 1)
         assert short.ends == []
@@ -173,7 +191,7 @@ def test_streams_that_ended_are_forgotten_long_before_their_tokens_end() -> None
 
 def test_the_end_of_a_token_is_seen_after_the_machine_slept() -> None:
     async def work() -> None:
-        world = World()
+        world = World(**CLOSING)
         wire = await world.connect(token(6000))
         world.ahead += 7000
         await asyncio.sleep(CLOCK_CHECK_S + 1)
@@ -209,7 +227,7 @@ def test_without_authentication_tokens_end_nothing() -> None:
 @pytest.mark.parametrize("event", ["revoke", "change", "close"])
 def test_the_end_of_a_token_meets_everything_else(event: str, offset: float) -> None:
     async def work() -> None:
-        world, given = World(), token(60)
+        world, given = World(**CLOSING), token(60)
         wire = await world.connect(given)
         happen: dict[str, Callable[[], object]] = {
             "revoke": lambda: world.revoke(given),

@@ -1,0 +1,83 @@
+"""Renews the tokens of proxies and zones (ADR 59). Pure functions of a view and a time.
+
+A renewed token has the claims and the lifetime of its predecessor, and also its id (`jti`) and time of issue (`iat`).
+So whatever revokes one of them, by id or by name, revokes all: at every replica and zone, and without any record of
+renewals. It is signed with the newest key, and has the time of its renewal in the claim `Renewed`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from cp.auth.token_keys import Verifier
+from cp.auth.tokens import SKEW_S, USER, Keys, NoSigningKey, key_id, signed_with_newest
+from mesh.reader import Reader
+
+RENEWED = "Renewed"
+# Kuma's tokens are valid this long before they were issued.
+_KUMA_SKEW_S = 300
+
+
+class NotRenewable(Exception):
+    """The token is valid, but this control plane cannot renew it; the message gives the reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class Renewal:
+    """The token to use from now on. due_s: when to renew it. expires_s: when it expires. Both in Unix seconds."""
+
+    token: str
+    due_s: float
+    expires_s: float
+
+
+def renew(
+    reader: Reader, keys: Keys, token: str, now_s: float, verifier: Verifier, *, is_issuer: bool
+) -> Renewal:
+    """A new token if half of this one's lifetime has passed, otherwise the same one.
+
+    is_issuer: the setting `enableIssuer` for such tokens. Raises InvalidToken, also for an expired or revoked token,
+    and NotRenewable.
+    """
+    claims = verifier.verify(reader, keys, token, now_s)
+    if reason := obstacle(reader, keys, token, claims, verifier, is_issuer=is_issuer):
+        raise NotRenewable(reason)
+    life_s = lifetime_s(claims)
+    if now_s >= claims["exp"] - life_s / 2:
+        start_s = int(now_s)
+        claims |= {RENEWED: start_s, "nbf": start_s - SKEW_S, "exp": start_s + life_s}
+        try:
+            token = signed_with_newest(reader, keys, claims)
+        except NoSigningKey as error:
+            raise NotRenewable(str(error)) from error
+    return Renewal(token, claims["exp"] - life_s / 2, claims["exp"])
+
+
+def obstacle(
+    reader: Reader, keys: Keys, token: str, claims: Mapping[str, Any], verifier: Verifier, *, is_issuer: bool
+) -> str:
+    """Why this control plane cannot renew a verified token; "" if it can."""
+    if keys == USER:
+        return "tokens of users are not renewed"
+    if not is_issuer:
+        return "this control plane does not issue such tokens (enableIssuer is false)"
+    if key_id(token) in verifier.public_keys(keys):
+        return "the token was signed offline, with a key that the control plane does not have"
+    if not claims.get("jti") or not isinstance(claims.get("iat"), int | float):
+        return "the token lacks the claim jti or iat, without which it could not be revoked"
+    if not keys.exist(reader):
+        return f"this control plane has no signing key {keys.prefix}-N"
+    return ""
+
+
+def lifetime_s(claims: Mapping[str, Any]) -> int:
+    """For how long a verified token with `iat` was issued; at least 1 s."""
+    start_s = claims.get(RENEWED)
+    if not isinstance(start_s, int):
+        # After a revocation by name, `iat` is some seconds ahead (Revocations.issue_time).
+        start_s, valid_from_s = claims["iat"], claims.get("nbf", 0)
+        if start_s - valid_from_s < _KUMA_SKEW_S:
+            start_s = min(start_s, valid_from_s + SKEW_S)
+    return max(int(claims["exp"] - start_s), 1)
