@@ -31,6 +31,7 @@ from tests.conformance.cases import legacy_kind, read_documents
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score, differences
 from tests.conformance.seam import Seam, running
+from tests.conformance.xds_differences import stricter
 from tests.conformance.xds_normal import normal_diff, normal_xds
 from tests.conformance.xds_worlds import ZONE, World, features, worlds
 from xds.types import CLUSTER, LISTENER, SECRET
@@ -173,7 +174,7 @@ async def run_case(seam: Seam, world: World, case: Case, score: Score) -> None:
             paths.append(path_of(document))
         for proxy, golden in case.goldens.items():
             with score.case(f"{case.name}.{proxy}"):
-                wanted = json.loads(golden.read_text())
+                wanted = stricter(json.loads(golden.read_text()))
                 score.judge(f"{case.name}.{proxy}", await settled_faults(seam, world.mesh, proxy, wanted))
     finally:
         for path in reversed(paths):

@@ -62,6 +62,9 @@ async def test_without_the_control_planes_certificate_only_readiness_is_told(mes
         assert (response.status, await response.text()) == (200, "LIVE\n")
     async with mesh.session.get(plain + "/config_dump") as response:
         assert response.status == 404
+    for method, path in (("POST", "/ready"), ("GET", "/ready-or-not")):
+        async with mesh.session.request(method, plain + path) as response:
+            assert (response.status, await response.text()) == (404, ""), "Envoy forwards it"
     stranger = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     stranger.check_hostname, stranger.verify_mode = False, ssl.CERT_NONE
     with pytest.raises((aiohttp.ClientError, asyncio.TimeoutError)):

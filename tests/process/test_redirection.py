@@ -20,6 +20,7 @@ from cp.up.client import Api
 from cp.up.processes import Process, python
 from cp.up.scenario import until
 from dp.dns.message import NO_SUCH_NAME, A, question_of, record, response, wire
+from mesh.naming import NO_DESTINATION_INBOUND
 from tests.packet_filters import needs_redirection
 from tests.process.hosts import OTHER_UID, PROXY_UID, SWITCH, SWITCH_V6, Host, Supervisor, fetched, network
 
@@ -188,6 +189,37 @@ async def test_an_application_needs_no_change(site: Site) -> None:
     assert (await asyncio.to_thread(fetched, f"http://{server.address}:8080/"))[0] == 200
     for host in (OUTSIDE, SWITCH, f"[{SWITCH_V6}]"):
         assert await get(f"http://{host}:{PORT}/") == (200, "outside"), host
+
+
+async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_application(site: Site) -> None:
+    """By the configuration that the real Envoy has, and an ordinary request for a port that is not declared."""
+    server = site.server
+    async with Api() as api:
+        dump = await api.get(CONTROL_PLANE, f"/meshes/default/dataplanes/{server.name}/xds")
+    listeners = [
+        each["active_state"]["listener"]
+        for config in dump["configs"]
+        for each in config.get("dynamic_listeners", ())
+        if "passthrough" in each["name"] and "inbound" in each["name"]
+    ]
+    targets = [
+        chain["filters"][0]["typed_config"]["cluster"]
+        for each in listeners
+        for chain in each["filter_chains"]
+    ]
+    assert targets == [NO_DESTINATION_INBOUND] * 2
+    command = python("cp.up.service", "--name", "other", "--host", "0.0.0.0", "--port", "8081")
+    other = Process("other", server.command(*command), site.directory / "other.log")
+    await other.start()
+    try:
+
+        async def listens() -> bool:
+            return (await asyncio.to_thread(server.get, "http://127.0.0.1:8081/"))[0] == 200
+
+        await until("the other application listens", listens)
+        assert (await asyncio.to_thread(fetched, f"http://{server.address}:8081/"))[0] == 0
+    finally:
+        await other.stop()
 
 
 async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> None:

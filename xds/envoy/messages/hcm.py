@@ -65,6 +65,18 @@ def http_manager(stat_prefix: str, route_config: Draft, *, grpc: bool = False) -
     )
 
 
+def system_manager(stat_prefix: str, route_config: Draft) -> Draft:
+    """An HTTP connection manager for the proxy's own endpoints, which normalises paths before it routes them."""
+    manager = http_manager(stat_prefix, route_config)
+    manager["typed_config"]["normalize_path"] = wrapped(True)
+    return manager
+
+
+def exact_get(path: str) -> Draft:
+    """The match of a route for clients without a certificate: GET requests for one path."""
+    return {"path": path, "headers": [{"name": ":method", "string_match": {"exact": "GET"}}]}
+
+
 def route_config(name: str, virtual_host: str, routes: list[Draft]) -> Draft:
     """A route configuration for all hosts. Clusters are not validated, because they may arrive later."""
     host = {"name": virtual_host, "domains": ["*"], "routes": routes}

@@ -47,8 +47,8 @@ class Match(NamedTuple):
 class Passthrough:
     """What a passthrough listener depends on.
 
-    ports: for inbound traffic only: the ports that it may reach; None for all. matches: for outbound traffic only:
-    the allowed destinations; if empty, all or no traffic is allowed.
+    ports: for inbound traffic only: the ports that it may reach; None for all. closed: ports that it never reaches.
+    matches: for outbound traffic only: the allowed destinations; if empty, all or no traffic is allowed.
     """
 
     direction: str
@@ -57,6 +57,7 @@ class Passthrough:
     unified: bool
     reuse_port: bool
     ports: tuple[int, ...] | None = None
+    closed: tuple[int, ...] = ()
     matches: tuple[Match, ...] = ()
     configs: KindConfigs = ()
     source: TelemetrySource | None = None

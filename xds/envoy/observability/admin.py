@@ -28,8 +28,8 @@ class Admin:
 
 @derivation
 def admin_listener(ctx: Context, admin: Admin) -> Encoded:
-    """The admin listener: plain HTTP reaches `/ready`, mutual TLS with the control plane's certificate reaches all
-    paths.
+    """The admin listener: plain HTTP reaches only `GET /ready`; mutual TLS with the control plane's certificate reaches
+    all paths.
 
     Without certificates there is no TLS filter chain, because Envoy would refuse the listener.
     """
@@ -37,7 +37,7 @@ def admin_listener(ctx: Context, admin: Admin) -> Encoded:
     readiness = naming.readiness_name(unified=admin.unified)
     draft = hcm.listener(name, admin.address, admin.admin_port, "INBOUND")
     draft["enable_reuse_port"] = wrapped(admin.reuse_port)
-    ready = _route("/ready", readiness if admin.readiness else name)
+    ready = _route("/ready", readiness if admin.readiness else name) | {"match": hcm.exact_get("/ready")}
     draft["filter_chains"] = [{"filters": [_manager(name, [ready])]}]
     if admin.tls is not None:
         secured = {
@@ -55,7 +55,7 @@ def _route(prefix: str, target: str) -> Draft:
 
 
 def _manager(name: str, routes: list[Draft]) -> Draft:
-    manager = hcm.http_manager(name, hcm.route_config("", name, routes))
+    manager = hcm.system_manager(name, hcm.route_config("", name, routes))
     manager["typed_config"]["internal_address_config"] = hcm.networks(hcm.LOOPBACK)
     return manager
 

@@ -60,6 +60,8 @@ def mesh_metric_items(
     scrape = scrape_of(ctx, facts.mesh, facts.name)
     if scrape is None or any(found.port == scrape.port for found in facts.inbounds):
         return
+    if scrape.mode == "providedTLS" and not all(client.metrics_certificate):
+        return  # never plain text in place of TLS
     query = f"?{scrape.query}" if scrape.query else ""
     listener = MetricListener(
         LISTENER_NAME,

@@ -34,8 +34,8 @@ class MetricListener:
     """A listener for metrics: a socket that forwards to a collector, or a port that Prometheus scrapes.
 
     cluster: its target, "" for the cluster with its own name. rewrite: the path there, "" for the same. match: the
-    prefix of the served paths. certificate: the files of the server certificate. security: set if only proxies of the
-    mesh, and clients on the same host, may connect."""
+    served path; with grpc, a prefix. certificate: the files of the server certificate. security: set if only proxies
+    of the mesh, and clients on the same host, may connect."""
 
     name: str
     address: str
@@ -54,8 +54,9 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
     action: Draft = {"cluster": metrics.cluster or metrics.name}
     if metrics.rewrite:
         action["prefix_rewrite"] = metrics.rewrite
-    route: Draft = {"match": {"prefix": metrics.match}, "route": action}
-    manager = hcm.http_manager(metrics.name, hcm.route_config("", metrics.name, [route]))
+    match = {"prefix": metrics.match} if metrics.grpc else hcm.exact_get(metrics.match)
+    routes = hcm.route_config("", metrics.name, [{"match": match, "route": action}])
+    manager = (hcm.http_manager if metrics.grpc else hcm.system_manager)(metrics.name, routes)
     manager["typed_config"]["internal_address_config"] = hcm.networks(hcm.LOOPBACK)
     if metrics.grpc:
         stats = named(hcm.GRPC_STATS_FILTER, hcm.GRPC_STATS, {"emit_filter_state": True})
@@ -119,6 +120,8 @@ def _scraped(
     name = f"{start}{backend.client_id or DEFAULT_BACKEND}"
     source = name if client.unified else SOURCE
     mode = backend.tls.mode if backend.tls is not None else "Disabled"
+    if mode == "ProvidedTLS" and not all(client.metrics_certificate):
+        return  # never plain text in place of TLS
     listener = MetricListener(
         name,
         facts.address,

@@ -20,8 +20,6 @@ from xds.types import LISTENER, Encoded
 NAME = "probe:listener"
 ROUTES_NAME = "probe:route_configuration"
 HOST_NAME = "probe"
-# Callers need no certificate here, so they may only read.
-_GET: Draft = {"name": ":method", "string_match": {"exact": "GET"}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +50,7 @@ def probe_listener(ctx: Context, value: Probing) -> Encoded:
     if value.transparent:
         draft["bind_to_port"] = wrapped(False)
     routes = hcm.route_config(ROUTES_NAME, HOST_NAME, list(_routes(value)))
-    draft["filter_chains"] = [{"filters": [hcm.http_manager(NAME, routes)]}]
+    draft["filter_chains"] = [{"filters": [hcm.system_manager(NAME, routes)]}]
     return encode(LISTENER, NAME, serialized(hcm.LISTENER, draft))
 
 
@@ -60,7 +58,7 @@ def _routes(value: Probing) -> Iterator[Draft]:
     clusters = dict(value.clusters)
     for path, port, target in value.probes.endpoints:
         here, there = urlsplit(path).path or "/", urlsplit(target).path or "/"
-        route: Draft = {"match": {"path": here, "headers": [_GET]}}
+        route: Draft = {"match": hcm.exact_get(here)}
         if port in clusters:
             route["route"] = {"cluster": clusters[port], "regex_rewrite": _whole(there)}
         else:

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from mesh.policy.values import PolicyConfig, elements
+from mesh.policy.values import PolicyConfig, elements, target_of
 from xds.engine import Context, derivation
 from xds.envoy.inputs import policy_config
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.policy_config import KindConfigs, only
-from xds.envoy.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind
+from xds.envoy.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind, selector_of
 from xds.envoy.observability import telemetry
 from xds.envoy.policies import PASSTHROUGH_KINDS, accesslog, healthcheck, loadbalancing, meshtls
 
@@ -32,11 +32,13 @@ class OfOutbounds(NamedTuple):
 
 class ProxyPolicies(NamedTuple):
     """proxy: configs for the proxy as a whole. passthrough: for traffic that leaves the mesh. tls: MeshTLS of each
-    endpoint. log_clusters: (endpoint of a collector of log records, name of its cluster)."""
+    endpoint. proxy_tls: of the policies that are not for certain ports. log_clusters: (endpoint of a collector of log
+    records, name of its cluster)."""
 
     proxy: KindConfigs
     passthrough: KindConfigs
     tls: tuple[KindConfigs, ...]
+    proxy_tls: KindConfigs
     log_clusters: Pairs
     outbounds: OfOutbounds
 
@@ -56,6 +58,7 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
         tls=tuple(
             policy_config.inbound_configs(ctx, mesh, _of(ctx, each, meshtls.KIND)) for each in sets.endpoints
         ),
+        proxy_tls=_proxy_tls(ctx, sets),
         log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
         outbounds=_of_outbounds(ctx, sets.outbound),
     )
@@ -63,6 +66,19 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
 
 def _of(ctx: Context, policies: PolicySet, *kinds: str) -> list[tuple[str, policy_config.Names]]:
     return [(kind, names) for kind in sorted(kinds) if (names := members_of_kind(ctx, policies, kind))]
+
+
+def _proxy_tls(ctx: Context, sets: ProxySets) -> KindConfigs:
+    """The merged MeshTLS policies that select all endpoints of a proxy, and name no section."""
+    mesh, kind = sets.proxy.mesh, meshtls.KIND
+    first, *others = [members_of_kind(ctx, each, kind) for each in sets.endpoints] or [()]
+    names = tuple(
+        name
+        for name in first
+        if all(name in each for each in others)
+        if (policy := selector_of(ctx, kind, mesh, name)) and not target_of(policy).get("sectionName")
+    )
+    return policy_config.inbound_configs(ctx, mesh, [(kind, names)] if names else [])
 
 
 def _logging(ctx: Context, sets: ProxySets) -> Iterator[KindConfigs]:

@@ -97,7 +97,9 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     inbounds = tuple(_inbounds(facts, client, security, policies.of_listeners, source))
     items = [
         *_probes(facts, client, inbounds),
-        *_transparent(facts, settings, client, policies, source, _permissive(facts, security, policies)),
+        *_transparent(
+            facts, settings, client, policies, source, _plain_ports(facts, client, security, policies)
+        ),
         *admin_items(ctx, facts.address, facts.admin_port, client),
         *_telemetry(ctx, facts, settings, client, security, policies.proxy, policies.log_clusters),
         *identity_items(mesh, client, security, spiffe),
@@ -184,13 +186,11 @@ def _transparent(
     client: Client,
     policies: ProxyPolicies,
     source: TelemetrySource,
-    permissive: bool,
+    plain: _PlainPorts,
 ) -> Iterator[Item]:
     proxying = facts.transparent
     if proxying is None:
         return
-    strict = client.strict_inbound_ports and not permissive
-    ports = tuple(sorted({found.port for found in facts.inbounds})) if strict else None
     allowed = passthrough.allowed_of(policies.proxy, settings.passthrough)
     of_mesh = policies.passthrough
     for ip_version in (4, 6) if proxying.ipv6 else (4,):
@@ -207,21 +207,43 @@ def _transparent(
         yield from _passthrough(value, reachable=allowed.everything)
         if proxying.inbound_port:
             value = Passthrough(
-                "inbound", ip_version, proxying.inbound_port, client.unified, client.reuse_port, ports
+                "inbound", ip_version, proxying.inbound_port, client.unified, client.reuse_port, *plain
             )
             yield from _passthrough(value)
     for name, http2 in allowed.clusters():
         yield Item(CLUSTER, name, transparent_proxy.matched_cluster.query(name, http2))
-    if client.strict_inbound_ports and proxying.inbound_port:
+    if (client.strict_inbound_ports or plain.closed) and proxying.inbound_port:
         name = naming.NO_DESTINATION_INBOUND
         yield Item(CLUSTER, name, transparent_proxy.no_destination_cluster.query())
 
 
-def _permissive(facts: DataplaneFacts, security: tls.Security | None, policies: ProxyPolicies) -> bool:
-    """Whether an inbound accepts unencrypted traffic."""
+class _PlainPorts(NamedTuple):
+    """The fields `ports` and `closed` of an inbound Passthrough."""
+
+    ports: tuple[int, ...] | None
+    closed: tuple[int, ...] = ()
+
+
+def _plain_ports(
+    facts: DataplaneFacts, client: Client, security: tls.Security | None, policies: ProxyPolicies
+) -> _PlainPorts:
+    """Where inbound traffic may go that no inbound's listener has accepted, and so nobody has authenticated.
+
+    Never to the port of a strict inbound or of its application. To undeclared ports only if the proxy as a whole is
+    permissive, or its runner was configured to leave them open.
+    """
     if security is None or security.accepts_plain:
-        return True
-    return any(meshtls.permissive(each, security.permissive) for each in policies.tls[: len(facts.inbounds)])
+        return _PlainPorts(None)
+    modes = zip(facts.inbounds, policies.tls, strict=False)
+    strict = [found for found, configs in modes if not meshtls.permissive(configs, security.permissive)]
+    declared = {found.port for found in facts.inbounds}
+    closed = {port for found in strict for port in (found.port, found.service_port)}
+    is_permissive = len(strict) < len(facts.inbounds) and meshtls.permissive(
+        policies.proxy_tls, security.permissive
+    )
+    if not client.strict_inbound_ports or is_permissive:
+        return _PlainPorts(None, tuple(sorted(closed)))
+    return _PlainPorts(tuple(sorted(declared - closed)), tuple(sorted(declared & closed)))
 
 
 def _passthrough(value: Passthrough, *, reachable: bool = True) -> Iterator[Item]:

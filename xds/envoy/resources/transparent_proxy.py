@@ -34,19 +34,17 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
 
 
 def _chains(passthrough: Passthrough) -> list[Draft]:
-    name = passthrough.name
+    """None of them authenticates a client. Envoy closes a connection that matches no chain."""
+
+    def chain(target: str, port: int = 0) -> Draft:
+        match = {"filter_chain_match": {"destination_port": wrapped(port)}} if port else {}
+        return match | {"filters": [hcm.tcp_proxy(target, target)]}
+
+    name, nowhere = passthrough.name, naming.NO_DESTINATION_INBOUND
+    closed = [chain(nowhere, port) for port in passthrough.closed]
     if passthrough.ports is None:
-        return [{"filters": [hcm.tcp_proxy(name, name)]}]
-    if not passthrough.ports:
-        nowhere = naming.NO_DESTINATION_INBOUND
-        return [{"filters": [hcm.tcp_proxy(nowhere, nowhere)]}]
-    return [
-        {
-            "filter_chain_match": {"destination_port": wrapped(port)},
-            "filters": [hcm.tcp_proxy(name, name)],
-        }
-        for port in passthrough.ports
-    ]
+        return [*closed, chain(name)]
+    return [*closed, *(chain(name, port) for port in passthrough.ports)] or [chain(nowhere)]
 
 
 @derivation
@@ -68,6 +66,6 @@ def matched_cluster(ctx: Context, name: str, http2: bool) -> Encoded:
 
 @derivation
 def no_destination_cluster(ctx: Context) -> Encoded:
-    """The cluster for traffic to undeclared ports, which is refused."""
+    """The cluster for inbound traffic that is refused."""
     name = naming.NO_DESTINATION_INBOUND
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, cluster.nowhere(name)))

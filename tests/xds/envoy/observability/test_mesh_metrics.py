@@ -39,7 +39,7 @@ def scraped(found: Json) -> tuple[int, str, str]:
     (route,) = manager["typedConfig"]["routeConfig"]["virtualHosts"][0]["routes"]
     assert route["route"]["cluster"] in found[CLUSTER]
     port: int = listener["address"]["socketAddress"]["portValue"]
-    return port, route["match"]["prefix"], route["route"]["prefixRewrite"]
+    return port, route["match"]["path"], route["route"]["prefixRewrite"]
 
 
 @pytest.mark.parametrize(

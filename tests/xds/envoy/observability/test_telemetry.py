@@ -60,7 +60,10 @@ def test_prometheus_scrapes_what_the_runner_merged() -> None:
     listener = sidecar.listener(PROMETHEUS_NAME)
     assert listener["address"]["socketAddress"] == {"address": "192.168.0.1", "portValue": 5670}
     (route,) = sidecar.routes(PROMETHEUS_NAME)
-    assert route["match"] == {"prefix": "/metrics"}
+    assert route["match"] == {
+        "path": "/metrics",
+        "headers": [{"name": ":method", "stringMatch": {"exact": "GET"}}],
+    }
     assert route["route"] == {"cluster": "_kuma:metrics:hijacker", "prefixRewrite": "/meshmetric"}
     assert scraped(sidecar) == {"pipe": {"path": "/run/web/kuma-mh-web-default.sock"}}
     assert scraped(measured(PROMETHEUS, metricsSocketPath="/mh")) == {"pipe": {"path": "/mh"}}
@@ -77,7 +80,8 @@ def test_metrics_may_be_served_with_a_certificate() -> None:
     assert provided == [
         {"certificateChain": {"filename": "/cert.pem"}, "privateKey": {"filename": "/key.pem"}}
     ]
-    assert transport("ProvidedTLS") is None
+    with pytest.raises(KeyError, match=PROMETHEUS_NAME):  # no listener, rather than one without TLS
+        transport("ProvidedTLS")
     assert transport("Disabled", **files) is None
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from tests.identity.documents import root
 from tests.xds.envoy.envoy_check import validate
 from tests.xds.envoy.worlds import (
     MTLS,
@@ -81,6 +82,28 @@ class Sidecar:
         """Ask a real Envoy."""
         assert not self.failures
         validate(self.config, directory)
+
+
+def identified(*documents: Json, mtls: bool = False, labels: Json | None = None, **metadata: Any) -> Sidecar:
+    """The sidecar in a mesh with a MeshIdentity for the proxies with some labels (by default all), whose IDs are
+    `spiffe://new.test/<service>`. mtls: the Mesh has a CA, too."""
+    spec = {
+        "selector": {"dataplane": {"matchLabels": labels or {}}},
+        "spiffeID": {"trustDomain": "new.test", "path": "/{{ .Service }}"},
+        "provider": {
+            "type": "Bundled",
+            "bundled": {"autogenerate": {"enabled": True}, "insecureAllowSelfSigned": True},
+        },
+    }
+    ready = [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]
+    bundle = {"type": "Pem", "pem": {"value": root().certificate.decode()}}
+    head = {"mesh": "default", "name": "identity"}
+    added = [
+        {"type": "MeshIdentity", **head, "spec": spec, "status": {"conditions": ready}},
+        {"type": "MeshTrust", **head, "spec": {"trustDomain": "new.test", "caBundles": [bundle]}},
+    ]
+    settings = None if mtls else {"meshServices": {"mode": "Exclusive"}}
+    return Sidecar(*added, *documents, settings=settings, **metadata)
 
 
 def to(kind: str, default: Json, target: Json | None = None, name: str = "p", **top: Any) -> Json:

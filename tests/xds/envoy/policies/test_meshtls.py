@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.xds.envoy.policies.sidecar import HTTP_CLUSTER, HTTP_IN, TCP_IN, Sidecar, rules
+from tests.xds.envoy.policies.sidecar import HTTP_CLUSTER, HTTP_IN, TCP_IN, Sidecar, identified, rules
 from tests.xds.envoy.worlds import MTLS, policy
 
 PERMISSIVE_MESH = {"mtls": {**MTLS, "backends": [{**MTLS["backends"][0], "mode": "PERMISSIVE"}]}}  # type: ignore[dict-item]
@@ -57,6 +57,53 @@ def test_undeclared_ports_are_open_while_plain_traffic_is() -> None:
     name = "inbound:passthrough:ipv4"
     assert chains(Sidecar(**strict), name) == [{"destinationPort": 5432}, {"destinationPort": 8080}]
     assert chains(Sidecar(rules("MeshTLS", {"mode": "Permissive"}), **strict), name) == [None]
+
+
+def reached_in_plain_text(sidecar: Sidecar, family: str) -> set[int]:
+    """Which of some ports the inbound passthrough listener forwards to; 22 is not declared."""
+    name = f"inbound:passthrough:{family}"
+    targets = {
+        chain.get("filterChainMatch", {}).get("destinationPort"): chain["filters"][0]["typedConfig"][
+            "cluster"
+        ]
+        for chain in sidecar.listener(name)["filterChains"]
+    }
+    assert all(sidecar.cluster(each) for each in targets.values())
+    return {port for port in (22, 5432, 8080) if targets.get(port, targets.get(None)) == name}
+
+
+def mode(name: str, section: str = "") -> dict[str, Any]:
+    target = {"kind": "Dataplane", "name": "web", "sectionName": section} if section else {"kind": "Mesh"}
+    return rules("MeshTLS", {"mode": name}, name=f"of-{section or 'mesh'}", targetRef=target)
+
+
+@pytest.mark.parametrize("family", ["ipv4", "ipv6"])
+@pytest.mark.parametrize("issuer", ["mtls", "identity"])
+@pytest.mark.parametrize(
+    ("policies", "reached"),
+    [
+        ([], set()),
+        ([mode("Strict")], set()),
+        ([mode("Permissive")], {22, 5432, 8080}),
+        ([mode("Permissive", "8080")], {8080}),
+        ([mode("Permissive", "8080"), mode("Permissive", "5432")], {5432, 8080}),
+        ([mode("Permissive"), mode("Strict", "8080")], {22, 5432}),
+    ],
+)
+def test_passthrough_reaches_no_strict_port(
+    policies: list[dict[str, Any]], reached: set[int], issuer: str, family: str
+) -> None:
+    features = ["feature-strict-inbound-ports"]
+    sidecar = (
+        Sidecar(*policies, features=features)
+        if issuer == "mtls"
+        else identified(*policies, features=features)
+    )
+    assert reached_in_plain_text(sidecar, family) == reached
+
+
+def test_a_runner_that_leaves_undeclared_ports_open_opens_no_others() -> None:
+    assert reached_in_plain_text(Sidecar(), "ipv4") == {22}
 
 
 def test_versions_and_ciphers_hold_for_both_directions() -> None:

@@ -88,10 +88,11 @@ def test_without_a_way_out_only_the_clusters_of_outbound_traffic_are_missing() -
     }
 
 
-def test_strict_ports_let_traffic_pass_to_those_of_inbounds_only() -> None:
+def test_in_strict_mode_nothing_passes_to_an_application() -> None:
     found = config(TRANSPARENT["transparentProxying"], {"mtls": MTLS}, **STRICT)
     (chain,) = found[LISTENER]["inbound:passthrough:ipv4"]["filterChains"]
     assert chain["filterChainMatch"] == {"destinationPort": 8080}
+    assert chain["filters"][0]["typedConfig"]["cluster"] == NOWHERE
     assert found[CLUSTER][NOWHERE]["type"] == "STATIC"
 
 
