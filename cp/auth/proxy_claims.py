@@ -46,6 +46,20 @@ def check_dataplane(claims: Claims, dataplane: Resource) -> None:
         )
     _check_tags(dataplane, tags)
     _equal("workload of the proxy", dataplane.labels.get(WORKLOAD, ""), claims.get("Workload"))
+    _check_service_of_workload(claims, dataplane)
+
+
+def _check_service_of_workload(claims: Claims, dataplane: Resource) -> None:
+    """Check that a token for a workload that names no services admits only the service of that name."""
+    workload = claims.get("Workload")
+    if not workload or SERVICE_TAG in (claims.get("Tags") or {}):
+        return
+    for service in (tags.get(SERVICE_TAG, workload) for tags in _tag_sets(dataplane)):
+        if service != workload:
+            raise InvalidToken(
+                f"the token for the workload {workload!r} admits no other service than {workload!r}; "
+                f"generate a token with --tag {SERVICE_TAG}={service} as well"
+            )
 
 
 def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:

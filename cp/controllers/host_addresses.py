@@ -20,6 +20,7 @@ from cp.view.live import LiveView
 from mesh.documents.codec import encode_value
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies.host_addresses import KINDS, PREFIX, host_names, ip_of, record_name
+from mesh.proxies.local_addresses import is_local, is_localhost
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.errors import StoreError
@@ -85,6 +86,20 @@ def look_up(name: str) -> list[str]:
     return sorted(found, key=lambda address: (":" in address, address))
 
 
+def without_local(name: str, lookup: Lookup = look_up) -> list[str]:
+    """The addresses of a host that are not local: a proxy may control the name server of its name, and change the
+    answer after its admission. Only `localhost` has local addresses; admission knows that name."""
+    found = lookup(name)
+    kept = [address for address in found if is_localhost(name) or not is_local(address)]
+    if found and not kept:
+        log.warning(
+            "host name %s of a proxy has only local addresses, which are ignored; use its IP address or localhost, "
+            "or set dpServer.localAddresses to always",
+            name,
+        )
+    return kept
+
+
 def write_for(view: View, name: str, addresses: list[str]) -> tuple[Write, Guard] | None:
     """The write for an answer; None if the recorded address is still among them, or there is no answer."""
     key = ResourceKey("Config", "", record_name(name))
@@ -102,7 +117,7 @@ def unused(view: View, names: HostNames) -> Iterator[tuple[Write, Guard]]:
             yield Delete(Key(*record.key)), VersionIs(Key(*record.key), record.version)
 
 
-async def look_up_hosts(node_id: str, store: Store, live: LiveView, lookup: Lookup = look_up) -> None:
+async def look_up_hosts(node_id: str, store: Store, live: LiveView, lookup: Lookup = without_local) -> None:
     """Record the addresses of all host names while this replica is the leader, until cancelled."""
     clock, wakeup, names = asyncio.get_running_loop().time, Wakeup(), HostNames(live.view)
 

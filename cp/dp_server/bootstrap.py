@@ -47,6 +47,7 @@ from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
 from xds.config_source import Admission, AdmitAll, NodeInfo, StreamRefused
 from xds.envoy.inputs.client import LATENCY_FEATURE
+from xds.server.relayed_address import plain_address
 
 PORT_MAX = 65535
 CP_ADDRESSES_MAX = 64
@@ -122,7 +123,7 @@ class Bootstrap:
             asked = decoded(await _body(request))
             # kuma-dp does not repeat the host in the body.
             asked.host = asked.host or _host(request.headers.get("Host", ""))
-            answer = await self.respond(asked)
+            answer = await self.respond(asked, plain_address(request.remote) if request.remote else "")
         except BootstrapError as error:
             return web.Response(status=error.status, text=error.text)
         text = to_yaml(answer.config)
@@ -132,15 +133,15 @@ class Bootstrap:
         body = {"bootstrap": encoded, "kumaSidecarConfiguration": answer.sidecar}
         return web.Response(body=orjson.dumps(body), content_type="application/json")
 
-    async def respond(self, request: BootstrapRequest) -> BootstrapResponse:
-        """The bootstrap for a request. Raises BootstrapError."""
+    async def respond(self, request: BootstrapRequest, source: str = "") -> BootstrapResponse:
+        """The bootstrap for a request from the IP address `source`. Raises BootstrapError."""
         proxy_type = request.proxy_type or SIDECAR
         if proxy_type not in KIND_OF_TYPE:
             raise BootstrapError(
                 422, f"proxyType: {proxy_type!r} is unknown; must be one of {', '.join(KIND_OF_TYPE)}"
             )
         self._require_token(request, proxy_type)
-        resource = await self._resource(request, proxy_type)
+        resource = await self._resource(request, proxy_type, source)
         admin_port = self._admin_port(resource)
         addresses = self._addresses(request)
         latency = (LATENCY_FEATURE,) if self._settings.latency else ()
@@ -180,7 +181,7 @@ class Bootstrap:
         if required and not given:
             raise BootstrapError(422, TOKEN_REQUIRED)
 
-    async def _resource(self, request: BootstrapRequest, proxy_type: str) -> Resource:
+    async def _resource(self, request: BootstrapRequest, proxy_type: str, source: str) -> Resource:
         kind = KIND_OF_TYPE[proxy_type]
         mesh = (request.mesh or "default") if proxy_type == SIDECAR else ""
         if request.dataplane_resource:
@@ -190,7 +191,7 @@ class Bootstrap:
             await self._admit(request, proxy_type, ".".join(map(str, named)), None)
             _check_values(document)
             sent = _validated(document, kind, request.mesh, request.name)
-            await self._admit(request, proxy_type, f"{sent.mesh}.{sent.name}", document)
+            await self._admit(request, proxy_type, f"{sent.mesh}.{sent.name}", document, source)
             return sent
         if not request.name:
             raise BootstrapError(422, "name: cannot be empty")
@@ -201,7 +202,12 @@ class Bootstrap:
         return resource
 
     async def _admit(
-        self, request: BootstrapRequest, proxy_type: str, node_id: str, document: Mapping[str, Any] | None
+        self,
+        request: BootstrapRequest,
+        proxy_type: str,
+        node_id: str,
+        document: Mapping[str, Any] | None,
+        source: str = "",
     ) -> None:
         """Check the token in the same way as for the proxy's stream, so that the runner can report a refusal at once.
 
@@ -214,7 +220,7 @@ class Bootstrap:
             metadata["dataplane.resource"] = orjson.dumps(document).decode()
         try:
             headers = {"authorization": request.dataplane_token or ""}
-            await self._admission.admit(NodeInfo(node_id, metadata=metadata), headers)
+            await self._admission.admit(NodeInfo(node_id, metadata=metadata, address=source), headers)
         except StreamRefused as refused:
             status = 401 if refused.code == "UNAUTHENTICATED" else 422
             raise BootstrapError(status, refused.detail) from refused

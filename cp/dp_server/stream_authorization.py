@@ -21,10 +21,12 @@ from cp.auth.proxy_claims import (
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
 from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
+from cp.proxy_lifecycle.reported_admin import is_loopback
 from cp.settings.schema import Config
 from cp.view.live import LiveView
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
+from mesh.proxies.local_addresses import local_addresses
 from mesh.resource import Resource
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 
@@ -43,6 +45,7 @@ class TokenAdmission:
         self._zone_proxies = authn.zone_proxy.type != "none"
         self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
         self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
+        self._local_addresses = config.dp_server.local_addresses
         self._clock = clock
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
@@ -59,6 +62,20 @@ class TokenAdmission:
                 self._check_zone_proxy(proxy, headers)
         except InvalidToken as error:
             raise StreamRefused("UNAUTHENTICATED", f"authentication failed: {error}") from error
+        if proxy.document is not None:
+            self._check_addresses(_sent(proxy), node.address)
+
+    def _check_addresses(self, sent: Resource, source: str) -> None:
+        """source: the IP address from which the proxy connects; "" on a Unix socket."""
+        is_here = not source or is_loopback(source)
+        if self._local_addresses == "always" or (is_here and self._local_addresses == "fromLoopback"):
+            return
+        for field, address in local_addresses(self._live.view, sent):
+            raise StreamRefused(
+                "INVALID_ARGUMENT",
+                f"{field}: {address[:253]!r} is a local address, which would lead other proxies to their own machine; "
+                f"use an address of the proxy's machine, which connects from {source} (see dpServer.localAddresses)",
+            )
 
     def has_valid_token(self, headers: Mapping[str, str]) -> bool:
         """Whether a request has a valid token, for any proxy; always true if some proxies need none."""
@@ -96,10 +113,14 @@ class TokenAdmission:
         if stored is not None:
             yield stored
         if proxy.document is not None:
-            try:
-                yield decode(proxy.document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
-            except (BadRequest, Invalid) as error:
-                raise StreamRefused("INVALID_ARGUMENT", f"dataplane.resource: {error}") from error
+            yield _sent(proxy)
+
+
+def _sent(proxy: NodeIdentity) -> Resource:
+    try:
+        return decode(proxy.document or {}, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
+    except (BadRequest, Invalid) as error:
+        raise StreamRefused("INVALID_ARGUMENT", f"dataplane.resource: {error}") from error
 
 
 def _given(token: str) -> str:

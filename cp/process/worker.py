@@ -26,7 +26,7 @@ from cp.certificates.issuer import Issuer
 from cp.certificates.server_tls import api_context, server_context
 from cp.controllers.config_audit import Auditor
 from cp.controllers.generators.controller import generate as keep_generating
-from cp.controllers.host_addresses import look_up_hosts
+from cp.controllers.host_addresses import look_up, look_up_hosts, without_local
 from cp.controllers.identities import reconcile_identities
 from cp.controllers.initial_resources import provided_by
 from cp.controllers.mtls_rollout import roll_out_mtls
@@ -200,7 +200,10 @@ class Worker:
                 "mTLS rollouts", partial(roll_out_mtls, config.raft.node_id, store, live, self._is_quiet)
             )
             self.background.keep("identities", partial(reconcile_identities, config, store, live))
-            self.background.keep("host names", partial(look_up_hosts, config.raft.node_id, store, live))
+            lookup = look_up if config.dp_server.local_addresses == "always" else without_local
+            self.background.keep(
+                "host names", partial(look_up_hosts, config.raft.node_id, store, live, lookup)
+            )
             self.background.keep("clean-up", partial(remove_departed, config, store, live))
             zone_side = ZoneSide(config, store, live, resources, self.context.instance)
             self.background.keep("link with Global", zone_side.run)

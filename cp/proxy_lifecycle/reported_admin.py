@@ -10,6 +10,7 @@ import ipaddress
 from collections.abc import Mapping
 from typing import Any
 
+from mesh.proxies.local_addresses import is_local
 from xds.config_source import NodeInfo
 
 # Keys of the node's metadata in its insight. Kuma's bootstraps contain the port, too.
@@ -23,8 +24,8 @@ def reported_admin(node: NodeInfo, sent: Mapping[str, Any] | None) -> dict[str, 
     if not isinstance(networking, dict):
         return {ADDRESS: node.address} if node.address else {}
     address, admin = networking.get("address"), networking.get("admin")
-    # A loopback address of another machine does not lead there.
-    elsewhere = node.address and is_loopback(address) and not is_loopback(node.address)
+    # A local address of another machine does not lead there.
+    elsewhere = node.address and is_local(str(address)) and not is_loopback(node.address)
     port = admin.get("port") if isinstance(admin, dict) else None
     return {ADDRESS: node.address if elsewhere else address} | ({ADMIN_PORT: port} if port else {})
 

@@ -387,7 +387,9 @@ class DpLimits(Section, frozen=True):
 
 class DpServer(Section, frozen=True):
     """interface: "" for all addresses, IPv4 and IPv6. Envoy may resolve `localhost` to ::1 only.
-    graceful_shutdown_timeout: how long streams may take to end when the replica stops."""
+    graceful_shutdown_timeout: how long streams may take to end when the replica stops.
+    local_addresses: which proxies may register a loopback or link-local address: those that connect from loopback;
+    `never`, for a load balancer on this machine; `always`, as in Kuma."""
 
     interface: str = ""
     port: Port = 5678
@@ -397,6 +399,7 @@ class DpServer(Section, frozen=True):
     tls_max_version: TlsVersion = ""
     tls_cipher_suites: tuple[str, ...] = ()
     graceful_shutdown_timeout: Duration = 10.0
+    local_addresses: Literal["fromLoopback", "never", "always"] = "fromLoopback"
     authn: DpAuthn = DpAuthn()
     hds: Hds = Hds()
     limits: DpLimits = DpLimits()

@@ -2,7 +2,8 @@
 label `kuma.io/workload`.
 
 All Dataplanes of a service should agree on its ports; if they differ, the first by name
-decides. A MeshService that a user created is not changed.
+decides. A MeshService that a user created is not changed. One that selects a workload goes on doing so until it is
+deleted, or all Dataplanes of that workload name it in their tags: tags of other proxies do not displace its owner.
 """
 
 from __future__ import annotations
@@ -38,11 +39,11 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
     selector = Selector(dataplane_tags={SERVICE_TAG: service})
     identities = [Identity(type="ServiceTag", value=service)]
     found = [offer(ctx, key.name, mesh, service) for key in ctx.lookup("dataplane_by_service", mesh, service)]
-    if not any(found):
+    if not any(found) or _belongs_to_workload(ctx, mesh, service):
         selector = Selector(dataplane_labels=LabelSelector(match_labels={WORKLOAD: service}))
         identities = identities if has_mesh_ca(ctx, mesh) else []
         labelled = ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, service)
-        found = [offer(ctx, key.name, mesh, "") for key in labelled]
+        found = [offer(ctx, key.name, mesh, "") or offer(ctx, key.name, mesh, service) for key in labelled]
     offers = [each for each in found if each is not None]
     if not offers:
         return None
@@ -53,6 +54,21 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
         ports=offers[0].ports,
         identities=(*(Identity(type="SpiffeID", value=value) for value in spiffe_ids), *identities) or None,
     )
+
+
+def _belongs_to_workload(ctx: Context, mesh: str, service: str) -> bool:
+    if not selects_workload(ctx, mesh, service):
+        return False
+    labelled = [key.name for key in ctx.lookup("by_label", "Dataplane", mesh, WORKLOAD, service)]
+    has_tagged = any(offer(ctx, name, mesh, service) for name in labelled)
+    return not has_tagged or any(offer(ctx, name, mesh, "") for name in labelled)
+
+
+@derivation
+def selects_workload(ctx: Context, mesh: str, service: str) -> bool:
+    """Whether the stored MeshService selects by labels."""
+    stored = ctx.get("MeshService", mesh, service)
+    return stored is not None and stored.spec.selector.dataplane_labels is not None
 
 
 @derivation

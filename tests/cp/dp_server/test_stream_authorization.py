@@ -51,7 +51,7 @@ def node(document: dict[str, Any] | None = None, name: str = "dp-1") -> NodeInfo
         {"Name": "dp-1", "Mesh": "default"},
         {"Tags": {"kuma.io/service": ["web", "api"]}},
         {"Type": "dataplane"},
-        {"Workload": "shop"},
+        {"Workload": "shop", "Tags": {"kuma.io/service": ["web"]}},
     ],
 )
 async def test_an_empty_claim_allows_anything_and_others_must_fit(claims: dict[str, Any]) -> None:

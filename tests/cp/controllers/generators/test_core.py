@@ -207,6 +207,23 @@ def test_dataplanes_without_service_tags_have_the_service_of_their_workload() ->
     assert LEAVING in world.document("MeshService", "api")["labels"]
 
 
+def test_tags_do_not_displace_the_workload_that_owns_a_service() -> None:
+    owner = dataplane("api-1", labels={"kuma.io/workload": "api"})
+    owner["networking"]["inbound"] = [{"port": 8080}]
+    world = World(MESH, owner)
+    world.settle()
+    before = world.document("MeshService", "api")["spec"]
+    world.put(dataplane("a-1", 80, service="api", labels={"kuma.io/workload": "web"}))
+    world.settle()
+    assert world.document("MeshService", "api")["spec"] == before
+    world.delete(("Dataplane", "default", "api-1"))  # as during a restart
+    world.settle()
+    assert world.document("MeshService", "api")["spec"]["selector"] == before["selector"]
+    world.put(dataplane("api-1", 8080, service="api", labels={"kuma.io/workload": "api"}))
+    world.settle()
+    assert "dataplaneTags" in world.document("MeshService", "api")["spec"]["selector"]
+
+
 def test_the_first_dataplane_says_which_ports() -> None:
     world = World(MESH, dataplane("web-2", 9090), dataplane("web-1", 8080))
     world.settle()

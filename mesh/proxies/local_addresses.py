@@ -1,0 +1,63 @@
+"""Local addresses: those that lead every client to its own machine or link, wherever the proxy is that names them.
+
+A zone ingress, a gateway, Prometheus and the replicas connect to the addresses that a proxy registers. With a local
+one, the proxy would direct them to services that trust their own machine.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+from collections.abc import Iterator
+
+from mesh.documents.codec import to_document
+from mesh.proxies.host_addresses import HasRecords, ip_of
+from mesh.proxies.self_registration import Rule, fields_of
+from mesh.resource import Resource
+
+_THIS_NETWORK = ipaddress.ip_network("0.0.0.0/8")
+_BROADCAST = ipaddress.ip_address("255.255.255.255")
+# IPv6 addresses that end with an IPv4 address: compatible, mapped, translated (RFC 4291, RFC 6052).
+_EMBEDDING = tuple(map(ipaddress.ip_network, ("::/96", "::ffff:0:0/96", "64:ff9b::/96")))
+_UNSPECIFIED = ("0.0.0.0", "::")
+
+
+def is_local(address: str) -> bool:
+    """Whether it is a loopback, link-local, unspecified, multicast or broadcast address in any notation, or
+    `localhost`."""
+    ip = _parsed(address)
+    if ip is None:
+        return is_localhost(address)
+    return ip.is_loopback or ip.is_link_local or ip.is_multicast or ip in _THIS_NETWORK or ip == _BROADCAST
+
+
+def is_localhost(name: str) -> bool:
+    """Whether it is `localhost` or a name below it (RFC 6761)."""
+    return name.lower().rstrip(".").rpartition(".")[2] == "localhost"
+
+
+def _parsed(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        ip = ipaddress.ip_address(address)
+    except ValueError:
+        try:  # resolvers accept more notations
+            return ipaddress.IPv4Address(socket.inet_aton(address.rstrip(".")))
+        except (OSError, ValueError):
+            return None
+    if any(ip in network for network in _EMBEDDING):
+        return ipaddress.IPv4Address(ip.packed[-4:])
+    return ip
+
+
+def local_addresses(reader: HasRecords, proxy: Resource) -> Iterator[tuple[str, str]]:
+    """(field, address) of the local addresses at which others would connect to a proxy; host names by their record."""
+    document = to_document(proxy)
+    # Otherwise clients are sent to the address at which it listens.
+    is_advertised = proxy.kind == "ZoneIngress" or "advertisedAddress" in document.get("networking", ())
+    for rule in (Rule.ADDRESS, Rule.LISTEN_ADDRESS):
+        for path, parent, key in fields_of(document, rule):
+            address = parent[key]
+            if rule is Rule.LISTEN_ADDRESS and is_advertised and address in _UNSPECIFIED:
+                continue
+            if is_local(address) or is_local(ip_of(reader, address)):
+                yield path, address
