@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dp.errors import BadInput, Busy, Unwritable
+from raftstore import private_files
 
 BOOTSTRAP = "bootstrap.yaml"
 TOKEN = "token"
@@ -83,10 +84,7 @@ def write_bootstrap(directory: Path, bootstrap: bytes) -> Path:
 def write_private(path: Path, content: bytes) -> Path:
     """Write a new file that only the owner can read, in place of an old one. Raises Unwritable."""
     try:
-        path.unlink(missing_ok=True)
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600)
-        with open(descriptor, "wb") as file:
-            file.write(content)
+        private_files.write_private(path, content, durable=False)
     except OSError as error:
         raise Unwritable(
             f"--work-dir: {path} cannot be written: {error.strerror}; free some space, or use another one"

@@ -8,7 +8,6 @@ fingerprint survives a restart.
 
 from __future__ import annotations
 
-import os
 import ssl
 import time
 from pathlib import Path
@@ -21,6 +20,7 @@ from cp.http.tls_alerts import AlertingContext
 from cp.settings.ports import Unusable
 from cp.settings.schema import Config, DpServer, GlobalKds, Https, MonitoringAssignmentServer
 from raftstore.net.certificates import CA_CERT
+from raftstore.private_files import write_private
 
 
 def server_files(config: Config, cert_file: str = "", key_file: str = "") -> tuple[Path, Path]:
@@ -143,13 +143,5 @@ def api_context(config: Config) -> ssl.SSLContext:
 def write_pair(cert: Path, key: Path, pair: Pair) -> None:
     """Write a certificate and its key, which only the owner can read. Raises OSError."""
     cert.parent.mkdir(parents=True, exist_ok=True)
-    _write(key, pair.key, 0o600)
-    _write(cert, pair.certificate, 0o644)
-
-
-def _write(path: Path, data: bytes, mode: int) -> None:
-    temporary = path.with_name(f"{path.name}.{os.getpid()}")
-    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
-    with os.fdopen(fd, "wb") as file:
-        file.write(data)
-    temporary.rename(path)
+    write_private(key, pair.key)
+    write_private(cert, pair.certificate, mode=0o644)

@@ -15,6 +15,7 @@ import sys
 from collections.abc import Sequence
 
 from cp.cli.parsing import Parser, fail, unknown
+from cp.cli.terminal import filtered_output
 from cp.version import version as own_version
 
 # name on the command line -> module; a new command also needs a group and an example in cp/cli/manual/
@@ -112,7 +113,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     if left:
         fail(unknown(left), f"raftmesh {parsed.command}")
     try:
-        return int(parsed.handler(parsed) or 0)
+        with filtered_output():
+            return int(parsed.handler(parsed) or 0)
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:  # `raftmesh get … | head`: the reader closed the pipe

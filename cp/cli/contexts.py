@@ -10,7 +10,6 @@ addresses (`coordinates.apiServer.urls`), which are tried in turn.
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -150,13 +149,11 @@ class ContextFile:
 
     def write(self) -> None:
         """Replace the file atomically, readable by its owner only: it may hold tokens. Raises CommandError."""
-        import tempfile  # most commands only read the file
+        from raftstore.private_files import write_private  # most commands only read the file
 
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
-            with tempfile.NamedTemporaryFile("w", dir=self.path.parent, delete=False) as file:  # mode 0600
-                yaml.safe_dump(self.document, file, sort_keys=False)
-            os.replace(file.name, self.path)
+            write_private(self.path, yaml.safe_dump(self.document, sort_keys=False).encode())
         except OSError as error:
             raise CommandError(f"{self.path}: cannot write the configuration: {error.strerror}") from None
 

@@ -6,14 +6,16 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
+from cp.cli.terminal import printable
+
 GAP = "   "
 CUT_MIN = 12  # characters of a cell that is cut
 AGE_MAX_S = 2**63 / 1e9  # the largest duration of Kuma's clock: what the zero time shows, 292 years
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Left-aligned, padded but for the last column, one line each."""
-    lines = [tuple(columns), *(tuple(row) for row in rows)]
+    """Left-aligned, padded but for the last column, one line each, whatever a cell contains."""
+    lines = [tuple(columns), *(tuple(map(printable, row)) for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(columns) - 1)]
     text = ""
     for line in lines:
@@ -28,6 +30,7 @@ def fitted(columns: Sequence[str], rows: Sequence[Sequence[str]], width: int, sp
     If that is not enough, the longest column is cut. The last lines name the dropped columns.
     """
     shown, omitted = list(range(len(columns))), []
+    rows = [list(map(printable, row)) for row in rows]
 
     def printed() -> str:
         return table([columns[at] for at in shown], [[row[at] for at in shown] for row in rows])

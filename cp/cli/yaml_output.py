@@ -6,10 +6,14 @@ from typing import Any
 
 import yaml
 
+from cp.cli.terminal import printable
+
 
 def dump(document: Any) -> str:
     """YAML in block style, with sorted keys."""
     text: str = yaml.dump(document, Dumper=_Dumper, default_flow_style=False, allow_unicode=True)
+    if printable(text, multiline=True) != text:  # only YAML's own escapes keep the value
+        text = yaml.dump(document, Dumper=_Dumper, default_flow_style=False)
     return text
 
 

@@ -27,6 +27,7 @@ from cp.traffic.summary import Summary, summarise
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Workers
+from raftstore.private_files import remove_unfinished, write_private
 
 log = logging.getLogger(__name__)
 
@@ -143,9 +144,5 @@ class Traffic:
     def _write(self, data: bytes) -> None:
         with self._writing:
             self._file.parent.mkdir(mode=0o700, exist_ok=True)
-            temporary = self._file.with_suffix(".tmp")
-            with temporary.open("wb") as file:
-                file.write(data)
-                file.flush()
-                os.fsync(file.fileno())
-            temporary.replace(self._file)
+            remove_unfinished(self._file)
+            write_private(self._file, data)

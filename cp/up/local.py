@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import shutil
 import socket
 from collections.abc import Sequence
@@ -42,6 +44,8 @@ def make_directory(directory: Path, *, keep: bool = False) -> None:
         if directory.exists() and not keep:
             shutil.rmtree(directory)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # it contains the private key of a CA
+        if directory.lstat().st_uid != os.geteuid() or directory.stat().st_uid != os.geteuid():
+            raise PermissionError(errno.EACCES, "it belongs to another user", str(directory))
         (directory / "logs").mkdir(exist_ok=True)
     except OSError as error:
         raise UpError(

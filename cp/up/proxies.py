@@ -16,6 +16,7 @@ import yaml
 from cp.up.client import Api
 from cp.up.cluster import HOST, Cluster, Replica
 from cp.up.processes import Process, python
+from raftstore.private_files import write_private
 
 MESH = "default"
 
@@ -30,8 +31,7 @@ class Proxy:
     token_path: Path
 
     async def start(self, token: str) -> None:
-        self.token_path.touch(mode=0o600)
-        self.token_path.write_text(token)
+        write_private(self.token_path, token.encode(), durable=False)
         await self.process.start()
 
 

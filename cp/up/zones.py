@@ -21,6 +21,7 @@ from cp.up.cluster import GLOBAL_PORTS, HOST, ZONE_PORTS, Cluster, Replica
 from cp.up.local import make_directory
 from cp.up.processes import Process, stop_all
 from cp.up.proxies import MESH, Proxy, Service, make_proxy, make_service
+from raftstore.private_files import write_private
 
 GLOBAL_REPLICAS = 3
 ZONE_REPLICAS = 3  # of the first zone; the others have one, to save memory
@@ -107,8 +108,7 @@ class LocalZones:
         for zone in self.zones:
             body = {"zone": zone.name, "scope": ["cp"], "validFor": "24h"}
             token = str(await api.post(issuer, "/tokens/zone", body))
-            zone.token_path.touch(mode=0o600)
-            zone.token_path.write_text(token)
+            write_private(zone.token_path, token.encode(), durable=False)
 
     async def start_proxies(self, zone: LocalZone, api: Api) -> None:
         """Start the service and the proxies of a zone, with tokens of Global."""

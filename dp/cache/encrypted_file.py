@@ -20,6 +20,7 @@ from nacl.exceptions import CryptoError
 
 from dp.errors import BadInput
 from dp.options import TOKEN_FILE_BYTES_MAX, read_limited
+from raftstore.private_files import private_file, remove_unfinished
 
 FORMAT: Final = b"raftmesh proxy cache 1\n"
 MACHINE_ID: Final = Path("/etc/machine-id")
@@ -78,21 +79,6 @@ def read(path: Path, key: bytes) -> Iterator[bytes]:
     raise ValueError(_UNREADABLE)
 
 
-@contextlib.contextmanager
-def _replacing(path: Path) -> Iterator[IO[bytes]]:
-    temporary = path.with_suffix(".new")
-    try:
-        with open(
-            os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "wb"
-        ) as file:
-            yield file
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
-    directory = os.open(path.parent, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+def _replacing(path: Path) -> contextlib.AbstractContextManager[IO[bytes]]:
+    remove_unfinished(path)
+    return private_file(path)

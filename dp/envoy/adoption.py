@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from dp.control_plane import Bootstrap
+from raftstore.private_files import write_private
 
 FILE = "envoy.json"
 STOP_GRACE_S = 1.5
@@ -49,9 +50,7 @@ def request_id(request: Mapping[str, Any]) -> str:
 def record(directory: Path, pid: int, request: str, bootstrap: Bootstrap) -> None:
     """Record the Envoy that runs now."""
     found = Running(pid, started_at(pid), request, bootstrap.address, list(bootstrap.applications))
-    temporary = directory / f".{FILE}"
-    temporary.write_bytes(json.dumps(asdict(found)).encode())
-    temporary.replace(directory / FILE)
+    write_private(directory / FILE, json.dumps(asdict(found)).encode(), durable=False)
 
 
 def left_running(directory: Path) -> Running | None:

@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 import socket
+import stat
 import subprocess
+import sys
 import time
+from collections.abc import Iterable
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -49,6 +53,45 @@ def is_loopback(address: str) -> bool:
     with contextlib.suppress(ValueError):
         return ip_address(address).is_loopback
     return address == "localhost"
+
+
+def check_owned_by_root(program: str) -> None:
+    """Raise BadInput if another user than root can change the program, which the unit runs as root at each start.
+
+    That includes this Python, its environment, and raftmesh's packages.
+    """
+    packages = Path(__file__).parents[2]
+    trees = [packages / name for name in ("cp", "dp", "mesh", "raftstore", "xds")]
+    trees += [Path(sys.prefix)] if sys.prefix != sys.base_prefix else []
+    searched = [Path(each) for each in sys.path if each and os.path.exists(each)]
+    if found := writable_by_others([Path(program), Path(sys.executable), *searched], trees):
+        raise BadInput(
+            f"{found}: a user other than root can change it, and systemd would run raftmesh as root at each start; "
+            "install raftmesh as root, or correct the installation with `chown -R root:root` and `chmod -R go-w`"
+        )
+
+
+def writable_by_others(paths: Iterable[Path], trees: Iterable[Path] = ()) -> Path | None:
+    """The first file or directory by which another user than root can change a path, or anything inside a tree."""
+    waiting = [each.absolute() for each in paths]
+    for tree in trees:
+        waiting += (Path(folder, name) for folder, _, names in os.walk(tree) for name in (".", *names))
+    seen: set[Path] = set()
+    while waiting:
+        path = waiting.pop()
+        if path in seen or not os.path.lexists(path):
+            continue
+        seen.add(path)
+        waiting.append(path.parent)
+        found = path.lstat()
+        if stat.S_ISLNK(found.st_mode):
+            waiting.append(path.parent / path.readlink())
+        is_open = found.st_mode & stat.S_IWOTH or (found.st_mode & stat.S_IWGRP and found.st_gid)
+        # In a sticky directory, others cannot replace what belongs to root. uv leaves an empty lock open to all.
+        is_harmless = stat.S_ISLNK(found.st_mode) or found.st_mode & stat.S_ISVTX or path.name == ".lock"
+        if found.st_uid or (is_open and not is_harmless):
+            return path
+    return None
 
 
 def check_program(program: str, user_id: int) -> None:

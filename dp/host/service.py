@@ -26,6 +26,7 @@ from dp.transparent_proxy.installation import DEFAULT_UID, DEFAULT_USER, uninsta
 from dp.transparent_proxy.programs import CannotInstall, call, find
 from dp.transparent_proxy.settings import Settings, merged
 from mesh.formats.yaml_loader import YamlError, load
+from raftstore.private_files import private_file
 
 DIRECTORY: Final = Path("/etc/raftmesh/dp")
 CACHE: Final = Path("/var/lib") / units.PROXY
@@ -136,19 +137,11 @@ def _prepare_cache(wanted: Installation) -> list[str]:
 
 
 def _write(path: Path, text: str, *, is_secret: bool = False) -> None:
-    temporary = path.with_name(f".{path.name}.new")
-    temporary.unlink(missing_ok=True)
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with open(descriptor, "w") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(descriptor)
-    if not is_secret:
-        temporary.chmod(0o644)
-    elif not os.geteuid():
-        with contextlib.suppress(KeyError):
-            os.chown(temporary, pwd.getpwnam(DEFAULT_USER).pw_uid, -1)
-    temporary.replace(path)
+    with private_file(path, mode=0o600 if is_secret else 0o644) as file:
+        file.write(text.encode())
+        if is_secret and not os.geteuid():
+            with contextlib.suppress(KeyError):
+                os.fchown(file.fileno(), pwd.getpwnam(DEFAULT_USER).pw_uid, -1)
 
 
 def start() -> None:

@@ -13,6 +13,7 @@ import msgspec
 
 from dp.errors import BadInput
 from dp.transparent_proxy.settings import Settings
+from raftstore.private_files import write_private
 
 DIRECTORY: Final = Path("/run/raftmesh")
 
@@ -25,10 +26,7 @@ def path(namespace: str = "/proc/self/ns/net") -> Path:
 def write(settings: Settings, uid: int) -> None:
     """Record the settings, with the UID instead of the user's name."""
     DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
-    temporary = path().with_suffix(f".{os.getpid()}")
-    temporary.write_bytes(_encoded(settings, uid))
-    temporary.chmod(0o644)
-    temporary.replace(path())
+    write_private(path(), _encoded(settings, uid), mode=0o644, durable=False)
 
 
 def matches(settings: Settings, uid: int) -> bool:

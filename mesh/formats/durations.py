@@ -62,6 +62,11 @@ def parse_long_ms(text: str) -> int:
     return total
 
 
+def parse_lifetime_s(text: str) -> float:
+    """Parse how long a credential is valid, in either form ("720h", "30d"); returns seconds. Raises ValueError."""
+    return parse_s(text) if _DURATION.fullmatch(text[:DURATION_CHARS_MAX]) else parse_long_ms(text) / 1000
+
+
 def format_ns(total: int) -> str:
     """Format nanoseconds as Go does: "1h0m0s", "2.5s", "250ms", "0s"."""
     sign, total = ("-", -total) if total < 0 else ("", total)

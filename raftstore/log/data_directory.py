@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
+from raftstore.private_files import sync_dir
 
 FORMAT_VERSION = 1
 _LOCK, _META, _WAL, _SNAPSHOTS, _ADDRESSES = "LOCK", "meta.json", "wal", "snapshots", "addresses.json"
@@ -209,15 +210,6 @@ def _write_meta(path: Path, meta: Meta) -> None:
         os.fsync(file.fileno())
     temporary.rename(path / _META)
     sync_dir(path)
-
-
-def sync_dir(path: Path) -> None:
-    """Return once creations, renames and removals in a directory are on stable storage."""
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 def _numbered(path: Path) -> Iterator[Path]:

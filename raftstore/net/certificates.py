@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import datetime
 import hashlib
-import os
 import re
 import time
 from collections.abc import Iterable, Mapping
@@ -33,7 +32,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from raftstore.errors import StoreError
-from raftstore.log.data_directory import sync_dir
 from raftstore.net.certificate_parts import (
     certificate_builder,
     common_name,
@@ -42,6 +40,7 @@ from raftstore.net.certificate_parts import (
     new_ec_key,
     private_pem,
 )
+from raftstore.private_files import write_private
 
 CA_CERT, CA_KEY = "ca.pem", "ca.key"
 CA_DAYS = 3650
@@ -148,9 +147,9 @@ def save_node(directory: Path | str, node_id: str, ca: bytes, certificate: bytes
     path = directory / CA_CERT
     if path.exists() and path.read_bytes() != ca:
         raise BadCertificate(f"{path} exists already and is of another cluster; use another directory")
-    _write(directory / f"{node_id}.key", key, 0o600)
-    _write(path, ca, 0o644)
-    _write(directory / f"{node_id}.pem", certificate, 0o644)
+    write_private(directory / f"{node_id}.key", key)
+    write_private(path, ca, mode=0o644)
+    write_private(directory / f"{node_id}.pem", certificate, mode=0o644)
 
 
 def _sign(
@@ -278,18 +277,5 @@ def _load_key(path: Path) -> ec.EllipticCurvePrivateKey:
 def _write_pair(
     cert_path: Path, certificate: x509.Certificate, key_path: Path, key: ec.EllipticCurvePrivateKey
 ) -> None:
-    _write(key_path, private_pem(key), 0o600)
-    _write(cert_path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
-
-
-def _write(path: Path, data: bytes, mode: int) -> None:
-    """Write a file atomically and durably, with `mode` from the beginning, as it may contain a key."""
-    temporary = path.with_name(path.name + ".tmp")
-    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
-    with os.fdopen(fd, "wb") as file:
-        os.fchmod(fd, mode)
-        file.write(data)
-        file.flush()
-        os.fsync(fd)
-    temporary.rename(path)
-    sync_dir(path.parent)
+    write_private(key_path, private_pem(key))
+    write_private(cert_path, certificate.public_bytes(serialization.Encoding.PEM), mode=0o644)

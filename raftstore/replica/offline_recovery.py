@@ -19,9 +19,10 @@ from raftstore.errors import Corrupt, DiskFailed, WrongDataDir
 from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.log import RealDisk, Report, Wal
 from raftstore.log import verify as verify_wal
-from raftstore.log.data_directory import DataDir, read_meta, sync_dir
+from raftstore.log.data_directory import DataDir, read_meta
 from raftstore.log.entries import LogEntries
 from raftstore.log.recovery import recover
+from raftstore.private_files import sync_dir
 from raftstore.state import membership_record
 from raftstore.state.machine import StateMachine
 from raftstore.state.membership_record import ALL_OTHERS, RECORD_KEY, Entry, Wanted

@@ -18,12 +18,13 @@ from raftstore import limits
 from raftstore.driver.asyncio_driver import paced
 from raftstore.errors import DiskFailed, WrongDataDir
 from raftstore.log.data_directory import DataDir
-from raftstore.log.disk import RealDisk, disk_error
+from raftstore.log.disk import disk_error
+from raftstore.private_files import private_file
 from raftstore.replica.offline_recovery import start_from
 from raftstore.replica.snapshots.compaction import SHARE
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
-from raftstore.state.snapshot import Header, Snapshot, SnapshotReader, commit_file, encode, header_of
+from raftstore.state.snapshot import Header, Snapshot, SnapshotReader, encode, header_of
 from raftstore.types import Scope
 
 if TYPE_CHECKING:
@@ -57,18 +58,9 @@ def backup(path: Path | str, header: Header, state: State) -> int:
     An existing file is replaced only when the new one is complete.
     """
     path = Path(path)
-    temporary = path.name + ".tmp"
-    size = 0
     try:
-        disk = RealDisk(path.parent)
-        try:
-            disk.truncate(temporary, 0)
-            for data in encode(header, state):
-                disk.append(temporary, data)
-                size += len(data)
-            commit_file(disk, temporary, path.name)
-        finally:
-            disk.close()
+        with private_file(path) as file:
+            size = sum(map(file.write, encode(header, state)))
     except OSError as error:
         raise disk_error(error, f"writing backup {path}") from error
     return size

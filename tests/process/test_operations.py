@@ -22,6 +22,7 @@ from cp.up.local import LocalMesh
 from cp.up.processes import Process, python
 from cp.up.scenario import until
 from dp.ports import free_ports
+from raftstore.service.backup import read_backup
 from tests.process.cluster import corrupt
 from tests.process.conftest import default_mesh, led, ready
 from tests.process.test_cluster_api import path, timeout_policy
@@ -371,6 +372,14 @@ async def test_a_backup_becomes_a_new_cluster(cluster: LocalMesh, api: Api, mach
     await default_mesh(api, cluster)
     index = await api.put(cluster.replicas[0].api, path("kept"), timeout_policy("kept"))
     file = machines.directory("backups") / "mesh.backup"
+    prepared = file.with_suffix(".backup.tmp")
+    prepared.touch()
+    prepared.chmod(0o666)
+    piped = await asyncio.create_subprocess_exec(
+        *python("cp.cli", "backup", "-o", "-", *at(cluster.replicas[0])), stdout=asyncio.subprocess.PIPE
+    )
+    file.write_bytes((await piped.communicate())[0])
+    assert piped.returncode == 0 and read_backup(file).header.index >= index
     told = await succeed("backup", "-o", str(file), *at(cluster.replicas[1]))
     assert told.startswith("backup at index ") and file.stat().st_mode & 0o777 == 0o600
     assert int(told.split()[3].rstrip(":")) >= index

@@ -230,7 +230,7 @@ async def envoy_does_what_plan_and_suggest_say(world: World) -> None:
     await world.cli("apply", "-f", "-", given=denial)
     await world.statuses_become(edge=403, backend=200)
     suggested = await world.cli("suggest", "permissions")
-    assert "traffic was observed for only" in suggested
+    assert "traffic was observed for only" in suggested and "a compromised proxy can add" in suggested
     await world.cli("delete", "meshtrafficpermission", "all")
     await world.statuses_become(backend=403)
     await world.cli("apply", "-f", "-", given=suggested)

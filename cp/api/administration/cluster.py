@@ -38,7 +38,7 @@ from cp.view.progress import view_indexes
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.errors import FieldError
-from mesh.formats.durations import parse_s
+from mesh.formats.durations import parse_lifetime_s
 from raftstore.errors import StoreError
 from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX
 
@@ -131,7 +131,7 @@ class _Cluster:
         node_id, replaces = _string(body, "node"), _string(body, "replaces")
         voter = _is_voter(body, "observer") or bool(replaces)
         try:
-            valid_s = parse_s(_string(body, "validFor") or TOKEN_VALID_FOR)
+            valid_s = parse_lifetime_s(_string(body, "validFor") or TOKEN_VALID_FOR)
         except ValueError as error:
             raise not_valid(TITLE, [FieldError("validFor", str(error))]) from error
         return json_answer({"token": await operable.token(voter, node_id, valid_s, replaces)})

@@ -32,7 +32,7 @@ from cp.limits import INDEX_WAIT_S
 from cp.problems import Problem
 from cp.settings.federation import is_federated
 from mesh.errors import FieldError
-from mesh.formats.durations import parse_s
+from mesh.formats.durations import parse_lifetime_s
 from mesh.proxies.types import KIND_OF_TYPE, ZONE_PROXY_TYPES
 from mesh.resource import WORKLOAD
 from mesh.view import View
@@ -184,7 +184,7 @@ class _Body:
         """Seconds; 0 if absent; NaN, and a fault, if invalid."""
         text = self.text(name)
         try:
-            return parse_s(text) if text else 0.0
+            return parse_lifetime_s(text) if text else 0.0
         except ValueError as error:
             self.fault(name, str(error))
             return math.nan

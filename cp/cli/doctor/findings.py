@@ -28,13 +28,8 @@ def count(findings: Sequence[Finding], status: Status) -> int:
 def report(findings: Sequence[Finding]) -> str:
     """A table and a line with the totals. Errors come last, where a terminal still shows them."""
     rows = [
-        [each.status, each.where, each.name, _printable(each.message)]
+        [each.status, each.where, each.name, " ".join(each.message.split())]
         for each in sorted(findings, key=lambda each: _ORDER.index(each.status))
     ]
     text = table(["STATUS", "WHERE", "CHECK", "MESSAGE"], rows) if rows else ""
     return f"{text}{count(findings, 'error')} errors, {count(findings, 'warning')} warnings\n"
-
-
-def _printable(message: str) -> str:
-    """Parts of a message come from proxies, which must not control the terminal."""
-    return "".join(each if each.isprintable() else " " for each in message)

@@ -15,6 +15,11 @@ from cp.cli.errors import CommandError
 from cp.cli.tables import human_duration
 from cp.cli.terminal import is_terminal
 
+UNVERIFIED = (
+    "Callers report their own calls, so a compromised proxy can add any call of its own. "
+    "Keep only the callers that you expect."
+)
+
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = commands.add_parser("suggest", help="print policies that fit the traffic of the last days")
@@ -42,6 +47,7 @@ def handle(args: argparse.Namespace) -> int:
         f"Fits the calls in mesh {args.mesh} during {observed} of observation since {coverage['since']}.",
         *(f"Warning: {each}" for each in warnings),
         *(f"Note: {each}" for each in answer["notes"]),
+        *([UNVERIFIED] if answer["items"] else []),
         "Calls that were not seen will fail. Review it, then: raftmesh plan -f FILE"
         if answer["items"]
         else "There is nothing to suggest.",

@@ -14,7 +14,7 @@ from typing import Any
 from cp.cli.common import add_connection_flags, client_of, guarded
 from cp.cli.errors import CommandError
 from cp.cli.tables import age, table
-from cp.cli.terminal import is_terminal
+from cp.cli.terminal import is_terminal, printable, write_raw
 
 Json = Mapping[str, Any]
 REFRESH_S = 2.0
@@ -45,10 +45,10 @@ def handle(args: argparse.Namespace) -> int:
         print(json.dumps(answer, indent=2) if args.output == "json" else "\n".join(lines_of(answer)))
         return 0
     lines = lines_of(answer)
-    print(_OWN_SCREEN, end="")
+    write_raw(_OWN_SCREEN)
     try:
         while True:
-            print(_CLEAR + screen(lines, *shutil.get_terminal_size()), end="", flush=True)
+            write_raw(_CLEAR + printable(screen(lines, *shutil.get_terminal_size()), multiline=True))
             time.sleep(max(REFRESH_S, len(lines) / ROWS_PER_S))
             try:
                 lines = lines_of(client.call("GET", "/traffic", params=params).body)
@@ -57,7 +57,7 @@ def handle(args: argparse.Namespace) -> int:
     except KeyboardInterrupt:
         return 0
     finally:
-        print(_FORMER_SCREEN, end="", flush=True)
+        write_raw(_FORMER_SCREEN)
 
 
 def screen(lines: list[str], width: int, height: int) -> str:

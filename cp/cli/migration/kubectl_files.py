@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -12,6 +11,7 @@ from cp.cli.common import render
 from cp.cli.errors import CommandError
 from mesh.documents.codec import decode, to_kubernetes
 from mesh.resource import ZONE, ResourceKey
+from raftstore.private_files import private_file
 
 Manifest = dict[str, Any]
 # Only one file ends in .yaml, so `kubectl apply -f DIRECTORY` ignores the others.
@@ -66,7 +66,7 @@ def write_files(directory: Path, files: Mapping[str, Sequence[Manifest]]) -> lis
             raise CommandError(f"--output-dir: {directory} is not empty; name a new directory")
         for name in filter(files.get, COMMANDS):
             path = directory / name
-            with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            with private_file(path) as file:
                 file.writelines(f"---\n{render(each, 'yaml')}".encode() for each in files[name])
             commands.append(f"{COMMANDS[name]} -f {shlex.quote(str(path))}")
     except OSError as error:

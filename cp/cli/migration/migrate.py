@@ -29,7 +29,7 @@ from cp.cli.migration.reports import (
 from cp.cli.migration.selection import plan, write
 from cp.cli.resources.apply import add_reason_flag, reason_headers
 from cp.cli.resources.rollback import add_confirmation_flag, confirmed
-from cp.cli.terminal import Progress, coloured
+from cp.cli.terminal import Progress, print_coloured
 
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -73,7 +73,7 @@ def handle(args: argparse.Namespace) -> int:
         made = plan(target, found, progress.show)
     print(f"plan: from {found.product} ({found.mode}) at {addresses[0]}")
     for line in plan_lines(found, made, verbose=args.verbose):
-        print(coloured(line))
+        print_coloured(line)
     for line in settings_lines(kept_settings(found.config, found.version), present, args.settings):
         print(line)
     writes = made.of("create", "update")

@@ -25,7 +25,7 @@ from cp.cli.migration.reports import INCOMPLETE
 from cp.cli.migration.selection import key_of
 from cp.cli.resources.export import in_order
 from cp.cli.resources.rollback import confirmed
-from cp.cli.terminal import Progress, coloured
+from cp.cli.terminal import Progress, print_coloured
 from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
 from mesh.formats.durations import canonical
@@ -59,7 +59,7 @@ def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
             "CAs; use the token of an administrator, or --manifests"
         )
     for change in changes:
-        print(coloured(f"{change.action} {_name(change)} at the source"))
+        print_coloured(f"{change.action} {_name(change)} at the source")
     if found.namespace and changes:
         return _for_kubectl(found, changes, args.output_dir)
     if changes and not confirmed(args):

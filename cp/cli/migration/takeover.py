@@ -39,7 +39,7 @@ from cp.cli.migration.zone_copies import Copied, copy_zones
 from cp.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
 from cp.cli.resources.apply import reason_headers
 from cp.cli.resources.rollback import confirmed
-from cp.cli.terminal import Progress, coloured
+from cp.cli.terminal import Progress, print_coloured
 from mesh.resource import ResourceKey
 
 FOLLOW_INTERVAL_S = 5.0
@@ -132,7 +132,7 @@ def handle(args: argparse.Namespace) -> int:
         takeover = _planned(found, made, target, settings)
     print(f"plan: from {found.own.product} (global) at {addresses[0]}")
     for line in chain(plan_lines(found.own, made, verbose=args.verbose), _more_lines(takeover)):
-        print(coloured(line))
+        print_coloured(line)
     for line in settings_lines(kept_settings(found.own.config, found.own.version), settings, args.settings):
         print(line)
     if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):

@@ -2,15 +2,19 @@
 
 A backup is verified while it is received: the file gets its name only after every checksum and the
 digest of the whole are correct, and it is on disk. It holds all secrets, so only its owner may read it.
+With `-o -` it goes to standard output as it arrives, and only the exit status says whether it is complete.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import os
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import BinaryIO
 
 import msgspec
 
@@ -19,12 +23,14 @@ from cp.cli.client import TRY_ANOTHER, tls_context
 from cp.cli.common import add_connection_flags, control_plane_of, guarded
 from cp.cli.contexts import ControlPlane
 from cp.cli.errors import CommandError, from_problem
+from cp.cli.terminal import is_terminal
 from cp.encryption.envelope import KeyProblem
 from cp.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.http.api_client import FAILURES, ApiClient, decoded, why
 from cp.settings.loader import ConfigError, load
 from raftstore.errors import Corrupt, StoreError
 from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
+from raftstore.private_files import private_file
 from raftstore.service.backup import read_backup
 from raftstore.service.backup import restore as restore_store
 from raftstore.state.records import State
@@ -39,7 +45,14 @@ READ_TIMEOUT_S = 30.0
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `backup` and `restore`."""
     parser = commands.add_parser("backup", help="save the whole state of the cluster in one file")
-    parser.add_argument("-o", "--output", required=True, type=Path, metavar="FILE", help="the file to write")
+    parser.add_argument(
+        "-o",
+        "--output",
+        required=True,
+        type=Path,
+        metavar="FILE",
+        help="the file to write; - for standard output",
+    )
     add_connection_flags(parser)
     parser.set_defaults(handler=guarded(backup))
 
@@ -73,32 +86,34 @@ def backup(args: argparse.Namespace) -> int:
     path: Path = args.output
     if path.is_dir():
         raise CommandError(f"--output {path}: is a directory; must be a file")
-    temporary = path.with_name(path.name + ".tmp")
+    is_piped = str(path) == "-"
+    if is_piped and is_terminal(sys.stdout):
+        raise CommandError("--output -: standard output is a terminal; redirect it, or name a file")
+    reader, size = SnapshotReader("the backup"), 0
     try:
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        with os.fdopen(fd, "wb") as file:
-            reader = SnapshotReader("the backup")
+        with _standard_output() if is_piped else private_file(path) as file:
 
             def take(data: bytes) -> None:
-                file.write(data)
+                nonlocal size
                 reader.feed(data)
+                size += file.write(data)
 
             asyncio.run(_download(control_plane_of(args), take))
             header = reader.finish().header
-            file.flush()
-            os.fsync(fd)
-        os.replace(temporary, path)
     except OSError as error:
-        temporary.unlink(missing_ok=True)
         raise CommandError(f"--output {path}: cannot write: {error.strerror or error}") from error
     except StoreError as error:
-        temporary.unlink(missing_ok=True)
         raise CommandError(f"the backup was not received completely ({error}); retry") from error
-    except CommandError:
-        temporary.unlink(missing_ok=True)
-        raise
-    print(f"backup at index {header.index}: {_content(header)}, {path.stat().st_size} bytes, saved in {path}")
+    where = "written to standard output" if is_piped else f"saved in {path}"
+    report = f"backup at index {header.index}: {_content(header)}, {size} bytes, {where}"
+    print(report, file=sys.stderr if is_piped else sys.stdout)
     return 0
+
+
+@contextlib.contextmanager
+def _standard_output() -> Iterator[BinaryIO]:
+    yield sys.stdout.buffer
+    sys.stdout.buffer.flush()
 
 
 def _content(header: Header) -> str:

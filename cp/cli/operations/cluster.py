@@ -22,7 +22,7 @@ from cp.cli.common import add_connection_flags, client_of, guarded, render
 from cp.cli.contexts import ControlPlane, address_of
 from cp.cli.errors import CommandError
 from cp.cli.tables import table
-from mesh.formats.durations import parse_s
+from mesh.formats.durations import parse_lifetime_s
 from raftstore.errors import StoreError
 from raftstore.membership import join_protocol
 from raftstore.net.certificate_parts import new_ec_key, private_pem
@@ -238,7 +238,7 @@ def recover_cluster(args: argparse.Namespace) -> int:
 
 def _seconds(flag: str, text: str) -> float:
     try:
-        return parse_s(text)
+        return parse_lifetime_s(text)
     except ValueError as error:
         raise CommandError(f"{flag}: {error}") from None
 

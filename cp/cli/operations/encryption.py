@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import tempfile
 import time
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,7 +14,7 @@ from cp.cli.errors import CommandError
 from cp.cli.tables import table
 from cp.encryption.master_keys import new_master_key
 from mesh.formats.durations import parse_s
-from raftstore.log.data_directory import sync_dir
+from raftstore.private_files import private_file
 
 PATH = "/cluster/encryption"
 POLL_S = 0.3
@@ -68,21 +67,13 @@ def new_key(args: argparse.Namespace) -> int:
 
 def _prepend(path: Path, line: bytes) -> None:
     """Replace the file in one step, with its owner and mode: replicas read it at any time, and need its older keys."""
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(line)
-            if path.exists():
-                file.write(path.read_bytes())
-                before = path.stat()
-                os.fchown(descriptor, before.st_uid, before.st_gid)
-                os.fchmod(descriptor, before.st_mode)
-            file.flush()
-            os.fsync(descriptor)
-        os.replace(temporary, path)
-        sync_dir(path.parent)
-    finally:
-        Path(temporary).unlink(missing_ok=True)
+    with private_file(path) as file:
+        file.write(line)
+        if path.exists():
+            file.write(path.read_bytes())
+            before = path.stat()
+            os.fchown(file.fileno(), before.st_uid, before.st_gid)
+            os.fchmod(file.fileno(), before.st_mode)
 
 
 def status(args: argparse.Namespace) -> int:

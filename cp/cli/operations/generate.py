@@ -19,7 +19,7 @@ from cp.auth.tokens import dataplane_claims, new_key, public_pem, sign, user_cla
 from cp.cli.common import add_connection_flags, client_of, guarded
 from cp.cli.errors import CommandError
 from cp.cli.operations.self_signed import save_certificate
-from mesh.formats.durations import parse_s
+from mesh.formats.durations import format_s, parse_lifetime_s
 
 KEY_FILE_BYTES_MAX = 1 << 16  # an RSA key of 16,384 bits has 13 kB in PEM
 
@@ -79,7 +79,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
 
 def _token(actions: Any, name: str, text: str, handler: Any) -> argparse.ArgumentParser:
     parser: argparse.ArgumentParser = actions.add_parser(name, help=text)
-    parser.add_argument("--valid-for", required=True, metavar="DURATION", help="e.g. 720h")
+    parser.add_argument("--valid-for", required=True, metavar="DURATION", help="e.g. 12h or 30d")
     parser.add_argument(
         "--signing-key-path", default="", metavar="FILE", help="sign with this key, without the API"
     )
@@ -118,7 +118,7 @@ def _print_token(
 ) -> int:
     """Without a newline, as kumactl prints it: the output is often put straight into a file."""
     try:
-        valid_s = parse_s(args.valid_for)
+        valid_s = parse_lifetime_s(args.valid_for)
     except ValueError as error:
         raise CommandError(f"--valid-for: {error}") from None
     if valid_s <= 0:
@@ -134,7 +134,7 @@ def _print_token(
                 f"--signing-key-path {args.signing_key_path}: not a signing key: {error}"
             ) from None
     else:
-        answer = client_of(args).call("POST", f"/tokens/{kind}", body={**body, "validFor": args.valid_for})
+        answer = client_of(args).call("POST", f"/tokens/{kind}", body={**body, "validFor": format_s(valid_s)})
         token = str(answer.body)
     sys.stdout.write(token)
     return 0

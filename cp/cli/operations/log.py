@@ -59,7 +59,7 @@ def dump_command(args: argparse.Namespace) -> int:
         raise CommandError(f"DIR {args.dir}: not a data directory: {directory} does not exist")
     try:
         for line in dump(directory):
-            sys.stdout.buffer.write(orjson.dumps(_described(line)) + b"\n")
+            print(orjson.dumps(_described(line)).decode())
         sys.stdout.flush()
     except (StoreError, OSError) as error:
         sys.stdout.flush()

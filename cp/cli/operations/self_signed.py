@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 import time
+from pathlib import Path
 
 from cp.certificates.x509 import KeyType, self_signed
 from cp.cli.errors import CommandError
+from raftstore.private_files import write_private
 
 HOST_CHARS_MAX = 253
 COMMON_NAME_CHARS_MAX = 64
@@ -41,7 +42,6 @@ def _save(path: str, content: bytes, mode: int) -> None:
         sys.stdout.write(content.decode())
         return
     try:
-        with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode), "wb") as file:
-            file.write(content)
+        write_private(Path(path), content, mode=mode)
     except OSError as error:
         raise CommandError(f"{path}: cannot write: {error.strerror}") from None

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
+from cp.cli.terminal import write_raw
 from cp.up.client import Api
 from cp.up.cluster import Replica
 from cp.up.local import LocalMesh
@@ -121,13 +122,7 @@ async def show_traffic(mesh: Demo, replicas: Sequence[Replica]) -> None:
         while True:
             await asyncio.sleep(LINE_EVERY_S)
             line = traffic.tally.line(time.monotonic())
-            print(f"\r\x1b[K{line}" if sys.stdout.isatty() else line, end="", flush=True)
-            if not sys.stdout.isatty():
-                print(flush=True)
-            for replica in replicas:
-                if not replica.process.running:
-                    print(f"\n{replica.name} ended; restarting it", flush=True)
-                    await replica.process.start()
+            write_raw(f"\r\x1b[K{line}" if sys.stdout.isatty() else f"{line}\n")
 
 
 def raftmesh() -> str:

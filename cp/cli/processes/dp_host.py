@@ -71,7 +71,7 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
 
 
 def _install(args: argparse.Namespace) -> int:
-    from dp.host.checks import check_control_plane, check_program
+    from dp.host.checks import check_control_plane, check_owned_by_root, check_program
     from dp.host.service import check_other, create_user, remove, start, systemctl_path, write_files
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
 
@@ -79,6 +79,7 @@ def _install(args: argparse.Namespace) -> int:
         _require_root()
         systemctl_path()
         installation = installation_from(args)
+        check_owned_by_root(installation.program)
         is_there = check_other(installation)
         check_control_plane(options_of(installation))
         create_user()

@@ -19,7 +19,7 @@ from cp.cli.common import add_connection_flags, client_of, control_plane_of, gua
 from cp.cli.errors import CommandError
 from cp.cli.following import Follower
 from cp.cli.resources.field_diff import field_diff
-from cp.cli.terminal import coloured
+from cp.cli.terminal import print_coloured, printable
 from cp.http.headers import OLDEST_HEADER
 from cp.write.field_diff import of_document
 from mesh.registry import Kind
@@ -78,7 +78,11 @@ def handle_history(args: argparse.Namespace) -> int:
     events = list(_newest_first(client_of(args), params, args.count))
     if not events and args.name:
         raise CommandError(f'there is no change of {params["type"]} "{args.name}" in the history')
-    sys.stdout.write(render(events, "json") if args.output == "json" else "".join(map(text_of, events)))
+    if args.output == "json":
+        sys.stdout.write(render(events, "json"))
+    else:
+        for event in events:
+            print_event(event)
     return 0
 
 
@@ -112,15 +116,16 @@ def _newest_first(client: Client, params: dict[str, str], count: int) -> Iterato
         until = {"until": str(page["items"][-1]["index"] - 1)}
 
 
-def text_of(event: dict[str, Any]) -> str:
-    """One event as printable text."""
+def print_event(event: dict[str, Any]) -> None:
+    """Print one event as text."""
     who = event["actor"] or "the control plane"
     what = f'{event["op"]} {event["type"]} "{event["name"]}"'
     what += f' in mesh "{event["mesh"]}"' if event["mesh"] else ""
     lines = [f"{event['index']}  {event['time']}  {what} by {who} via {event['via'] or '-'}"]
     lines.append(f"    request {event['requestId']}" + (f": {event['reason']}" if event["reason"] else ""))
     changes = [f"    {of_document(change)}" for change in event.get("changes") or ()]
-    return "\n".join([*lines, *map(coloured, changes)]) + "\n"
+    for line in (*map(printable, lines), *changes):
+        print_coloured(line)
 
 
 def _export(args: argparse.Namespace, params: dict[str, str]) -> int:
@@ -139,8 +144,10 @@ async def _follow(args: argparse.Namespace, params: dict[str, str]) -> None:
     printed = 0
     async for message in Follower(control_plane_of(args), "/history", params).messages():
         for event in orjson.loads(message.data)["events"]:
-            text = text_of(event) if args.output == "text" else orjson.dumps(event).decode() + "\n"
-            sys.stdout.write(text)
+            if args.output == "text":
+                print_event(event)
+            else:
+                print(orjson.dumps(event).decode())
             sys.stdout.flush()
             printed += 1
             if printed == args.count:
@@ -153,7 +160,8 @@ def handle_diff(args: argparse.Namespace) -> int:
     after = document_at(client, kind, args.mesh, args.name, args.to)
     if before is None and after is None:
         raise CommandError(f'there was no {kind.name} with name "{args.name}" at either point')
-    sys.stdout.write("".join(f"{coloured(line)}\n" for line in field_diff(before, after)))
+    for line in field_diff(before, after):
+        print_coloured(line)
     return 0
 
 

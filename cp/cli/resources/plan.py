@@ -20,7 +20,7 @@ from cp.cli.client import Client
 from cp.cli.common import add_connection_flags, client_of, guarded
 from cp.cli.errors import CommandError
 from cp.cli.resources.documents import add_document_flags, resources_of
-from cp.cli.terminal import coloured
+from cp.cli.terminal import print_coloured
 from cp.write.field_diff import of_document
 
 Operation = dict[str, Any]
@@ -70,7 +70,7 @@ def show(answer: Answer) -> None:
         *identity_lines(answer),
         *call_lines(answer),
     ]:
-        print(coloured(line))
+        print_coloured(line)
 
 
 def results_lines(results: Iterable[Mapping[str, Any]]) -> Iterator[str]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
+import json
 import os
 import pty
 import sys
@@ -10,8 +12,12 @@ from collections.abc import Iterator
 from typing import TextIO
 
 import pytest
+import yaml
 
-from cp.cli.terminal import Progress, coloured
+from cp.cli import main, version
+from cp.cli.common import render
+from cp.cli.tables import table
+from cp.cli.terminal import Progress, filtered_output, print_coloured
 
 
 @pytest.fixture
@@ -26,21 +32,31 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[TextIO, int]]:
 
 
 def test_a_person_sees_colours(terminal: tuple[TextIO, int], monkeypatch: pytest.MonkeyPatch) -> None:
-    stream, _ = terminal
-    assert coloured("    + a: 1", stream) == "\033[32m    + a: 1\033[0m"
-    assert coloured('delete Mesh "m"', stream) == '\033[31mdelete Mesh "m"\033[0m'
-    assert coloured('keep Mesh "m"', stream) == 'keep Mesh "m"'
-    monkeypatch.setenv("NO_COLOR", "1")
-    assert coloured("    + a: 1", stream) == "    + a: 1"
+    stream, seen = terminal
+    with contextlib.redirect_stdout(stream), filtered_output():
+        for line in ("    + a: 1", 'delete Mesh "m\a"', 'keep Mesh "m"'):
+            print_coloured(line)
+        monkeypatch.setenv("NO_COLOR", "1")
+        print_coloured("    + a: 1")
+    stream.flush()
+    shown = b""
+    while shown.count(b"\n") < 4:
+        shown += os.read(seen, 1000)
+    assert shown.decode().splitlines() == [
+        "\033[32m    + a: 1\033[0m",
+        '\033[31mdelete Mesh "m\\u0007"\033[0m',
+        'keep Mesh "m"',
+        "    + a: 1",
+    ]
 
 
 def test_a_pipe_gets_plain_lines() -> None:
     pipe = io.StringIO()
-    assert coloured("+ a", pipe) == "+ a"
+    with contextlib.redirect_stdout(pipe):
+        print_coloured("+ a")
     with Progress(pipe) as progress:
         progress.show("1 of 2")
-    assert pipe.getvalue() == ""
-    assert not sys.stdout.isatty() or coloured("+ a") != "+ a"
+    assert pipe.getvalue() == "+ a\n"
 
 
 def test_progress_is_one_line_that_goes_away(terminal: tuple[TextIO, int]) -> None:
@@ -53,3 +69,32 @@ def test_progress_is_one_line_that_goes_away(terminal: tuple[TextIO, int]) -> No
     while len(told) < len(expected):  # a terminal gives what it has
         told += os.read(seen, 1000)
     assert told == expected
+
+
+FOREIGN = "a\x1b[1m\r\x9b\u202eb"
+
+
+def test_a_cell_is_one_line_without_control_characters() -> None:
+    lines = table(["A", "B"], [[f"{FOREIGN}\nc", "d"]]).splitlines()
+    assert lines[1] == r"a\u001b[1m\u000d\u009b\u202eb\u000ac   d"
+    assert lines[0].index("B") == len(lines[1]) - 1
+
+
+def test_no_command_prints_control_characters(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def handle(args: object) -> None:
+        print(FOREIGN)
+        print(FOREIGN, file=sys.stderr)
+
+    monkeypatch.setattr(version, "register", lambda to: to.add_parser("version").set_defaults(handler=handle))
+    assert main(["version"]) == 0
+    assert set(capsys.readouterr()) == {r"a\u001b[1m\u000d\u009b\u202eb" + "\n"}
+
+
+@pytest.mark.parametrize("value", [FOREIGN, "a\u202eb", "a\x85b\nc", "ü\u2028\tb"])
+def test_documents_keep_their_values(value: str, capsys: pytest.CaptureFixture[str]) -> None:
+    for output, load in (("json", json.loads), ("yaml", yaml.safe_load)):
+        with filtered_output():
+            print(render({"key": value}, output))
+        assert load(capsys.readouterr().out) == {"key": value}

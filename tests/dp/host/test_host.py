@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import stat
 import subprocess
 from dataclasses import replace
@@ -10,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dp.errors import BadInput
-from dp.host.checks import is_loopback, route_to
+from dp.host.checks import check_owned_by_root, is_loopback, route_to, writable_by_others
 from dp.host.service import Installation, check_other, write_files
 from dp.transparent_proxy.programs import find
 from dp.transparent_proxy.settings import merged, read_file
@@ -81,3 +82,27 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True, check=False)
     ours = [line for line in done.stderr.splitlines() if "raftmesh" in line]
     assert not ours, ours
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give files to another user")
+@pytest.mark.parametrize("part", ["links", "venv", "venv/bin", "venv/bin/raftmesh", "venv/lib/module.py"])
+def test_root_runs_nothing_that_another_user_can_change(tmp_path: Path, part: str) -> None:
+    for name in ("links", "venv/bin", "venv/lib"):
+        (tmp_path / name).mkdir(parents=True)
+    for name in ("venv/bin/raftmesh", "venv/lib/module.py"):
+        (tmp_path / name).touch()
+    program, changed = tmp_path / "links/raftmesh", tmp_path / part
+    program.symlink_to("../venv/bin/raftmesh")
+
+    def found() -> Path | None:
+        path = writable_by_others([program], [tmp_path / "venv/lib"])
+        return path and path.resolve()
+
+    assert found() is None
+    for owner, group, mode in ((1000, 0, 0o755), (0, 1000, 0o775), (0, 0, 0o757)):
+        os.chown(changed, owner, group)
+        changed.chmod(mode)
+        assert found() == changed
+    if part != "venv/lib/module.py":
+        with pytest.raises(BadInput, match="a user other than root can change it"):
+            check_owned_by_root(str(program))

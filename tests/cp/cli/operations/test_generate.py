@@ -38,6 +38,9 @@ async def test_tokens_from_the_control_plane(make_api: ApiFactory, cli: Cli) -> 
     assert ran.status == 0, ran.err
     claims = jwt.decode(ran.out, options={"verify_signature": False})
     assert (claims["Zone"], claims["Scope"]) == ("", ["ingress", "egress", "cp"])
+    ran = await cli("generate", "user-token", "--name", "jane", "--valid-for", "30d", api=api)
+    claims = jwt.decode(ran.out, options={"verify_signature": False})
+    assert claims["exp"] - claims["iat"] == 30 * 86_400
     ran = await cli("generate", "user-token", "--name", "jane", "--group", "ops", *DAY, api=api)
     assert verify(api.worker.live.view, USER, ran.out, time.time())["Groups"] == ["ops"]
 

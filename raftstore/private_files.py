@@ -1,0 +1,75 @@
+"""The one way to write a file that may hold a key or a token. It imports nothing of the log, so the runner uses it too.
+
+The content goes to a new file with a random name, which is created exclusively and then renamed. So it is never written
+through a link, or into a file that another user has prepared, and it never inherits the owner or mode of an older file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+_DEVICES = (Path("/dev"), Path("/dev/fd"))
+
+
+@contextlib.contextmanager
+def private_file(path: Path, *, mode: int = 0o600, durable: bool = True) -> Iterator[BinaryIO]:
+    """Open a new file that replaces `path` atomically when the block ends without an exception.
+
+    A link at `path` is replaced, not followed.
+
+    Args:
+        mode: The permissions of the file, whatever the umask.
+        durable: Whether the file is on stable storage when the block ends.
+
+    Raises:
+        OSError: The file cannot be written, or `path` is a directory, a device or a pipe.
+    """
+    if path.absolute().parent in _DEVICES or (path.exists() and not path.is_file()):
+        raise OSError(errno.EINVAL, "not a regular file", str(path))
+    temporary = path.with_name(f"{_prefix(path)}{os.urandom(8).hex()}.tmp")
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    try:
+        with open(descriptor, "wb") as file:
+            os.fchmod(descriptor, mode)
+            yield file
+            file.flush()
+            if durable:
+                os.fsync(descriptor)
+        temporary.replace(path)
+    except BaseException:
+        temporary.unlink(missing_ok=True)
+        raise
+    if durable:
+        with contextlib.suppress(PermissionError):  # a directory that may be written, but not read
+            sync_dir(path.parent)
+
+
+def write_private(path: Path, content: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
+    """Replace `path` by a file with this content; see `private_file`. Raises OSError."""
+    with private_file(path, mode=mode, durable=durable) as file:
+        file.write(content)
+
+
+def remove_unfinished(path: Path) -> None:
+    """Remove what killed writers of `path` have left. The caller must be its only writer. Raises OSError."""
+    for each in path.parent.iterdir():
+        if each.name.startswith(_prefix(path)) and each.suffix == ".tmp":
+            each.unlink(missing_ok=True)
+
+
+def sync_dir(path: Path) -> None:
+    """Return once creations, renames and removals in a directory are on stable storage."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _prefix(path: Path) -> str:
+    return f".{path.name[:50]}."
