@@ -16,7 +16,7 @@ from mesh.reader import Reader
 STATUS = "zone-link-status."  # + the zone's name; on Global one record for each zone, in a zone one
 POSITION = "zone-link-position."  # + the zone's name: the last event that was applied from the peer
 ALLOWED = "zone-link-allowed-deletions."  # + the zone's name: written by the operator, deleted when used
-WITHOUT_TOKEN = "zone-link-without-token."  # + the zone's name: Global accepts it without a token
+HOLDER = "zone-link-holder."  # + the zone's name: the connection that holds it, or held it last
 REMOVAL = "zone-removal."  # + the zone's name: it was deleted on Global; what came from it is to be removed
 REPLICA = "zone-link-replica."  # + a node id of Global: its port for zones
 REQUEST_KEY = "zone-link-request-key"  # GlobalSecret: signs the requests between replicas of Global
@@ -75,6 +75,16 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
     held: tuple[Held, ...] = ()
 
 
+class Holder(Struct, frozen=True, rename="camel"):
+    """The connection that claimed the name of a zone last.
+
+    address: its IP address. key_hash: SHA-256 of the secret that all replicas of a zone of raftmesh send; "" for Kuma.
+    """
+
+    address: str = ""
+    key_hash: str = ""
+
+
 class Allowed(Struct, frozen=True, rename="camel"):
     """The deletions that the operator allows, by kind: how many were held. A list that deletes more is held again."""
 
@@ -97,6 +107,12 @@ def link_of(reader: Reader, zone: str) -> LinkStatus | None:
     """The link of a zone, or None."""
     found = reader.get("Config", "", STATUS + zone)
     return None if found is None else msgspec.json.decode(found.spec.config, type=LinkStatus)
+
+
+def holder_of(reader: Reader, zone: str) -> Holder:
+    """See Holder; empty if the zone has not connected since this record exists."""
+    found = reader.get("Config", "", HOLDER + zone)
+    return Holder() if found is None else msgspec.json.decode(found.spec.config, type=Holder)
 
 
 def allowed_deletions(reader: Reader, zone: str) -> dict[str, int]:

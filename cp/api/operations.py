@@ -358,11 +358,14 @@ OPERATIONS: dict[str, Spec] = {
         json(ANYTHING),
         body=obj(None, {"kinds": array(TEXT)}),
     ),
-    "PUT /zone-links/{zone}/without-token": _op(
+    "PUT /zone-links/{zone}/permissions": _op(
         "zones",
-        "Whether Global accepts a zone without a token",
-        json(ANYTHING),
-        body=obj({"allowed": FLAG}),
+        "Change what a zone may do; fields that are left out stay as they are",
+        json(ref("ZonePermissions")),
+        body=ref("ZonePermissions"),
+    ),
+    "PUT /zone-links/{zone}/takeover": _op(
+        "zones", "Let Global send its resources to a zone that already has meshes", json(ANYTHING)
     ),
     "GET /global-link": _op("zones", "The link of this zone to Global", json(ref("GlobalLink"))),
     "POST /global-link/check": _op(

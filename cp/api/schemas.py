@@ -179,8 +179,21 @@ COMPONENTS: dict[str, Spec] = {
             ),
             "held": array(obj({"kind": TEXT, "deleted": NUMBER, "present": NUMBER, "names": array(TEXT)})),
             "allowedDeletions": {"type": "object", "additionalProperties": NUMBER},
-            "withoutToken": FLAG,
+            "permissions": ref("ZonePermissions"),
+            "address": TEXT,
+            "awaitsTakeover": TEXT,
         }
+    ),
+    "ZonePermissions": obj(
+        None,
+        {
+            "withoutToken": FLAG,
+            "from": array(TEXT),
+            "meshes": array(TEXT),
+            "producerPolicies": FLAG,
+            "signingKeys": {"type": ["boolean", "null"]},
+            "separateCalls": FLAG,
+        },
     ),
     "GlobalLink": obj(
         {"zone": TEXT, "by": one_of("", "settings", "join"), "addresses": array(TEXT), "cluster": TEXT}

@@ -64,7 +64,8 @@ _TABLE = {
         GET /cluster/encryption
         POST /cluster/encryption/rotate
         PUT /zone-links/{zone}/allowed-deletions
-        PUT /zone-links/{zone}/without-token
+        PUT /zone-links/{zone}/permissions
+        PUT /zone-links/{zone}/takeover
         POST /global-link/check
         PUT /global-link
         DELETE /global-link

@@ -27,12 +27,13 @@ from typing import Protocol, cast
 
 from aiohttp import web
 
+from cp.dp_server import strangers
 from cp.http.address_limit import PerAddress, descriptors
 from cp.http.slow_clients import ClientTimeouts, Connection, address_of, timed
 from cp.http.tls_server import TlsServer
 from cp.limits import API_HEAD_S, API_WRITE_S
 from xds.server.ads_server import AdsServer
-from xds.server.relayed_address import plain_address, socket_name
+from xds.server.relayed_address import name_of, plain_address, socket_name
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -91,7 +92,10 @@ class DpServer:
             tls.set_alpn_protocols(["http/1.1", "h2"])
         self._grpc = grpc
         self._tls = tls
-        self._runner = web.AppRunner(app, access_log=None, keepalive_timeout=KEEPALIVE_S)
+        self._runner = web.AppRunner(
+            app, access_log=None, keepalive_timeout=KEEPALIVE_S, auto_decompress=False
+        )
+        self.strangers = strangers.Strangers()
         self._first_bytes_timeout = first_bytes_timeout
         self._directory = ""
         self._listener: TlsServer | None = None
@@ -153,6 +157,10 @@ class DpServer:
     @property
     def first_bytes_timeout(self) -> float:
         return self._first_bytes_timeout
+
+    def judged(self, peer: str, is_admitted: bool) -> None:
+        """A relayed gRPC server has admitted or refused a call. peer: gRPC's `peer()` of it."""
+        self.strangers.judged(name_of(peer), is_admitted)
 
     def opened(self, transport: asyncio.BaseTransport) -> bool:
         """Count a connection. Returns False if its address exceeds the limit."""
@@ -237,8 +245,11 @@ class _Relay:
         self._server = server
         self._transport = transport
         self._task: asyncio.Task[None] | None = None
-        self.client = _Half(self._client_lost, received)
+        address = address_of(transport)
+        self._name = socket_name(address)
+        self.client = _Half(self._client_lost, received, strangers.BYTES_MAX)
         self.client.transport = transport
+        server.strangers.add(self._name, address, self.client.lift_limit, transport.abort)
 
     def connect(self, path: str) -> None:
         self._task = asyncio.get_running_loop().create_task(self._connect(path))
@@ -248,14 +259,14 @@ class _Relay:
         try:
             with contextlib.suppress(OSError):  # the server is stopping
                 await asyncio.get_running_loop().create_unix_connection(
-                    lambda: inner, sock=await _connected(path, self._transport.get_extra_info("peername"))
+                    lambda: inner, sock=await _connected(path, self._name)
                 )
                 assert inner.transport is not None
                 inner.transport.set_write_buffer_limits(RELAY_BUFFER_MAX)
                 self._transport.set_write_buffer_limits(RELAY_BUFFER_MAX)
                 inner.join(self._transport)
-                self.client.join(inner.transport)
                 self._transport.resume_reading()
+                self.client.join(inner.transport)
         finally:
             if (
                 self.client.peer is None
@@ -263,6 +274,7 @@ class _Relay:
                 self._transport.close()
 
     def _client_lost(self) -> None:
+        self._server.strangers.forget(self._name)
         self._server.closed(self._transport)
         if self._task is not None and not self._task.done():
             self._task.cancel()
@@ -270,12 +282,12 @@ class _Relay:
             self.client.peer.close()
 
 
-async def _connected(path: str, client: tuple[str, int]) -> socket.socket:
-    """A connection to gRPC whose socket name contains the client's address. Raises OSError."""
+async def _connected(path: str, name: bytes) -> socket.socket:
+    """A connection to gRPC from a socket of this name. Raises OSError."""
     inner = socket.socket(socket.AF_UNIX)
     try:
         inner.setblocking(False)
-        inner.bind(socket_name(client[0]))
+        inner.bind(name)
         await asyncio.get_running_loop().sock_connect(inner, path)
     except BaseException:
         inner.close()
@@ -287,10 +299,11 @@ class _Half(asyncio.Protocol):
     """One side of a relay: forwards received data to `peer`, and pauses `peer` while it cannot write.
 
     A transport may deliver decrypted data although reading is paused, so data that arrives before
-    `peer` is set is kept.
+    `peer` is set is kept. allowance: how many bytes are forwarded until `lift_limit`; None for no limit.
     """
 
-    def __init__(self, lost: Callable[[], None], received: bytes = b"") -> None:
+    def __init__(self, lost: Callable[[], None], received: bytes = b"", allowance: int | None = None) -> None:
+        self._allowance = allowance
         self._lost = lost
         self._received = received
         self.transport: asyncio.Transport | None = None
@@ -299,18 +312,29 @@ class _Half(asyncio.Protocol):
     def join(self, peer: asyncio.Transport) -> None:
         """Forward to `peer` from now on."""
         self.peer = peer
-        if self._received:
-            peer.write(self._received)
-            self._received = b""
+        self.data_received(b"")
+
+    def lift_limit(self) -> None:
+        """Forward everything from now on."""
+        was_paused, self._allowance = self._allowance == 0, None
+        if was_paused and self.transport is not None and not self.transport.is_closing():
+            self.transport.resume_reading()
+        self.data_received(b"")
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:
-        if self.peer is not None:
-            self.peer.write(data)
-        else:
-            self._received += data
+        self._received += data
+        if self.peer is None or not self._received:
+            return
+        passed = self._received[: self._allowance]
+        self._received = self._received[len(passed) :]
+        if self._allowance is not None:
+            self._allowance -= len(passed)
+        if self._allowance == 0 and self.transport is not None:
+            self.transport.pause_reading()
+        self.peer.write(passed)
 
     def pause_writing(self) -> None:
         if self.peer is not None:

@@ -3,11 +3,12 @@
 | client sends | admitted |
 |---|---|
 | a valid zone token whose scope contains `cp`, for the name that it announces | yes |
-| no token | if `raftmesh zone allow NAME --without-token` allowed the name, or the settings need no token |
+| no token | if `raftmesh zone allow NAME --without-token --from CIDR` allowed it, or the settings need no token |
 | any other token | no |
+| anything, from an address outside the networks of that zone, if it has any | no |
 
-Zones of Kuma 2.14 cannot send a token. Whoever reaches the port can connect in the name of such a zone, so it is
-allowed by name, never for all. Texts and status codes are those of Kuma 3.0.
+Zones of Kuma 2.14 can send neither a token nor a client certificate, so only their address tells them from a stranger.
+It is that of the TCP connection: no header counts. Texts and status codes are those of Kuma 3.0.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from cp.auth.tokens import ZONE, InvalidToken, token_in
 from cp.proxy_lifecycle.registration import wall_time
 from cp.settings.schema import Config
 from cp.view.live import LiveView
-from kds.link_status import WITHOUT_TOKEN
+from kds.permissions import permissions_of
 from kds.port import CallRefused
 from xds.config_source import AdmittedHeaders
 
@@ -36,6 +37,11 @@ REPORTED_EACH_S = 60.0
 _REPORTED_MAX = 1_000
 
 
+def is_zone_name(text: str) -> bool:
+    """Whether a zone may have this name."""
+    return len(text) <= NAME_CHARS_MAX and _NAME.fullmatch(text) is not None
+
+
 class ZoneAdmission:
     """Admits zones. The constructor raises Unusable if a configured key is invalid."""
 
@@ -46,27 +52,34 @@ class ZoneAdmission:
         self._live = live
         self._clock = clock
 
-    def admit(self, zone: str, headers: Mapping[str, str]) -> bool:
-        """Whether the zone has a valid token. zone: the name that it announces. Raises CallRefused."""
-        if len(zone) > NAME_CHARS_MAX or not _NAME.fullmatch(zone):
+    def admit(self, zone: str, headers: Mapping[str, str], client: str) -> bool:
+        """Whether the zone has a valid token. Raises CallRefused.
+
+        zone: the name that it announces. client: its IP address.
+        """
+        if not is_zone_name(zone):
             raise CallRefused(
                 "INVALID_ARGUMENT",
                 f"client-id: {zone[:80]!r} is not the name of a zone: it must consist of at most {NAME_CHARS_MAX} "
                 "lower case alphanumeric characters or '-'",
             )
-        token = token_in(headers)
-        if not self._is_required:
-            return bool(token)
-        if not token:
-            if self._live.view.get("Config", "", WITHOUT_TOKEN + zone) is not None:
-                return False
+        token, permissions = token_in(headers), permissions_of(self._live.view, zone)
+        if self._is_required and token:
+            self._check(zone, token, isinstance(headers, AdmittedHeaders))
+        elif self._is_required and not permissions.without_token:
             raise CallRefused(
                 "UNAUTHENTICATED",
                 "Zone CP did not provide a zone token. Generate one on Global for the scope cp and set it in "
-                f"multizone.zone.kds.auth; for a zone of Kuma 2.14, run `raftmesh zone allow {zone} --without-token`",
+                "multizone.zone.kds.auth; for a zone of Kuma 2.14, run "
+                f"`raftmesh zone allow {zone} --without-token --from CIDR`",
             )
-        self._check(zone, token, isinstance(headers, AdmittedHeaders))
-        return True
+        if not permissions.allows_address(client):
+            raise CallRefused(
+                "PERMISSION_DENIED",
+                f"zone {zone} may not connect from {client}; its networks are set on Global with "
+                f"`raftmesh zone allow {zone} --from CIDR`",
+            )
+        return self._is_required and bool(token)
 
     def _check(self, zone: str, token: str, is_open: bool) -> None:
         try:

@@ -7,9 +7,10 @@ within half a minute. If both stay, the second is refused, and both sides can se
 
 | the name is held by | decision |
 |---|---|
-| nobody, or the same process of the zone, which has reconnected | take it |
+| nobody | take it |
+| a replica of the same cluster of raftmesh, which the new connection proves with a secret | take it |
 | a subscription that this replica does not serve any more, or of a replica that has failed | take it |
-| another process that is connected | wait, at last refuse |
+| any other connection, whatever instance id the new one names (users of the API can read it) | wait, at last refuse |
 """
 
 from __future__ import annotations
@@ -18,13 +19,17 @@ import asyncio
 import logging
 from collections.abc import Callable
 
+import msgspec
+
 from cp.reconciliation.provisioning import ACTOR
 from cp.view.live import LiveView
 from cp.zones.removal import is_being_removed
 from cp.zones.subscriptions import holder, opened
+from kds.link_status import HOLDER, Holder, holder_of
 from kds.port import CallRefused
 from kds.submission import decided
 from mesh.documents.codec import encode_value
+from mesh.kinds.security.secrets import ConfigSpec
 from mesh.kinds.zone import KdsSubscription, Zone, ZoneInsight
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -60,17 +65,17 @@ class Claims:
         self._serves = serves
         self._is_complete = is_complete
 
-    async def take(self, zone: str, subscription: KdsSubscription) -> None:
+    async def take(self, zone: str, subscription: KdsSubscription, claimant: Holder) -> None:
         """Return when the connection holds the name of its zone. Raises CallRefused."""
         clock = asyncio.get_running_loop().time
         deadline, reported = clock() + HELD_S_MAX, ""
         await self._live.become_current()
         while True:
-            refusal = await self._obstacle(zone, subscription)
+            view = self._live.view  # the transaction fails if the holder changes while it is judged
+            refusal = await self._obstacle(view, zone, claimant)
             if refusal is None:
-                if (
-                    await decided(claim(self._live.view, zone, subscription), self._store, self._live)
-                ).applied:
+                txn = claim(view, zone, subscription, claimant)
+                if (await decided(txn, self._store, self._live)).applied:
                     return
                 continue
             if clock() >= deadline:
@@ -80,9 +85,8 @@ class Claims:
                 log.info("zone %s: waiting: %s", zone, reported)
             await asyncio.sleep(LOOK_S)
 
-    async def _obstacle(self, zone: str, subscription: KdsSubscription) -> CallRefused | None:
+    async def _obstacle(self, view: View, zone: str, claimant: Holder) -> CallRefused | None:
         """Why the name cannot be taken now, for the log of the zone; None if it can."""
-        view = self._live.view
         if not self._is_complete(view):
             return CallRefused("UNAVAILABLE", "Global is still creating its first resources")
         if is_being_removed(view, zone):
@@ -90,7 +94,7 @@ class Claims:
             return CallRefused("UNAVAILABLE", reason)
         insight = view.get("ZoneInsight", "", zone)
         held = holder(insight.spec if insight is not None else None)
-        if held is None or held.zone_instance_id in ("", subscription.zone_instance_id):
+        if held is None or is_holder(view, zone, claimant.key_hash):
             return None
         if held.global_instance_id == self._node_id:
             is_connected = self._serves(held.id)
@@ -112,7 +116,12 @@ class Claims:
         return any(member.id == node_id and member.connected for member in status.members)
 
 
-def claim(view: View, zone: str, subscription: KdsSubscription) -> Txn:
+def is_holder(view: View, zone: str, key_hash: str) -> bool:
+    """Whether a call with this `ZoneCall.key_hash` is of the cluster that claimed the name last."""
+    return bool(key_hash) and holder_of(view, zone).key_hash == key_hash
+
+
+def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder) -> Txn:
     """The transaction by which a subscription gets the name of a zone. It creates the Zone at the first contact."""
     writes: list[Write] = []
     record = Key("Zone", "", zone)
@@ -126,4 +135,10 @@ def claim(view: View, zone: str, subscription: KdsSubscription) -> Txn:
     insight = opened(before, subscription, subscription.connect_time or "")
     writes.append(Put(Key(*key), encode_value(Resource(*key, spec=insight))))
     guards.append(Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version))
+    if holder_of(view, zone) != claimant:
+        record, spec = (
+            Key("Config", "", HOLDER + zone),
+            ConfigSpec(config=msgspec.json.encode(claimant).decode()),
+        )
+        writes.append(Put(record, encode_value(Resource(*record, spec=spec))))
     return Txn(tuple(writes), tuple(guards), actor=ACTOR, cause=f"zone {zone} has connected")

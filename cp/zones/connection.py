@@ -38,6 +38,7 @@ PROBLEMS_MAX = 100
 class ZoneConnection:
     """subscription: once the connection holds the name of its zone. opened: the time when each call opened, by method.
 
+    is_separate: it has further calls of a zone whose name another connection holds, and is allowed to.
     alive_at, health_at: the last report of its health, by the event loop's clock and as text.
     sending, receiving, copies: of the two sync calls, once they are open. link: of a zone that runs raftmesh, instead.
     """
@@ -47,6 +48,7 @@ class ZoneConnection:
     calls: dict[ZoneCall, str] = field(default_factory=dict)
     subscription: KdsSubscription | None = None
     claimed: asyncio.Event = field(default_factory=asyncio.Event)
+    is_separate: bool = False
     alive_at: float = field(default_factory=lambda: asyncio.get_running_loop().time())
     health_at: str = ""
     sending: AnsweringSession | None = None
@@ -56,9 +58,9 @@ class ZoneConnection:
 
     @property
     def streams(self) -> dict[str, str]:
-        """The time when each open stream opened, by field of KdsStreams."""
+        """The time when each open stream opened, by field of KdsStreams; none while they wait for the name."""
         streams: dict[str, str] = {}
-        for call, since in self.calls.items():
+        for call, since in self.calls.items() if self.claimed.is_set() or self.is_separate else ():
             streams |= dict.fromkeys(STREAM_FIELDS[call.method], since)
         return streams
 

@@ -56,7 +56,9 @@ class ZoneServer:
         self.reporter = Reporter(config, store, live, is_complete)
         app = web.Application(client_max_size=inspection.REQUEST_BYTES_MAX)
         app.add_routes([web.get("/", _hello), *inspection.routes(live, self.reporter.side)])
-        self._grpc = GlobalServer(self.reporter.side, kds.max_msg_size, self._register, client_of)
+        self._grpc = GlobalServer(
+            self.reporter.side, kds.max_msg_size, self._register, client_of, self._judged
+        )
         self._server = DpServer(
             self._grpc,
             app,
@@ -71,7 +73,8 @@ class ZoneServer:
         await self._server.start(listening)
         if self._config.multizone.global_.kds.auth.type == "none":
             log.warning(
-                "multizone.global.kds.auth.type is none: every client that reaches port %d can connect as any zone",
+                "multizone.global.kds.auth.type is none: every client that reaches port %d can connect as any zone, "
+                "and gets the keys and CAs of all meshes",
                 port,
             )
         try:
@@ -83,6 +86,9 @@ class ZoneServer:
             "connections of zones", lambda: supervise(self._config, self._store, self.reporter.side)
         )
         self._background.keep("removal of zones", lambda: remove_deleted_zones(self._store, self._live))
+
+    def _judged(self, peer: str, is_admitted: bool) -> None:
+        self._server.judged(peer, is_admitted)
 
     def _register(self, server: grpc.aio.Server) -> None:
         """Add the event stream for zones that run raftmesh."""

@@ -3,9 +3,10 @@
     zone --six calls--> GlobalServer --admission--> GlobalSide --claim--> sessions --> log
                                                         └--> ZoneInsight and link status (cp/zones/reports.py)
 
-Nothing is exchanged before the connection holds the name of its zone (cp/zones/claims.py), and before this replica's
-view is known to be complete. The calls of one connection belong together. Behind a load balancer that distributes
-calls, ZoneToGlobalSync may arrive alone: then the open subscription in the log counts, whichever replica serves it.
+Nothing is sent or stored before this Global has taken the zone over (kds/takeover.py), the connection holds the name of
+its zone (cp/zones/claims.py), and this replica's view is known to be complete. The calls of one connection belong
+together. Behind a load balancer that distributes calls, one may arrive alone. It is served if it has the secret of the
+cluster that holds the name, or if the operator allows that for the zone: nothing ties the calls of Kuma together.
 """
 
 from __future__ import annotations
@@ -14,16 +15,17 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import ZONE, token_in
 from cp.proxy_lifecycle.registration import wall_time
+from cp.reconciliation.provisioning import ACTOR
 from cp.settings.schema import Config
 from cp.version import BASED_ON_KUMA, version
 from cp.view.live import LiveView
 from cp.zones.admission import Refusals, ZoneAdmission
-from cp.zones.claims import Claims
+from cp.zones.claims import Claims, is_holder
 from cp.zones.connection import EVENTS, ZoneConnection
 from cp.zones.subscriptions import holder
 from kds.copy_writer import CopyWriter, Destination
@@ -38,10 +40,12 @@ from kds.kuma.node import Introduction, introduction_of, make_node
 from kds.kuma.proxy_requests import ProxyRequests
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
-from kds.link_status import link_of
+from kds.link_status import Holder, link_of
+from kds.permissions import permissions_of
 from kds.port import CallRefused
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToZone
+from kds.takeover import Takeovers, announced, first_lists
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.view import View
 from raftstore.port import Store
@@ -86,15 +90,20 @@ class GlobalSide:
         self._tokens = TokenWatch(live)
         self._claims = Claims(store, live, self._node_id, self._serves, is_complete)
         self._encoder = Encoder()
-        self._checked: dict[str, str] = {}
+        self._takeovers = Takeovers(store, live, ACTOR)
+        self._checked: dict[tuple[str, str], str] = {}
         self.connections: dict[tuple[str, str], ZoneConnection] = {}
         self.refusals = Refusals(live)
         self.inspections: dict[tuple[str, str], ProxyRequests] = {}
 
     # --- Zones ----------------------------------------------------------------------------
 
-    def admit(self, zone: str, headers: Mapping[str, str]) -> bool:
-        return self._admission.admit(zone, headers)
+    def admit(self, zone: str, headers: Mapping[str, str], client: str, connection: str) -> bool:
+        # A health check is a new call, with the token of the open streams, which may have expired since.
+        known = self.connections.get((zone, connection))
+        if known is not None and any(token_in(call.headers) == token_in(headers) for call in known.calls):
+            headers = AdmittedHeaders(headers)
+        return self._admission.admit(zone, headers, client)
 
     def refused(self, zone: str, client: str, refused: CallRefused) -> None:
         if self.refusals.note(zone, refused, client):
@@ -106,17 +115,17 @@ class GlobalSide:
                 with self._holding(connection, call):
                     await self._send_copies(call, connection)
             elif call.method == messages.ZONE_TO_GLOBAL:
-                await self._has_claimed(connection)
                 await self._receive_copies(call, connection)
             else:
-                await self._has_claimed(connection)
+                await self._has_claimed(connection, call)
                 await self._inspect(call)
 
     @contextlib.asynccontextmanager
     async def link(self, call: ZoneCall) -> AsyncIterator[Link]:
         """The link with a zone that runs raftmesh, for its event stream. Raises CallRefused."""
         with self._connected(call) as connection, self._holding(connection, call):
-            await self._claim(connection, Introduction(version=KumaCpVersion(version=version())))
+            await self._takeovers.record(call.zone, announced(self._live.view, call.headers))
+            await self._claim(connection, call, Introduction(version=KumaCpVersion(version=version())))
             cluster = (await self._store.status()).cluster_id
             here = Cluster(
                 store=self._store, live=self._live, id=cluster, release=version(), replica=self._node_id
@@ -125,12 +134,13 @@ class GlobalSide:
             yield connection.link
 
     async def check_health(self, call: ZoneCall) -> float:
-        connections = self.of(call.zone)
+        is_of_zone = self._may_be_separate(call)
+        connections = [each for each in self.of(call.zone) if is_of_zone or each.peer == call.connection]
         for connection in connections:
             connection.health_at = wall_time()
             connection.alive_at = asyncio.get_running_loop().time()
         if not connections:
-            self._checked[call.zone] = wall_time()
+            self._checked[call.zone, call.connection] = wall_time()
             if len(self._checked) > CHECKED_MAX:
                 del self._checked[next(iter(self._checked))]
         self._progress(call.zone)
@@ -139,7 +149,7 @@ class GlobalSide:
     def readmit(self, call: ZoneCall, connection: ZoneConnection) -> None:
         """End the connection if this call would no longer be admitted."""
         try:
-            self.admit(call.zone, AdmittedHeaders(call.headers))
+            self._admission.admit(call.zone, AdmittedHeaders(call.headers), call.client)
         except CallRefused as refused:
             connection.end(refused.code, refused.detail)
 
@@ -158,6 +168,13 @@ class GlobalSide:
             elif held is None or mine is None or held.id != mine.id:
                 connection.end("UNAVAILABLE", "another replica serves this zone; connect again")
 
+    def follow_permissions(self, zone: str) -> None:
+        """End the connections of a zone whose permissions have changed. The next ones get the new permissions."""
+        for connection in self.of(zone):
+            for call in list(connection.calls):
+                self.readmit(call, connection)
+            connection.end("UNAVAILABLE", "the permissions of the zone have changed; connect again")
+
     # --- connections ----------------------------------------------------------------------
 
     @contextlib.contextmanager
@@ -166,7 +183,7 @@ class GlobalSide:
         connection = self.connections.setdefault(
             (call.zone, call.connection), ZoneConnection(call.zone, call.connection)
         )
-        connection.health_at = self._checked.pop(call.zone, connection.health_at)
+        connection.health_at = self._checked.pop((call.zone, call.connection), connection.health_at)
         for other in [each for each in connection.calls if each.method == call.method]:
             other.end("CANCELLED", SUPERSEDED)
         connection.calls[call] = wall_time()
@@ -197,37 +214,48 @@ class GlobalSide:
             for each in self.connections.values()
         )
 
-    async def _has_claimed(self, connection: ZoneConnection) -> None:
+    def _may_be_separate(self, call: ZoneCall) -> bool:
+        """Whether a call counts as one of the zone although another connection holds the name."""
+        view = self._live.view
+        return is_holder(view, call.zone, call.key_hash) or permissions_of(view, call.zone).separate_calls
+
+    async def _has_claimed(self, connection: ZoneConnection, call: ZoneCall) -> None:
         """Wait until the connection holds the name of its zone. Raises CallRefused."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ALONE_S):
                 await connection.claimed.wait()
                 return
-        if any(call.method in (messages.GLOBAL_TO_ZONE, EVENTS) for call in connection.calls):
+        if any(each.method in (messages.GLOBAL_TO_ZONE, EVENTS) for each in connection.calls):
             await connection.claimed.wait()  # or until that call is refused, which ends the connection
             return
         await self._live.become_current()
         insight = self._live.view.get("ZoneInsight", "", connection.zone)
         if insight is None or holder(insight.spec) is None:
             raise CallRefused("UNAVAILABLE", "the zone has no open GlobalToZoneSync stream yet")
+        if not self._may_be_separate(call):
+            raise CallRefused(
+                "PERMISSION_DENIED",
+                f"another connection holds the name {call.zone!r}; if a load balancer distributes the calls of that "
+                f"zone, run `raftmesh zone allow {call.zone} --separate-calls` on Global",
+            )
+        connection.is_separate = True
 
-    async def _claim(self, connection: ZoneConnection, introduced: Introduction) -> None:
+    async def _claim(self, connection: ZoneConnection, call: ZoneCall, introduced: Introduction) -> None:
         """Let the connection hold the name of its zone. Raises CallRefused."""
         subscription = KdsSubscription(
             id=str(uuid.uuid4()),
             global_instance_id=self._node_id,
-            zone_instance_id=next(
-                (call.cluster for call in connection.calls if call.cluster), introduced.instance
-            ),
+            zone_instance_id=call.cluster or introduced.instance,
             connect_time=wall_time(),
             version=KdsVersion(kuma_cp=introduced.version),
             config=introduced.config,
-            auth_token_provided=any(call.has_token for call in connection.calls),
+            auth_token_provided=call.has_token,
         )
         connection.claimed.clear()
         connection.subscription = subscription
         try:
-            await self._claims.take(connection.zone, subscription)
+            self._takeovers.require(call.zone)
+            await self._claims.take(call.zone, subscription, Holder(call.client, call.key_hash))
         except CallRefused as refused:
             connection.subscription = None
             connection.end(refused.code, refused.detail)
@@ -259,20 +287,28 @@ class GlobalSide:
             introduced = introduction_of(first)
         except ValueError as error:
             raise CallRefused("INVALID_ARGUMENT", str(error)) from None
-        await self._claim(connection, introduced)
+        await self._takeovers.wait(zone)
+        await self._claim(connection, call, introduced)
         session = AnsweringSession(
             "global", FROM_GLOBAL, ToZone, self._encoder, zone, self._message_bytes_max
         )
         connection.sending = session
-        unread = [first]
-
-        async def read() -> bytes | None:
-            return unread.pop() if unread else await call.read()
-
+        read = _after([first], call)
         await answer(session, self._live, read, call.write, lambda: self._progress(zone))
 
     async def _receive_copies(self, call: ZoneCall, connection: ZoneConnection) -> None:
         zone = call.zone
+        session = SubscribingSession(
+            make_node(zone, instance=self._node_id, version=BASED_ON_KUMA), FROM_ZONES
+        )
+        unread: list[bytes] = []
+        if not self._takeovers.is_decided(zone):
+            for request in session.begin():
+                await call.write(request.data)
+            found, unread = await first_lists(call.read)
+            await self._takeovers.record(zone, found)
+        self._takeovers.require(zone)
+        await self._has_claimed(connection, call)
         destination = Destination(
             store=self._store,
             live=self._live,
@@ -283,13 +319,12 @@ class GlobalSide:
         )
         known = link_of(self._live.view, zone)
         connection.copies = CopyWriter(zone, FromZone(zone), destination, known.held if known else ())
-        node = make_node(zone, instance=self._node_id, version=BASED_ON_KUMA)
-        connection.receiving = SubscribingSession(node, FROM_ZONES)
+        connection.receiving = session
         await subscribe(
             connection.receiving,
             connection.copies,
             self._live,
-            call.read,
+            _after(unread, call),
             call.write,
             lambda: self._progress(zone),
         )
@@ -305,3 +340,12 @@ class GlobalSide:
             requests.close()
             if self.inspections.get((call.zone, call.method)) is requests:
                 del self.inspections[call.zone, call.method]
+
+
+def _after(unread: list[bytes], call: ZoneCall) -> Callable[[], Awaitable[bytes | None]]:
+    """Reads the messages of a call, beginning with some that were read already."""
+
+    async def read() -> bytes | None:
+        return unread.pop(0) if unread else await call.read()
+
+    return read

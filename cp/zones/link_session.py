@@ -86,6 +86,9 @@ class LinkSession:
             version=BASED_ON_KUMA,
             token=target.token,
             cluster=(await self._store.status()).cluster_id,
+            key=target.key,
+            meshes=len(self._live.view.list("Mesh")),
+            global_id=self._known_cluster(),
         )
         self._address = address.url
         channel = await open_channel(address, f"raftmesh/{version()} kds")

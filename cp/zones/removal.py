@@ -14,9 +14,10 @@ from collections.abc import Iterator
 from cp.reconciliation.leadership import leads
 from cp.reconciliation.provisioning import ACTOR
 from cp.view.live import LiveView
-from kds.link_status import ALLOWED, POSITION, REMOVAL, STATUS
+from kds.link_status import ALLOWED, HOLDER, POSITION, REMOVAL, STATUS
 from kds.rules.incoming import FromZone
 from kds.submission import decided
+from kds.takeover import TAKEOVER
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
@@ -40,7 +41,7 @@ def left_by(view: View, zone: str) -> Iterator[ResourceKey]:
     rule = FromZone(zone)
     for kind in KINDS:
         yield from (stored.key for stored in view.list(kind) if rule.owns(stored))
-    for prefix in (STATUS, POSITION, ALLOWED):
+    for prefix in (STATUS, POSITION, ALLOWED, HOLDER, TAKEOVER):
         if view.get("Config", "", prefix + zone) is not None:
             yield ResourceKey("Config", "", prefix + zone)
 

@@ -25,6 +25,7 @@ from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import closed, updated, with_streams
 from kds.link_status import ALLOWED, REPLICA, REQUEST_KEY, STATUS, LinkStatus, link_of
+from kds.permissions import PERMISSIONS
 from kds.submission import decided
 from mesh.documents.codec import decode, encode_value
 from mesh.kinds.security.secrets import ConfigSpec
@@ -251,6 +252,9 @@ class Reporter:
         zones = {key.name for key in changes.keys if key.kind in ("Zone", "ZoneInsight")}
         if zones:
             self.side.follow(zones)
+        for key in changes.keys:
+            if key.kind == "Config" and key.name.startswith(PERMISSIONS):
+                self.side.follow_permissions(key.name.removeprefix(PERMISSIONS))
 
     async def _members(self) -> dict[str, bool]:
         """The members, and whether they are connected, if this replica is the leader."""

@@ -1,6 +1,5 @@
-"""Ends the connections of zones that may not, or cannot, be served here any more.
+"""Ends the connections of zones that cannot be served here any more.
 
-- The zone may no longer connect without a token. (Tokens are watched by cp/auth/token_watch.py.)
 - This replica is cut off from its cluster: the zone would get no changes, but another replica has them.
 - The zone has not reported its health for longer than the settings allow.
 - It has not answered a response for minutes, so it gets no changes of that kind. Perhaps a new connection helps.
@@ -40,8 +39,6 @@ async def supervise(config: Config, store: Store, side: GlobalSide) -> None:
                 )
                 connection.end("DEADLINE_EXCEEDED", reason)
             for call in list(connection.calls):
-                if not call.has_token:
-                    side.readmit(call, connection)
                 if (
                     silence_s
                     and REPORTS_HEALTH in call.features

@@ -13,8 +13,10 @@ changes. So after a leader that did not close its connection, the new one connec
 from __future__ import annotations
 
 import asyncio
+import base64
 import logging
 import random
+import secrets
 from collections.abc import Hashable
 from typing import Any
 
@@ -32,7 +34,7 @@ from cp.view.live import LiveView
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.link_session import LinkSession
-from cp.zones.link_target import LinkTarget, link_target
+from cp.zones.link_target import CLUSTER_KEY, LinkTarget, link_target
 from cp.zones.proxy_inspection import ProxyInspection
 from cp.zones.subscriptions import closed, opened, updated
 from kds.channel import CannotConnect, GlobalAddress
@@ -136,6 +138,8 @@ class ZoneSide:
         clock = asyncio.get_running_loop().time
         backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
+            if self._live.view.get("GlobalSecret", "", CLUSTER_KEY) is None:
+                await self._keep_secret(CLUSTER_KEY, secrets.token_hex(32), "the zone connects to Global")
             try:
                 target = await asyncio.to_thread(link_target, self._config, self._live.view)
                 addresses = target.addresses if target is not None else ()
@@ -175,6 +179,15 @@ class ZoneSide:
                 log.exception("the link with Global failed")
         finally:
             self._session = None
+
+    async def _keep_secret(self, name: str, value: str, cause: str) -> None:
+        """Write a GlobalSecret of the link. The link also works without it, so a failure is only logged."""
+        document = {"type": "GlobalSecret", "name": name, "data": base64.b64encode(value.encode()).decode()}
+        try:
+            async with asyncio.timeout(INDEX_WAIT_S):
+                await self._resources.write([PutOp(document)], Origin(actor=ACTOR, cause=cause))
+        except (Problem, StoreError, TimeoutError) as error:
+            log.warning("GlobalSecret %s is not written yet: %s", name, error)
 
     def _failed(self, reason: str) -> None:
         if reason != self._last_error:

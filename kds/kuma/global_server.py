@@ -7,7 +7,8 @@ metadata, limits, pings, and how a call ends.
 - Kuma pings every 15 s, and in bursts while data flows. gRPC would disconnect such a client by default.
 - A call ends with a status and its reason, never by returning from the handler: Kuma takes a plain end of
   ZoneToGlobalSync for success and does not reconnect.
-- A call of an unauthenticated client ends before any of its messages is read.
+- A call of an unauthenticated client ends before any of its messages is read or decompressed. gRPC does both before it
+  calls the handler of a unary method, so the health check is served as a stream, whose empty request is never read.
 - `Zones` learns of each refusal, so that the operator of Global can see it, too.
 """
 
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -24,6 +26,7 @@ import grpc
 import grpc.aio
 
 from kds.kuma import messages
+from kds.kuma.zone.identity import KEY_HEADER
 from kds.port import CallRefused
 
 log = logging.getLogger(__name__)
@@ -54,14 +57,15 @@ QUEUED_S_MAX = 300
 class ZoneCall:
     """One call of a zone.
 
-    method: its full name, from kds.kuma.messages. connection: equal for the calls of one connection. has_token: the
-    zone has authenticated itself. headers: of its metadata. read: the next message, or None at the end. write: waits
-    for a slow client.
+    method: its full name, from kds.kuma.messages. connection: equal for the calls of one connection. client: the
+    IP address of that connection. has_token: the zone has authenticated itself. headers: of its metadata.
+    read: the next message, or None at the end. write: waits for a slow client.
     """
 
     zone: str
     method: str
     connection: str
+    client: str
     features: frozenset[str]
     has_token: bool
     headers: Mapping[str, str] = field(repr=False)
@@ -74,6 +78,12 @@ class ZoneCall:
         """The id of the zone's cluster if it runs raftmesh, else ""."""
         return self.headers.get(CLUSTER_HEADER, "")
 
+    @property
+    def key_hash(self) -> str:
+        """The SHA-256 of the secret of the zone's cluster if it runs raftmesh, else ""."""
+        key = self.headers.get(KEY_HEADER, "")
+        return hashlib.sha256(key.encode()).hexdigest() if key else ""
+
     def end(self, code: str, detail: str) -> None:
         """End the call with a status. Only the first one counts."""
         if not self.ended.done():
@@ -83,8 +93,8 @@ class ZoneCall:
 class Zones(Protocol):
     """What the control plane does with zones."""
 
-    def admit(self, zone: str, headers: Mapping[str, str]) -> bool:
-        """Whether the zone has a valid token. Raises CallRefused."""
+    def admit(self, zone: str, headers: Mapping[str, str], client: str, connection: str) -> bool:
+        """Whether the zone has a valid token. client, connection: see ZoneCall. Raises CallRefused."""
         ...
 
     def refused(self, zone: str, client: str, refused: CallRefused) -> None:
@@ -101,7 +111,10 @@ class Zones(Protocol):
 
 
 class GlobalServer:
-    """Serves zones. register: adds further services to the same port. client_of: the address behind gRPC's `peer()`."""
+    """Serves zones. register: adds further services to the same port. client_of: the address behind gRPC's `peer()`.
+
+    on_admission: called for each call with its `peer()`, and with whether it is admitted.
+    """
 
     def __init__(
         self,
@@ -109,7 +122,9 @@ class GlobalServer:
         message_bytes_max: int = messages.MESSAGE_BYTES_MAX,
         register: Callable[[grpc.aio.Server], None] = lambda server: None,
         client_of: Callable[[str], str] = str,
+        on_admission: Callable[[str, bool], None] = lambda peer, is_admitted: None,
     ) -> None:
+        self._on_admission = on_admission
         self._zones = zones
         self._message_bytes_max = message_bytes_max
         self._register = register
@@ -127,7 +142,7 @@ class GlobalServer:
         streams = (messages.GLOBAL_TO_ZONE, messages.ZONE_TO_GLOBAL)
         inspections = (messages.CONFIGS, messages.STATS, messages.CLUSTERS)
         handlers = {method: stream(self._handler(method)) for method in (*streams, *inspections)}
-        handlers[messages.HEALTH_CHECK] = grpc.unary_unary_rpc_method_handler(self._check_health)
+        handlers[messages.HEALTH_CHECK] = grpc.stream_unary_rpc_method_handler(self._check_health)
         by_service: dict[str, dict[str, Any]] = {}
         for method, handler in handlers.items():
             _, service, name = method.split("/")
@@ -158,6 +173,15 @@ class GlobalServer:
 
     def admitted(self, method: str, context: Any) -> ZoneCall:
         """The call that a gRPC context belongs to. Raises CallRefused."""
+        try:
+            call = self._call(method, context)
+        except CallRefused:
+            self._on_admission(context.peer(), False)
+            raise
+        self._on_admission(call.connection, True)
+        return call
+
+    def _call(self, method: str, context: Any) -> ZoneCall:
         if self._stopping:
             raise CallRefused("UNAVAILABLE", STOPPING)
         metadata = [
@@ -169,6 +193,7 @@ class GlobalServer:
             raise CallRefused("INVALID_ARGUMENT", f'"{ZONE_HEADER}" is not present in metadata')
         if sum(key == "authorization" for key, _ in metadata) > 1:
             raise CallRefused("UNAUTHENTICATED", "authorization: must be sent once")
+        client = self._client_of(context.peer())
 
         async def read() -> bytes | None:
             message = await context.read() or None  # gRPC's end of the stream is false, too
@@ -184,8 +209,9 @@ class GlobalServer:
             zone=zone,
             method=method,
             connection=context.peer(),
+            client=client,
             features=frozenset(value for key, value in metadata if key == FEATURES_HEADER),
-            has_token=self._zones.admit(zone, headers),
+            has_token=self._zones.admit(zone, headers, client, context.peer()),
             headers=headers,
             read=read,
             write=context.write,
@@ -256,7 +282,7 @@ class GlobalServer:
             self._calls.discard(call)
         return CallRefused("UNAVAILABLE", "the zone has closed the stream")
 
-    async def _check_health(self, request: bytes, context: Any) -> bytes:
+    async def _check_health(self, requests: Any, context: Any) -> bytes:
         try:
             interval_s = await self._zones.check_health(self.admitted(messages.HEALTH_CHECK, context))
         except CallRefused as refused:

@@ -51,6 +51,7 @@ class SubscribingSession:
     def __init__(self, node: Any, kinds: Iterable[str]) -> None:
         self._node = node
         self._kinds = frozenset(kinds)
+        self._unrequested = sorted(self._kinds)
         self._waiting = set(self._kinds)  # for their first response
         self._open: set[str] = set()  # nonces of responses that have no answer yet
         self.received = 0
@@ -59,11 +60,9 @@ class SubscribingSession:
     # --- events --------------------------------------------------------------------------
 
     def begin(self) -> list[Send]:
-        """Subscribe to all kinds."""
-        return [
-            self._request(kind, node=self._node, resource_names_subscribe=["*"])
-            for kind in sorted(self._kinds)
-        ]
+        """Subscribe to all kinds. Returns nothing the second time."""
+        kinds, self._unrequested = self._unrequested, []
+        return [self._request(kind, node=self._node, resource_names_subscribe=["*"]) for kind in kinds]
 
     def receive(self, data: bytes) -> list[Send | Received]:
         """Handle a response. Raises CallRefused if it is not one."""

@@ -148,7 +148,7 @@ async def test_global_shows_zones_gateways_and_external_services(
     }
     address = f"grpc://127.0.0.1:{central.worker.ports['multizone.global.kds.grpcPort']}"
     for name, (documents, insights) in zones.items():
-        await central.put(f"/zone-links/{name}/without-token", {"allowed": True})
+        await central.put(f"/zone-links/{name}/permissions", {"withoutToken": True, "from": ["127.0.0.0/8"]})
         zone = await make_api(
             RAFTMESH_MULTIZONE_ZONE_NAME=name, RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=address
         )

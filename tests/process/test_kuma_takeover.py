@@ -180,6 +180,8 @@ async def test_zones_move_over_and_back_and_nothing_in_them_changes(world: World
 
     new_kds = (HOST, int(world.new.cp.rpartition(":")[2]))
     for zone in world.zones:
+        permissions = {"withoutToken": True, "from": [HOST]}
+        await world.api.put(world.new.api, f"/zone-links/{zone.name}/permissions", permissions)
         zone.move(new_kds)
         await until(f"{zone.name} is here", lambda zone=zone: is_here(zone, True), STEP_S)
         assert await world.settled(count_min=20) == before

@@ -150,7 +150,11 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
                 await replica.process.start()
             await world.until_has(cluster.replicas[0].api, "/meshes", {"default"})
             for zone in zones:
-                await api.put(world.replica, f"/zone-links/{zone.name}/without-token", {"allowed": True})
+                await api.put(
+                    world.replica,
+                    f"/zone-links/{zone.name}/permissions",
+                    {"withoutToken": True, "from": ["127.0.0.0/8"]},
+                )
                 await zone.process.start()
             for zone in zones:
                 await world.until_served_by(zone, cluster.replicas[0])

@@ -155,8 +155,10 @@ class Linked:
         """Zones of Kuma 2.14 cannot send a token."""
         if self.top.program == RAFTMESH:
             for name in self.zones:
-                path = f"/zone-links/{name}/without-token"
-                await self.top.client.put(self.top.address, path, {"allowed": True})
+                path = f"/zone-links/{name}/permissions"
+                await self.top.client.put(
+                    self.top.address, path, {"withoutToken": True, "from": ["127.0.0.0/8"]}
+                )
 
     async def until_connected(self, zone: str) -> None:
         """Wait until both sides exchange resources."""

@@ -20,6 +20,11 @@ def socket_name(client: str) -> bytes:
     return f"\0{_PREFIX}|{client}|{os.getpid()}|{next(_numbers)}".encode()
 
 
+def name_of(peer: str) -> bytes:
+    """The socket name of a relayed connection, from gRPC's `peer()`."""
+    return b"\0" + unquote(peer.partition(":")[2]).encode()
+
+
 def client_of(peer: str) -> str:
     """The client's IP address, from gRPC's `peer()`; "" if the connection was not relayed."""
     scheme, _, name = peer.partition(":")

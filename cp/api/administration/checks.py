@@ -30,6 +30,9 @@ from cp.settings.schema import Config
 from cp.settings.shared import flat, shared_settings
 from cp.version import version
 from cp.write.denied_traffic import denies_everything, warning
+from kds.link_status import holder_of
+from kds.permissions import WITHOUT_TOKEN
+from kds.takeover import why_refused
 from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
 from mesh.view import View
@@ -197,10 +200,29 @@ def _traffic(view: View) -> Iterable[Check]:
     ]
 
 
+def _admission_of_zones(config: Config, reader: Reader) -> Iterator[Check]:
+    gets = "gets the keys and CAs of all meshes"
+    if config.multizone.global_.kds.auth.type == "none":
+        remedy = "remove the setting, and use `raftmesh zone token` or `raftmesh zone allow` for each zone"
+        text = f"multizone.global.kds.auth.type is none: whoever reaches the port for zones {gets}; {remedy}"
+        yield Check("zones", "warning", text)
+    for each in reader.list("Config"):
+        if (zone := each.name.removeprefix(WITHOUT_TOKEN)) != each.name:
+            address = holder_of(reader, zone).address
+            remedy = f"run `raftmesh zone allow {zone} --without-token --from CIDR`"
+            remedy += f"; it last connected from {address}" if address else ""
+            text = f"zone {zone} may connect without a token from any address: whoever knows its name {gets}; {remedy}"
+            yield Check("zones", "warning", text)
+
+
 def link_checks(config: Config, reader: Reader) -> Iterator[Check]:
     """Whether the links between zones and Global need attention."""
+    if config.mode == "global":
+        yield from _admission_of_zones(config, reader)
     for link in known_links(config, reader):
-        if not link.connected:
+        if refused := why_refused(reader, link.zone):
+            yield Check("zones", "error", refused)
+        elif not link.connected:
             reason = f": {link.last_error}" if link.last_error else ""
             yield Check("zones", "warning", f"the link of {link.zone} is not connected{reason}")
         elif link.held:

@@ -3,11 +3,13 @@
 GET /zone-links
 GET /zone-links/{zone}
 PUT /zone-links/{zone}/allowed-deletions   {"kinds": ["MeshTimeout"]}, or {} for all that are held
-PUT /zone-links/{zone}/without-token       {"allowed": true}: Global accepts this zone without a token
+PUT /zone-links/{zone}/permissions         the fields of kds/permissions.py that are to change
+PUT /zone-links/{zone}/takeover            Global may send its resources to a zone that has meshes (kds/takeover.py)
 """
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Iterator
 from typing import Any
 
@@ -23,23 +25,28 @@ from cp.http.request_body import read_object
 from cp.problems import Problem, not_found, not_valid
 from cp.settings.federation import is_federated
 from cp.settings.schema import Config
-from cp.write.operations import DeleteOp, Operation, PutOp
+from cp.write.operations import DeleteOp, Expect, Operation, PutOp
+from cp.zones.admission import is_zone_name
 from kds.link_status import (
     ALLOWED,
-    WITHOUT_TOKEN,
     Allowed,
     LinkStatus,
     allowed_deletions,
+    holder_of,
     link_of,
     links,
     record,
 )
+from kds.permissions import PERMISSIONS, WITHOUT_TOKEN, Permissions, permissions_of
+from kds.takeover import CONFIRMED, TAKEOVER, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
 from mesh.view import View
 
 TITLE = "Could not change the link"
+LISTED_MAX = 256
+MESH_CHARS_MAX = 253
 
 
 def routes(context: Context) -> list[web.RouteDef]:
@@ -48,7 +55,8 @@ def routes(context: Context) -> list[web.RouteDef]:
         web.get("/zone-links", zone_links.list),
         web.get("/zone-links/{zone}", zone_links.get),
         web.put("/zone-links/{zone}/allowed-deletions", zone_links.allow_deletions),
-        web.put("/zone-links/{zone}/without-token", zone_links.allow_without_token),
+        web.put("/zone-links/{zone}/permissions", zone_links.change_permissions),
+        web.put("/zone-links/{zone}/takeover", zone_links.take_over),
     ]
 
 
@@ -80,24 +88,41 @@ class _ZoneLinks:
         deletions = allowed_deletions(view, zone) | {kind: held[kind] for kind in kinds}
         return await self._write(request, PutOp(record(ALLOWED + zone, Allowed(deletions))))
 
-    async def allow_without_token(self, request: web.Request) -> web.Response:
-        zone, body = request.match_info["zone"], await read_object(request)
+    async def change_permissions(self, request: web.Request) -> web.Response:
+        zone, body = self._zone_of_global(request), await read_object(request)
+        view = await view_for(request, self._context)
+        before, stored = permissions_of(view, zone), view.get("Config", "", PERMISSIONS + zone)
+        after = _changed(before, body)
+        operations: list[Operation] = []
+        if after != before:
+            expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
+            operations.append(PutOp(record(PERMISSIONS + zone, after), expect=expect))
+            if view.get("Config", "", WITHOUT_TOKEN + zone) is not None:
+                operations.append(DeleteOp(ResourceKey("Config", "", WITHOUT_TOKEN + zone)))
+        return await self._write(request, *operations, answer=msgspec.to_builtins(after))
+
+    async def take_over(self, request: web.Request) -> web.Response:
+        zone = self._zone_of_global(request)
+        if takeover_of(await view_for(request, self._context), zone) == CONFIRMED:
+            return json_answer({})
+        return await self._write(request, PutOp(record(TAKEOVER + zone, CONFIRMED)))
+
+    def _zone_of_global(self, request: web.Request) -> str:
+        """The zone that the path names. Raises Problem if it cannot be one of this control plane."""
         if self._context.config.mode != "global":
             raise Problem(
                 405, "Method not Allowed", "zones connect to Global: send this to a replica of Global"
             )
-        if not isinstance(body.get("allowed"), bool):
-            raise not_valid(TITLE, [FieldError("allowed", "must be true or false")])
-        name = WITHOUT_TOKEN + zone
-        if body["allowed"]:
-            return await self._write(request, PutOp({"type": "Config", "name": name, "config": "true"}))
-        if (await view_for(request, self._context)).get("Config", "", name) is None:
-            return json_answer({})
-        return await self._write(request, DeleteOp(ResourceKey("Config", "", name)))
+        if not is_zone_name(zone := request.match_info["zone"]):
+            reason = "must consist of at most 63 lower case alphanumeric characters or '-'"
+            raise not_valid(TITLE, [FieldError("zone", reason)])
+        return zone
 
-    async def _write(self, request: web.Request, operation: Operation) -> web.Response:
-        written = await self._context.resources.write([operation], origin_of(request, self._context))
-        return json_answer({}, 200, {INDEX_HEADER: str(written.index)})
+    async def _write(self, request: web.Request, *operations: Operation, answer: Any = None) -> web.Response:
+        if not operations:
+            return json_answer(answer or {})
+        written = await self._context.resources.write(operations, origin_of(request, self._context))
+        return json_answer(answer or {}, 200, {INDEX_HEADER: str(written.index)})
 
     def _link(self, view: View, zone: str) -> LinkStatus:
         for link in known_links(self._context.config, view):
@@ -111,8 +136,49 @@ def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
     document: dict[str, Any] = msgspec.to_builtins(link)
     return document | {
         "allowedDeletions": allowed_deletions(view, link.zone),
-        "withoutToken": view.get("Config", "", WITHOUT_TOKEN + link.zone) is not None,
+        "permissions": msgspec.to_builtins(permissions_of(view, link.zone)),
+        "address": holder_of(view, link.zone).address,
+        "awaitsTakeover": why_refused(view, link.zone),
     }
+
+
+def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
+    """The permissions with the fields of a request. Raises Problem."""
+    fields = msgspec.to_builtins(before)
+    faults = [
+        FieldError(name[:80], f"unknown field; known: {', '.join(fields)}")
+        for name in body
+        if name not in fields
+    ]
+    try:
+        after = msgspec.convert(fields | body, Permissions)
+    except msgspec.ValidationError as error:
+        reason, _, path = str(error).partition(" - at `$.")
+        raise not_valid(TITLE, [FieldError(path.rstrip("`"), reason)]) from None
+    for name, items in (("from", after.networks), ("meshes", after.meshes)):
+        if len(items) > LISTED_MAX:
+            raise not_valid(TITLE, [FieldError(name, f"must have at most {LISTED_MAX} items")])
+    faults += [FieldError("from", fault) for network in after.networks if (fault := _network_fault(network))]
+    if not all(0 < len(mesh) <= MESH_CHARS_MAX and mesh.isprintable() for mesh in after.meshes):
+        faults.append(FieldError("meshes", "must be names of meshes"))
+    if after.without_token and not after.networks:
+        reason = (
+            "is required for a zone without a token: the networks that it connects from, such as 10.1.0.0/24"
+        )
+        faults.append(FieldError("from", reason))
+    if faults:
+        raise not_valid(TITLE, faults)
+    return after
+
+
+def _network_fault(text: str) -> str:
+    try:
+        network = ipaddress.ip_network(text)
+    except ValueError:
+        return f"{text[:60]!r} is not an IP address or a network such as 10.1.0.0/24, whose host bits are 0"
+    return (
+        "" if network.prefixlen else f"{text} is every address; name the networks of the zone's control plane"
+    )
 
 
 def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:

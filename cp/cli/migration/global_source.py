@@ -28,6 +28,7 @@ class ZoneThere(NamedTuple):
     connected: bool = False
     since: str = ""
     version: str = ""
+    is_kuma: bool = True
 
 
 @dataclass
@@ -113,4 +114,5 @@ def _zones(client: Client) -> Iterator[ZoneThere]:
             any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions),
             str(newest.get("connectTime", "")),
             str(at(newest, "version", "kumaCp").get("version", "")),
+            is_kuma='"type": "raft"' not in str(newest.get("config", "")),  # the store of raftmesh
         )

@@ -109,7 +109,7 @@ class Takeover(NamedTuple):
         return bool(self.moves) and all(move.connected_here for move in self.moves)
 
     @property
-    def without_token(self) -> list[str]:
+    def not_admitted(self) -> list[str]:
         """Zones that this control plane does not admit yet, as they have no token."""
         if self.found.requires_tokens:
             return []
@@ -153,6 +153,10 @@ def handle(args: argparse.Namespace) -> int:
         print(line)
     if outcome.failed or copied.problems:
         return 1
+    for zone in takeover.not_admitted:
+        print(
+            f"next: admit zone {zone}, which has no token: raftmesh zone allow {zone} --without-token --from CIDR"
+        )
     for line in next_lines(takeover.moves, takeover.address):
         print(line)
     if args.follow:
@@ -192,8 +196,8 @@ def _more_lines(takeover: Takeover) -> Iterator[str]:
         yield f"update the id of the cluster, which the zones know: {takeover.cluster_id}"
     for zone, documents in takeover.copies.items():
         yield f"copy {len(documents)} resources of zone {zone}, which the other zones need until it connects here"
-    if zones := takeover.without_token:
-        yield f"admit without a token, as the source does: {', '.join(zones)}"
+    if zones := [move.zone for move in takeover.moves if not move.connected_here]:
+        yield f"take over these zones, which then get the keys and CAs of all meshes: {', '.join(zones)}"
     if refused := takeover.made.of("refuse"):
         yield (
             f"zones will delete {len(refused)} resources when they move, which cannot be copied (see above); correct "
@@ -228,9 +232,12 @@ def _write(
         return first, Copied(0, ())
     if takeover.cluster_id:
         target.call("PUT", "/cluster/id", body={"id": takeover.cluster_id}, headers=headers)
-    for zone in takeover.without_token:
-        target.call("PUT", f"/zone-links/{zone}/without-token", body={"allowed": True}, headers=headers)
     copied = copy_zones(target, takeover.copies, headers, progress.show)
+    for move in takeover.moves:
+        path = f"/zone-links/{move.zone}"
+        if move.needs_signing_keys:
+            target.call("PUT", f"{path}/permissions", body={"signingKeys": True}, headers=headers)
+        target.call("PUT", f"{path}/takeover", body={}, headers=headers)
     last = write(target, Migration([i for i in items if is_user_key(i.operation)]), headers, progress.show)
     written, transactions = first.written + last.written, first.transactions + last.transactions
     return Outcome(written, transactions, last.failed, first.differing), copied

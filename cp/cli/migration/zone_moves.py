@@ -16,12 +16,16 @@ KDS_PORT = 5685
 
 
 class Move(NamedTuple):
-    """One zone on both sides. since_here: of its newest connection here, "" if there was none."""
+    """One zone on both sides. since_here: of its newest connection here, "" if there was none.
+
+    needs_signing_keys: it runs Kuma, and the operator has not decided whether it gets the keys for dataplane tokens.
+    """
 
     there: ZoneThere
     connected_here: bool = False
     since_here: str = ""
     without_token: bool = False
+    needs_signing_keys: bool = False
 
     @property
     def zone(self) -> str:
@@ -40,8 +44,15 @@ def moves_of(found: GlobalInventory, target: Client) -> list[Move]:
 
 
 def _move(there: ZoneThere, link: Mapping[str, Any]) -> Move:
+    permissions = at(link, "permissions")
+    # The permissions of an earlier release, without networks, can only be changed together with those.
+    is_changeable = bool(permissions.get("from")) or not permissions.get("withoutToken")
     return Move(
-        there, bool(link.get("connected")), str(link.get("since", "")), bool(link.get("withoutToken"))
+        there,
+        bool(link.get("connected")),
+        str(link.get("since", "")),
+        bool(permissions.get("withoutToken")),
+        there.is_kuma and is_changeable and permissions.get("signingKeys") is None,
     )
 
 

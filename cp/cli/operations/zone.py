@@ -15,7 +15,8 @@ from urllib.parse import quote
 from cp.cli.client import Client
 from cp.cli.common import OUTPUTS, add_connection_flags, all_items, client_of, guarded, render
 from cp.cli.errors import CommandError
-from cp.cli.operations import zone_join
+from cp.cli.operations import zone_join, zone_permissions
+from cp.cli.resources.rollback import add_confirmation_flag, confirmed
 from cp.cli.tables import age, table
 
 Document = Mapping[str, Any]
@@ -49,13 +50,13 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         _add_zone(_action(actions, name, text, _switch(enabled=enabled)))
     text = "forget a zone that has left, with everything that was copied from it"
     _add_zone(_action(actions, "remove", text, remove))
-    parser = _action(actions, "allow", "change how a zone proves to Global who it is", allow)
+    parser = _action(actions, "allow", "change how a zone may connect, and what it gets and may send", allow)
     _add_zone(parser)
-    proof = parser.add_mutually_exclusive_group(required=True)
-    proof.add_argument("--without-token", action="store_true", help="accept it by its name, e.g. Kuma 2.14")
-    proof.add_argument(
-        "--with-token", action="store_false", dest="without_token", help="require a token again"
-    )
+    zone_permissions.add_flags(parser)
+    text = "connect a zone that has meshes; it deletes the meshes, CAs and policies that this Global lacks"
+    parser = _action(actions, "take-over", text, take_over)
+    _add_zone(parser)
+    add_confirmation_flag(parser)
     text = "carry out deletions that are held because they are suspiciously many"
     parser = _action(actions, "allow-deletions", text, allow_deletions)
     _add_zone(parser)
@@ -130,7 +131,7 @@ def row(link: Document, now: datetime) -> tuple[str, ...]:
     sent, received = ("sentPosition", "receivedPosition") if with_positions else ("sent", "received")
     return (
         link["zone"],
-        "connected" if link["connected"] else "not connected",
+        _state(link),
         age(link["since"], now),
         link["peer"] or "-",
         link["peerVersion"] or "-",
@@ -142,13 +143,22 @@ def row(link: Document, now: datetime) -> tuple[str, ...]:
     )
 
 
+def _state(link: Document) -> str:
+    return (
+        "connected" if link["connected"] else "awaits takeover" if link["awaitsTakeover"] else "not connected"
+    )
+
+
 def details(link: Document, now: datetime) -> Iterator[str]:
     """Everything about one link, one fact a line."""
-    state = "connected" if link["connected"] else "not connected"
+    state = _state(link)
     yield f"zone:        {link['zone']}"
     yield f"state:       {state}, for {age(link['since'], now)}" if link["since"] else f"state:       {state}"
     yield f"peer:        {link['peer'] or '-'} {link['peerVersion']}".rstrip()
     yield f"replica:     {link['replica'] or '-'}"
+    if link["address"]:  # only Global knows it, and the permissions
+        yield f"address:     {link['address']}"
+        yield from zone_permissions.lines(link["permissions"])
     if link["language"] == "events":
         positions = f"position {link['sentPosition']}, acknowledged {link['acknowledgedPosition']}"
         yield f"sent:        {link['sent']} events, {positions}"
@@ -169,7 +179,9 @@ def details(link: Document, now: datetime) -> Iterator[str]:
 
 def warnings(link: Document) -> Iterator[str]:
     """What the operator should do, if anything."""
-    if not link["connected"] and link["lastError"]:
+    if link["awaitsTakeover"]:
+        yield str(link["awaitsTakeover"])
+    elif not link["connected"] and link["lastError"]:
         yield str(link["lastError"])
     if kinds := [each["kind"] for each in held(link)]:
         yield (
@@ -221,9 +233,28 @@ def remove(args: argparse.Namespace) -> int:
 
 
 def allow(args: argparse.Namespace) -> int:
-    _global(args).call("PUT", _path(args.zone, "/without-token"), body={"allowed": args.without_token})
-    text = "may connect without a token" if args.without_token else "needs a token to connect"
-    return _done(args, {"zone": args.zone, "withoutToken": args.without_token}, f"{args.zone} {text}")
+    body = zone_permissions.changes(args)
+    permissions = _global(args).call("PUT", _path(args.zone, "/permissions"), body=body).body
+    if permissions["withoutToken"]:
+        print(f"Warning: {zone_permissions.handed_out(args.zone, permissions)}", file=sys.stderr)
+    text = "\n".join([f"zone:        {args.zone}", *zone_permissions.lines(permissions)])
+    return _done(args, {"zone": args.zone, **permissions}, text)
+
+
+def take_over(args: argparse.Namespace) -> int:
+    client = _global(args)
+    meshes = ", ".join(str(each["name"]) for each in all_items(client, "/meshes")) or "none"
+    print(
+        f"Warning: {args.zone} will delete every mesh that this Global lacks, with everything in it, and the policies "
+        f"and keys of its previous Global. The meshes here ({meshes}) replace those of the same name, with their mTLS "
+        "settings.",
+        file=sys.stderr,
+    )
+    if not confirmed(args):
+        return 0
+    client.call("PUT", _path(args.zone, "/takeover"), body={})
+    text = f"{args.zone} is taken over; it connects within a minute"
+    return _done(args, {"zone": args.zone, "takenOver": True}, text)
 
 
 def allow_deletions(args: argparse.Namespace) -> int:

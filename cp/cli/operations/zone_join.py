@@ -204,6 +204,8 @@ def _connect(args: argparse.Namespace, sides: Sides, made: Comparison) -> int:
     documents = [*made.missing, *(made.replacing if args.prefer == "zone" else ())]
     _copy(sides, documents)
     _say(args, f"{len(documents)} resources were copied to Global")
+    if not sides.is_kuma:  # an earlier release has no such path, and needs no confirmation
+        sides.global_.call("PUT", f"/zone-links/{sides.name}/takeover", body={}, missing_ok=True)
     sides.zone.call("PUT", "/global-link", body=body)
     return len(documents)
 

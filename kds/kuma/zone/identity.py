@@ -2,23 +2,32 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from urllib.parse import quote
 
 ZONE_FEATURES = ("zone-ping-health", "hash-suffix")
+# Only zones of raftmesh send these.
+KEY_HEADER = "cluster-key"
+MESHES_HEADER = "zone-meshes"
+GLOBAL_HEADER = "global-id"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ZoneIdentity:
     """name: of the zone. instance: the unique name of this process. version: of Kuma, whose protocol this is. config:
     the settings as JSON, without secrets. token: a zone token, "" if Global needs none. cluster: the id of the zone's
-    cluster, by which a Global of raftmesh knows that a new leader is of the same zone."""
+    cluster. key: a secret of that cluster, by which a Global of raftmesh knows that a new leader is of the same zone.
+    meshes, global_id: how many meshes the zone has, and the id of the Global that they are from (kds/takeover.py)."""
 
     name: str
     instance: str = ""
     version: str = ""
     config: str = ""
-    token: str = ""
+    token: str = field(default="", repr=False)
     cluster: str = ""
+    key: str = field(default="", repr=False)
+    meshes: int | None = None
+    global_id: str = ""
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:
@@ -31,4 +40,8 @@ class ZoneIdentity:
             ("cluster-id", self.cluster),
             *(("features", feature) for feature in ZONE_FEATURES),
         ]
+        if self.key:
+            pairs.append((KEY_HEADER, self.key))
+        if self.meshes is not None:
+            pairs += [(MESHES_HEADER, str(self.meshes)), (GLOBAL_HEADER, quote(self.global_id, safe=""))]
         return (*pairs, ("authorization", f"Bearer {self.token}")) if self.token else tuple(pairs)

@@ -122,7 +122,7 @@ async def grpc_call(port: int, certificate: Path, client: str, path: str, token:
     credentials = grpc.ssl_channel_credentials(certificate.read_bytes())
     options = [("grpc.use_local_subchannel_pool", 1)]
     async with grpc.aio.secure_channel(f"localhost:{port}", credentials, options) as channel:
-        metadata = (("authorization", token), ("client-id", "east"))
+        metadata = (("authorization", token), ("client-id", "east"), ("zone-meshes", "0"))
         if path == messages.HEALTH_CHECK:
             yield channel.unary_stream(path)(b"", metadata=metadata)
             return

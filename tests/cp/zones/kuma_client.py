@@ -101,6 +101,10 @@ async def until(condition: Callable[[], Any]) -> None:
             await asyncio.sleep(0.02)
 
 
-async def allow(api: Api, zone: str) -> None:
-    answer = await api.put(f"/zone-links/{zone}/without-token", {"allowed": True})
+async def allow(api: Api, zone: str, **permissions: Any) -> None:
+    """Admit a zone without a token, and take it over."""
+    assert (await api.put(f"/zone-links/{zone}/takeover", {})).status == 200
+    answer = await api.put(
+        f"/zone-links/{zone}/permissions", {"withoutToken": True, "from": ["127.0.0.0/8"], **permissions}
+    )
     assert answer.status == 200, answer.text

@@ -15,7 +15,9 @@ from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.reports import Reporter
 from kds.kuma.global_server import GlobalServer
+from kds.link_status import record
 from kds.rules.outgoing import CLUSTER_ID
+from kds.takeover import CONFIRMED, TAKEOVER
 from mesh.resource import ResourceKey
 from raftstore.service.in_memory import MemoryStore
 
@@ -56,6 +58,7 @@ async def local_global(cluster: str = "c1", port: int = 0) -> AsyncIterator[Loca
         live, ResourceWriter(store, live, config, metrics), GlobalServer(reporter.side), reporter
     )
     await found.put({"type": "Config", "name": CLUSTER_ID, "config": cluster})
+    await found.put(record(TAKEOVER + "east", CONFIRMED))
     reporting = asyncio.ensure_future(reporter.run(port))
     try:
         found.port = await found.server.start(f"127.0.0.1:{port}")

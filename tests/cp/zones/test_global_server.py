@@ -17,7 +17,8 @@ from cp.version import version
 from cp.zones import admission, claims, global_side, supervision
 from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded
-from kds.link_status import WITHOUT_TOKEN, allowed_deletions, link_of
+from kds.link_status import allowed_deletions, link_of
+from kds.permissions import PERMISSIONS
 from mesh.resource import ResourceKey
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, Key, Txn
@@ -59,6 +60,7 @@ async def test_a_zone_needs_its_token(
     api: Api, zone: str, scope: list[str], valid_s: float, code: str, named: str
 ) -> None:
     token = await token_for(api, zone, scope, valid_s) if zone else ""
+    await api.put("/zone-links/east/takeover", {})
     async with connected(Zone(api, "east", token=token)) as connection:
         if code:
             with pytest.raises(CallEnded) as ended:
@@ -90,17 +92,14 @@ async def test_global_shows_why_it_refuses_a_zone(
     assert (link["connected"], "invalid zone token" in link["lastError"]) == (False, True)
 
 
-async def test_a_zone_that_may_not_connect_any_more_is_disconnected(
-    make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(supervision, "LOOK_S", 0.1)
+async def test_a_zone_that_may_not_connect_any_more_is_disconnected(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_MODE="global")
     await allow(api, "east")
     async with connected(Zone(api, "east")) as connection:
         await until(lambda: api.worker.live.view.get("Zone", "", "east"))
         await asyncio.sleep(0.3)
         assert not connection.done()
-        await api.put("/zone-links/east/without-token", {"allowed": False})
+        await api.put("/zone-links/east/permissions", {"withoutToken": False})
         with pytest.raises(CallEnded) as ended:
             await connection
         assert ended.value.code == "UNAUTHENTICATED"
@@ -267,7 +266,7 @@ async def test_the_calls_of_a_zone_may_reach_different_replicas(
     """As behind a load balancer that distributes calls."""
     monkeypatch.setattr(global_side, "ALONE_S", 0.2)
     other = await make_api(api.store, RAFTMESH_MODE="global", RAFTMESH_RAFT_NODE_ID="cp-2")
-    await allow(api, "east")
+    await allow(api, "east", separateCalls=True)
     zone = Zone(api, "east")
     async with connected(zone):
         await until(lambda: zone.live.view.get("Mesh", "", "default"))
@@ -297,6 +296,9 @@ async def test_a_deleted_zone_leaves_nothing_and_may_return(api: Api) -> None:
     assert (await api.delete("/zones/east")).status == 200
     await until(lambda: not view().list("Dataplane") and not view().get("Config", "", "zone-removal.east"))
     assert view().get("ZoneInsight", "", "east") is None
+    with pytest.raises(CallEnded):
+        await zone.run()
+    await allow(api, "east")
     async with connected(zone):
         await until(lambda: view().list("Dataplane"))
 
@@ -330,4 +332,4 @@ async def test_the_consent_to_deletions_is_used_once(api: Api) -> None:
 
 
 def test_the_record_that_allows_a_zone_never_travels() -> None:
-    assert WITHOUT_TOKEN.startswith("zone-link-")
+    assert PERMISSIONS.startswith("zone-link-")

@@ -22,12 +22,12 @@ async def test_streams_that_open_together_are_recorded_together() -> None:
     insight = ResourceKey("ZoneInsight", "", "east")
     async with local_global() as one:
         await one.put({"type": "Zone", "name": "east"}, {"type": "ZoneInsight", "name": "east"})
-        connection = ZoneConnection("east", "peer")
+        connection = ZoneConnection("east", "peer", is_separate=True)
         one.reporter.side.connections["east", "peer"] = connection
         reports = LinkReports(one.reporter.side, "cp-1", interval_s=10.0)
         for number, method in enumerate((messages.CONFIGS, messages.STATS, messages.CLUSTERS)):
             ended = asyncio.get_running_loop().create_future()
-            call = ZoneCall("east", method, "peer", frozenset(), False, {}, _nothing, _nothing, ended)
+            call = ZoneCall("east", method, "peer", "", frozenset(), False, {}, _nothing, _nothing, ended)
             connection.calls[call] = "2026-01-01T00:00:00Z"
             assert reports.judge(insight, one.live.view, 100.0 + number / 10) == 100.0 + TOGETHER_S
         found = reports.judge(insight, one.live.view, 100.0 + TOGETHER_S)

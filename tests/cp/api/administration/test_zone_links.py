@@ -64,11 +64,26 @@ async def test_held_deletions_are_allowed_up_to_their_number(on_global: Api) -> 
 async def test_global_accepts_a_zone_without_a_token(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_MODE="global")
     await write_link(api)
-    path = "/zone-links/east/without-token"
-    assert (await api.put(path, {"allowed": "yes"})).status == 400
+    path = "/zone-links/east/permissions"
+    assert (await api.put(path, {"from": ["10.1.0.0/24"], "meshes": ["a"]})).status == 200
     for allowed in (True, True, False, False):
-        assert (await api.put(path, {"allowed": allowed})).status == 200
-        assert (await api.get("/zone-links/east")).json["withoutToken"] is allowed
+        assert (await api.put(path, {"withoutToken": allowed})).status == 200
+        found = (await api.get("/zone-links/east")).json["permissions"]
+        assert (found["withoutToken"], found["from"], found["meshes"]) == (allowed, ["10.1.0.0/24"], ["a"])
+
+
+async def test_invalid_permissions_are_refused(on_global: Api) -> None:
+    bodies: list[tuple[dict[str, object], str]] = [
+        ({"withoutToken": "yes"}, "withoutToken"),
+        ({"withoutToken": True}, "from"),
+        ({"withoutToken": True, "from": ["0.0.0.0/0"]}, "from"),
+        ({"from": ["10.1.0.7/24"]}, "from"),
+        ({"meshes": [""]}, "meshes"),
+        ({"mesh": ["a"]}, "mesh"),
+    ]
+    for body, field in bodies:
+        answer = await on_global.put("/zone-links/east/permissions", body)
+        assert (answer.status, f'"{field}"' in answer.text) == (400, True), answer.text
 
 
 async def test_a_zone_lists_its_own_link_while_it_is_under_global(api: Api, make_api: ApiFactory) -> None:
@@ -80,7 +95,7 @@ async def test_a_zone_lists_its_own_link_while_it_is_under_global(api: Api, make
 
 
 async def test_only_global_accepts_zones(api: Api) -> None:
-    assert (await api.put("/zone-links/east/without-token", {"allowed": True})).status == 405
+    assert (await api.put("/zone-links/east/permissions", {"meshes": ["a"]})).status == 405
 
 
 async def test_monitoring_sees_what_needs_attention(on_global: Api) -> None:

@@ -12,6 +12,7 @@ from cp.write.writer import Origin
 from kds.link_status import STATUS, LinkStatus, record
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import HASH_SUFFIX, Receiver
+from kds.takeover import CONFIRMED, takeover_of
 from mesh.documents.codec import decode
 from mesh.reader import NoResources
 from mesh.resource import Resource
@@ -75,12 +76,14 @@ async def test_plan_write_and_again(target: Api, serve: Serve, cli: Cli) -> None
     )
     planned = await cli(*command, api=target)
     assert (planned.status, (await target.get("/meshes")).json["total"]) == (0, 0), planned.err
-    assert "copy 1 resources of zone east" in planned.out and "admit without a token" in planned.out
+    assert "copy 1 resources of zone east" in planned.out and "take over these zones" in planned.out
     done = await cli(*command, "--yes", api=target)
     assert done.status == 0, done.out + done.err
     assert "next: let zone east connect here" in done.out
     assert (await target.get("/")).json["clusterId"] == CLUSTER
-    assert (await target.get("/zone-links/east")).json["withoutToken"]
+    assert "raftmesh zone allow east --without-token --from CIDR" in done.out
+    assert not (await target.get("/zone-links/east")).json["permissions"]["withoutToken"]
+    assert takeover_of(target.worker.live.view, "east") == CONFIRMED
     assert (await target.get("/meshes/default")).json.get("skipCreatingInitialPolicies") is None
     copy = (await target.get(f"/meshes/default/meshservices/{SERVICE['name']}")).json
     assert (copy["labels"], copy["status"]["vips"]) == (SERVICE["labels"], [{"ip": "241.0.0.1"}])

@@ -82,9 +82,25 @@ async def test_tokens_of_zones(on_global: Api, cli: Cli) -> None:
     assert ran.status == 0, ran.err
     claims = jwt.decode(ran.out.strip(), options={"verify_signature": False})
     assert (claims["Zone"], claims["Scope"]) == ("east", ["cp"])
-    for flag, without in (("--without-token", True), ("--with-token", False)):
-        assert (await cli("zone", "allow", "east", flag, api=on_global)).status == 0
-        assert (await on_global.get("/zone-links/east")).json["withoutToken"] is without
+
+
+async def test_a_zone_without_a_token_needs_its_networks(on_global: Api, cli: Cli) -> None:
+    ran = await cli("zone", "allow", "east", "--without-token", api=on_global)
+    assert ran.status == 1 and "requires --from CIDR" in ran.err
+    ran = await cli(
+        "zone", "allow", "east", "--without-token", "--from", "10.1.0.7", "--mesh", "a", api=on_global
+    )
+    assert ran.status == 0 and "10.1.0.7 can connect as east, and gets all Secrets of the meshes a" in ran.err
+    flags = ("--with-token", "--from-anywhere", "--all-meshes", "--producer-policies", "--no-signing-keys")
+    assert (await cli("zone", "allow", "east", *flags, "--separate-calls", api=on_global)).status == 0
+    assert (await on_global.get("/zone-links/east")).json["permissions"] == {
+        "withoutToken": False,
+        "from": [],
+        "meshes": [],
+        "producerPolicies": True,
+        "signingKeys": False,
+        "separateCalls": True,
+    }
 
 
 async def test_a_zone_without_a_global_has_no_links(api: Api, cli: Cli) -> None:
@@ -95,7 +111,7 @@ async def test_a_zone_without_a_global_has_no_links(api: Api, cli: Cli) -> None:
 
 @pytest.mark.parametrize(
     "command",
-    [("token", "east"), ("disable", "east"), ("remove", "east"), ("allow", "east", "--without-token")],
+    [("token", "east"), ("disable", "east"), ("remove", "east"), ("allow", "east", "--with-token")],
 )
 async def test_commands_for_global_name_it_in_a_zone(api: Api, cli: Cli, command: tuple[str, ...]) -> None:
     ran = await cli("zone", *command, api=api)

@@ -1,0 +1,65 @@
+"""What the operator of Global allows each zone (`raftmesh zone allow`): a Config record that never leaves Global."""
+
+from __future__ import annotations
+
+import ipaddress
+from functools import lru_cache
+
+import msgspec
+from msgspec import Struct, field
+
+from mesh.reader import Reader
+
+PERMISSIONS = "zone-link-permissions."  # + the zone's name
+# + the zone's name. Earlier releases wrote this instead: the zone needs no token, from any address.
+WITHOUT_TOKEN = "zone-link-without-token."
+
+
+class Permissions(Struct, frozen=True, rename="camel"):
+    """The permissions of one zone. The defaults apply to a zone without a record.
+
+    without_token: it may connect without a token. networks: from which it may connect, in CIDR notation; () for all.
+    meshes: of which it may receive and send resources; () for all.
+    producer_policies: its policies with the role `producer` are passed on to other zones.
+    signing_keys: over Kuma's protocol, it gets the private keys that sign dataplane tokens; None if the operator has
+    not decided.
+    separate_calls: its calls may arrive over several connections, as behind a load balancer that distributes calls.
+    """
+
+    without_token: bool = False
+    networks: tuple[str, ...] = field(default=(), name="from")
+    meshes: tuple[str, ...] = ()
+    producer_policies: bool = False
+    signing_keys: bool | None = None
+    separate_calls: bool = False
+
+    def allows_address(self, address: str) -> bool:
+        """Whether the zone may connect from an IP address; "" stands for an unknown one."""
+        if not self.networks:
+            return True
+        try:
+            client = ipaddress.ip_address(address)
+        except ValueError:
+            return False
+        return any(client in ipaddress.ip_network(network) for network in self.networks)
+
+    def allows_mesh(self, mesh: str) -> bool:
+        """Whether the zone may receive and send resources of a mesh."""
+        return not self.meshes or mesh in self.meshes
+
+
+_DEFAULTS = Permissions()
+_FROM_ANYWHERE = Permissions(without_token=True)
+
+
+def permissions_of(reader: Reader, zone: str) -> Permissions:
+    """The permissions of a zone, which need not exist."""
+    found = reader.get("Config", "", PERMISSIONS + zone)
+    if found is not None:
+        return _decoded(found.spec.config)
+    return _DEFAULTS if reader.get("Config", "", WITHOUT_TOKEN + zone) is None else _FROM_ANYWHERE
+
+
+@lru_cache(maxsize=1024)
+def _decoded(text: str) -> Permissions:
+    return msgspec.json.decode(text, type=Permissions)
