@@ -7,12 +7,15 @@ that of a transaction: the answer to a single PUT is Kuma's, which has no such w
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from cp.write.lost_identities import advice
+from mesh.health import permissions
+from mesh.health.troubles import CODES
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.resource import ResourceKey
 from mesh.view import View
 
 if TYPE_CHECKING:
@@ -26,7 +29,7 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
     """The results, with a warning at the first to enable mTLS or delete the last permission. after: the state after
     the whole transaction, so that one may enable mTLS and allow traffic."""
     warned: set[str] = set()
-    for result in results:
+    for result in with_mismatches(list(results), after, plain_meshes=True):
         mesh = result.key.name if result.key.kind == "Mesh" else result.key.mesh
         may_deny = (
             result.resource is not None
@@ -38,6 +41,25 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
             warned.add(mesh)
             added.append(warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else ""))
         yield replace(result, warnings=(*result.warnings, *added)) if added else result
+
+
+def with_mismatches(results: Sequence[Result], after: View, *, plain_meshes: bool) -> list[Result]:
+    """The results, with a warning for each policy that certificates cannot enforce as it is written: at the policy if
+    it was written, otherwise at the first Mesh or MeshIdentity. plain_meshes: whether to look at the meshes without
+    mTLS, or at the others."""
+    keys = [each.key for each in results if each.key.kind in permissions.KINDS]
+    warnings: dict[ResourceKey, list[str]] = {}
+    for mesh in {key.mesh or key.name for key in keys}:
+        issuers = (
+            key for key in keys if key.kind in ("Mesh", "MeshIdentity") and mesh == (key.mesh or key.name)
+        )
+        issuer, written = next(issuers, None), set(keys)
+        for policy, code, message in permissions.mismatches(after, mesh):
+            cause = policy.key if policy.key in written else issuer
+            if cause is not None and (code == "policy-without-mtls") == plain_meshes:
+                text = f'{policy.kind} "{policy.display_name}" {message}; {CODES[code][1]}'
+                warnings.setdefault(cause, []).append(text)
+    return [replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in results]
 
 
 def warning(mesh: str) -> str:

@@ -30,6 +30,7 @@ from cp.write.checks import (
     expect_mesh,
     precondition_failed,
 )
+from cp.write.denied_traffic import with_mismatches
 from cp.write.lost_identities import (
     Unidentified,
     arrival_record,
@@ -50,6 +51,7 @@ from mesh.admission.labels import check_delete, only_sent
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import decode, encode_value
 from mesh.errors import FieldError
+from mesh.health import permissions
 from mesh.kinds.security.meshidentity import uses_key_of_replicas
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies import mtls_rollout
@@ -162,6 +164,8 @@ def plan(
                 located(problem, position, operations[position]) if len(operations) > 1 else problem
             ) from None
     planner.check_identities()
+    if any(result.key.kind in permissions.KINDS for result in made.results):
+        made.results = with_mismatches(made.results, made.view, plain_meshes=False)
     for mesh, key in (signing_keys or {}).items():
         planner.add_signing_key(mesh, key)
     return made

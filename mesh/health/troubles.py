@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from mesh.health.permissions import mismatches
 from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
@@ -25,6 +26,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     "configuration-rejected": ("error", "correct or undo the change that caused it"),
     "certificate-expired": ("error", _RENEW),
     "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
+    "permission-by-tags": ("error", "replace `from` with `rules` that name the SPIFFE IDs of the clients"),
     "clients-turned-away": (
         "error",
         "give these clients a proxy, or let them in with a MeshTLS that has the mode Permissive",
@@ -33,6 +35,8 @@ CODES: dict[str, tuple[Severity, str]] = {
     "authority-expiring": ("warning", "replace it with raftmesh mesh rotate-ca"),
     "certificate-expiring": ("warning", _RENEW),
     "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
+    "policy-without-mtls": ("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),
+    "denial-of-old-id": ("warning", "add the client's new SPIFFE ID to `deny`"),
     "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
@@ -85,6 +89,13 @@ def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -
         is_suspect = key.mesh in meshes and proxy.status != "offline" and not proxy.certificate_expires
         if is_suspect and (gap := gap_of(reader, topology.sources[key][0], on_global=on_global)):
             yield trouble("no-identity", (*key, proxy.zone), f"has no identity: {gap.reason}")
+
+
+def unenforced_policies(reader: Reader) -> Iterator[Trouble]:
+    """The permissions and TLS modes that certificates cannot enforce as they are written."""
+    for mesh in reader.list("Mesh"):
+        for policy, code, message in mismatches(reader, mesh.name):
+            yield trouble(code, (*policy.key, policy.zone), message)
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Trouble]:

@@ -28,7 +28,14 @@ from cp.view.history import History
 from cp.write.denied_traffic import denies_everything
 from mesh.documents.codec import rfc3339
 from mesh.health.topology import Topology, topology_of
-from mesh.health.troubles import Trouble, by_urgency, missing_identities, trouble, troubles_of
+from mesh.health.troubles import (
+    Trouble,
+    by_urgency,
+    missing_identities,
+    trouble,
+    troubles_of,
+    unenforced_policies,
+)
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -116,6 +123,7 @@ class _Handlers:
             [
                 *troubles_of(topology, now_s),
                 *missing_identities(view, topology, on_global=config.mode == "global"),
+                *unenforced_policies(view),
                 *ending_authorities(view, now_s),
                 *_of_cluster(config, view),
             ]

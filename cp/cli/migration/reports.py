@@ -73,6 +73,20 @@ def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str
 # --- the plan ---------------------------------------------------------------------------
 
 
+def _opened(found: Inventory) -> Iterator[str]:
+    """The permissions that allow more here than in Kuma, which ignores `from` at proxies with a MeshIdentity."""
+    meshes = {each.get("mesh") for each in found.documents if each["type"] == "MeshIdentity"}
+    for each in found.documents:
+        if each["type"] != "MeshTrafficPermission" or each.get("mesh") not in meshes:
+            continue
+        elements = each.get("spec", {}).get("from") or ()
+        if any(element.get("default", {}).get("action") != "Deny" for element in elements):
+            yield (
+                f"warning: MeshTrafficPermission {each['mesh']}/{each['name']} allows clients with `from`. Kuma "
+                "ignores that at proxies with a MeshIdentity, but here it is in force; delete it unless you want that"
+            )
+
+
 def plan_lines(found: Inventory, made: Migration, *, verbose: bool) -> Iterator[str]:
     """The counts, then what changes, then what is not copied and why."""
     yield from _counts(made)
@@ -84,6 +98,7 @@ def plan_lines(found: Inventory, made: Migration, *, verbose: bool) -> Iterator[
     if found.mode == "global" and not found.is_taken_over:
         yield "the zones of the source cannot move here after this; add --global to take them over"
     yield from _left(found, made)
+    yield from _opened(found)
     if made.only_here:
         yield f"only in the target, kept and in force: {_some([_name(Item(key, 'keep')) for key in made.only_here])}"
     if any(item.key.name.startswith(USER_KEYS) for item in made.of("create", "update")):

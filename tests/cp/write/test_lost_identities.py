@@ -146,3 +146,15 @@ async def test_a_new_proxy_conflicts_with_the_loss_of_its_issuer(
 async def test_new_proxies_conflict_neither_with_each_other_nor_with_a_wider_selector() -> None:
     proxies = (PutOp(WEB | {"name": name}) for name in "ab")
     assert await applied_at_once([mesh(), identity(only="web")], *proxies, PutOp(identity())) == [True] * 3
+
+
+def test_a_denial_that_certificates_cannot_express_is_reported_in_any_order() -> None:
+    guest = {"kind": "MeshSubset", "tags": {"kuma.io/service": "guest"}}
+    spec = {"from": [{"targetRef": guest, "default": {"action": "Deny"}}]}
+    denial = {"type": "MeshTrafficPermission", "mesh": "default", "name": "no-guest", "spec": spec}
+    for first, second in ((identity(), denial), (denial, identity())):
+        assert '"no-guest" selects clients by tags' in warned(planned([mesh(), first], PutOp(second)))
+    assert '"no-guest" has no effect, because its mesh has no mTLS' in warned(
+        planned([mesh()], PutOp(denial))
+    )
+    assert "no-guest" not in warned(planned([mesh(**MTLS)], PutOp(denial)))

@@ -14,6 +14,7 @@ from xds import proto
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
 from xds.envoy import policies
+from xds.envoy.identity import permissions
 from xds.envoy.inputs.client import Client
 from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.model.inbound import Inbound
@@ -109,9 +110,8 @@ class Paths:
             return True
         if not caller.uris:
             return policies.permissive(inbound)
-        return self._allows(
-            dict(inbound.rules).get(permission.KIND, ""), inbound.mesh, caller.uris, upstream.sni
-        )
+        text = dict(inbound.rules).get(permissions.KIND, "")
+        return self._allows(text, inbound.mesh, inbound.security, caller.uris, upstream.sni)
 
 
 def _result(engine: Engine, query: Query) -> Any:

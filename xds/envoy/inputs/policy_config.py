@@ -8,6 +8,7 @@ and listeners that it configures.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -27,6 +28,7 @@ from mesh.policy.merging.subset import (
     Subset,
     SubsetRule,
     Tag,
+    TooManySubsets,
     by_precedence,
     contains,
     expand_routes,
@@ -41,6 +43,8 @@ from mesh.proxies.host_addresses import at_ips
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.inputs.otel_backends import resolved
+
+log = logging.getLogger(__name__)
 
 KINDS = tuple(kind.name for kind in POLICY_KINDS)
 
@@ -354,21 +358,6 @@ def inbound_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]
 
 
 @derivation
-def permission_rules(ctx: Context, mesh: str, names: Names) -> str:
-    """The permissions of one inbound as JSON: {"rules": [...]} by identity, or {"from": [...]} by tags.
-
-    Policies with `from` are only used if none has `rules`.
-    """
-    items = _items(ctx, "MeshTrafficPermission", mesh, names)
-    by_identity = [item for item in items if item.spec.get("rules")]
-    if by_identity:
-        rules = inbound_rules("MeshTrafficPermission", by_identity).rules
-        return text_of({"rules": [{"kri": rule.source.meta.kri, "conf": rule.config} for rule in rules]})
-    found = by_precedence(from_subset_rules("MeshTrafficPermission", list(from_entries(items))))
-    return text_of({"from": [_subset(rule) for rule in found]})
-
-
-@derivation
 def caller_rules(ctx: Context, kind: str, mesh: str, names: Names) -> str:
     """The configs of a kind for traffic into one inbound that depend on the client, as JSON. The first matching rule
     applies; a rule without a match is for all other clients. "" if the config does not depend on the client."""
@@ -399,22 +388,28 @@ def fault_rules(ctx: Context, mesh: str, names: Names) -> str:
     """The faults of one inbound as JSON: {"rules": as `caller_rules`, "from": by tags}."""
     items = _items(ctx, "MeshFaultInjection", mesh, names)
     found = _ordered(from_rules(ctx, "MeshFaultInjection", mesh, names))
-    by_tags = by_precedence(from_subset_rules("MeshFaultInjection", list(from_entries(items))))
+    try:
+        by_tags = by_precedence(from_subset_rules("MeshFaultInjection", list(from_entries(items))))
+    except TooManySubsets as error:  # a failure would also keep new permissions from the listener
+        log.error("mesh %s: these faults are not injected: %s", mesh, error)
+        by_tags = []
     return text_of({"rules": found, "from": [_subset(rule) for rule in by_tags]})
 
 
 def _subset(rule: SubsetRule) -> dict[str, Any]:
-    tags = [{"key": tag.key, "value": tag.value, "not": tag.negated} for tag in rule.subset]
-    return {"tags": tags, "conf": rule.config}
+    return {"tags": tags_of(rule.subset), "conf": rule.config}
+
+
+def tags_of(subset: Subset) -> list[dict[str, Any]]:
+    """The tags of a rule as plain JSON."""
+    return [{"key": tag.key, "value": tag.value, "not": tag.negated} for tag in subset]
 
 
 def inbound_rules_by_client(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
-    """The configs that depend on the client, per kind, as JSON."""
+    """The configs that depend on the client, per kind, as JSON; without permissions (identity/permissions.py)."""
     found: list[tuple[str, str]] = []
     for kind, names in matched:
-        if kind == "MeshTrafficPermission":
-            found.append((kind, permission_rules(ctx, mesh, names)))
-        elif kind == "MeshFaultInjection":
+        if kind == "MeshFaultInjection":
             found.append((kind, fault_rules(ctx, mesh, names)))
         elif kind in BY_CALLER and (text := caller_rules(ctx, kind, mesh, names)):
             found.append((kind, text))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from xds.engine import Context, derivation
+from xds.envoy.identity import permissions
 from xds.envoy.inputs import policy_config
 from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.inputs.policy_sets import PolicySet, members
@@ -30,18 +31,20 @@ class _Configs(NamedTuple):
 
 
 @derivation
-def _configs(ctx: Context, policies: PolicySet) -> _Configs:
+def _configs(ctx: Context, policies: PolicySet, zone: str) -> _Configs:
     names = members(ctx, policies)
     configs = policy_config.inbound_configs(ctx, policies.mesh, names)
     rules = policy_config.inbound_rules_by_client(ctx, policies.mesh, names)
+    if permitting := dict(names).get(permissions.KIND):
+        rules += ((permissions.KIND, permissions.permission_rules(ctx, policies.mesh, permitting, zone)),)
     logs = [text for kind, text in (*configs, *rules) if kind == accesslog.KIND]
     of_cluster = policy_config.only(configs, INBOUND_CLUSTER_KINDS)
     return _Configs(configs, rules, of_cluster, bool(logs), any('"type":"Tcp"' in text for text in logs))
 
 
-def inbound_items(ctx: Context, plain: Inbound, policies: PolicySet) -> Iterator[Item]:
+def inbound_items(ctx: Context, plain: Inbound, policies: PolicySet, zone: str) -> Iterator[Item]:
     """The listener and the cluster of an inbound, each with only what it depends on. plain: without policy configs."""
-    found = _configs(ctx, policies)
+    found = _configs(ctx, policies, zone)
     source = plain.source if found.logs or plain.proxy else None
     if source is not None:
         source = dataclasses.replace(

@@ -73,7 +73,10 @@ def sidecar_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     if outline is None:
         return None
     inbounds = zip(outline.inbounds, outline.policies, strict=True)
-    items = (*(item for each in inbounds for item in inbound_items(ctx, *each)), *outline.plan.items)
+    items = (
+        *(item for each in inbounds for item in inbound_items(ctx, *each, client.zone)),
+        *outline.plan.items,
+    )
     groups = outline.plan.groups
     if outline.patch:
         items = tuple(patched_items(items, outline.patch))

@@ -15,11 +15,12 @@ import msgspec
 
 from mesh.resource import SERVICE_TAG
 from xds.envoy.draft import Draft, named, stat_name
+from xds.envoy.identity.permissions import KIND, matches_id
+from xds.envoy.identity.tls import Security
 from xds.envoy.messages import hcm
 from xds.envoy.model.inbound import Inbound
 from xds.envoy.model.zone_proxy import Chain, ZoneListener
 
-KIND = "MeshTrafficPermission"
 NETWORK_RBAC = "envoy.extensions.filters.network.rbac.v3.RBAC"
 NETWORK_FILTER = "envoy.filters.network.rbac"
 HTTP_RBAC = "envoy.extensions.filters.http.rbac.v3.RBAC"
@@ -27,6 +28,7 @@ HTTP_FILTER = "envoy.filters.http.rbac"
 ACTION = "envoy.config.rbac.v3.Action"
 URI_SAN = "envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput"
 SERVER_NAME = "envoy.extensions.matching.common_inputs.network.v3.ServerNameInput"
+TAG_SCHEME = "kuma://"
 
 Json = Mapping[str, Any]
 
@@ -35,51 +37,60 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Restrict the access in all filter chains that verify clients."""
     if inbound.security is None:
         return
-    fields = guard(
-        dict(inbound.rules).get(KIND, ""), inbound.mesh, inbound.callers_mesh, spiffe=inbound.security.spiffe
-    )
+    filters = guards(dict(inbound.rules).get(KIND, ""), inbound.mesh, inbound.security)
     for chain in draft["filter_chains"]:
         if "transport_socket" in chain:
-            _guard_chain(chain, fields, inbound.listener_name)
+            _guard_chain(chain, filters, inbound.listener_name)
 
 
-def _guard_chain(chain: Draft, fields: Draft, listener: str) -> None:
+def _guard_chain(chain: Draft, filters: Sequence[Draft], listener: str) -> None:
     managers = [found for found in chain["filters"] if found["name"] == hcm.HCM_FILTER]
-    for manager in managers:
-        hcm.prepend_http_filter(manager["typed_config"], named(HTTP_FILTER, HTTP_RBAC, fields))
-    if not managers:
-        prefix = {"stat_prefix": stat_name(listener) + "."}
-        chain["filters"].insert(0, named(NETWORK_FILTER, NETWORK_RBAC, fields | prefix))
+    for fields in filters:
+        for manager in managers:
+            hcm.prepend_http_filter(manager["typed_config"], named(HTTP_FILTER, HTTP_RBAC, fields))
+        if not managers:
+            prefix = {"stat_prefix": stat_name(listener) + "."}
+            chain["filters"].insert(0, named(NETWORK_FILTER, NETWORK_RBAC, fields | prefix))
 
 
 def edit_zone_chain(draft: Draft, chain: Chain, value: ZoneListener) -> None:
     """Restrict the access to an external service through an egress."""
-    fields = guard(chain.permissions, value.mesh, "", spiffe=True)
-    _guard_chain(draft, fields, value.name)
+    assert chain.security is not None, "only chains that terminate TLS are edited"
+    _guard_chain(draft, guards(chain.permissions, value.mesh, chain.security), value.name)
 
 
-def guard(text: str, mesh: str, callers_mesh: str, *, spiffe: bool) -> Draft:
-    """The fields of an RBAC filter. text: JSON of the permissions, "" if there are none. callers_mesh: see
-    `predicate`."""
+def guards(text: str, mesh: str, security: Security) -> list[Draft]:
+    """The fields of the RBAC filters, all of which must admit a client. text: see identity/permissions.py."""
     found: Json = msgspec.json.decode(text) if text else {}
-    if "rules" in found:
-        return by_identity(found["rules"], callers_mesh)
-    if not found and spiffe:
-        return by_identity(())
-    return by_tags(found.get("from") or (), mesh)
+    filters = []
+    if "rules" in found or (not found and security.spiffe):
+        filters.append(by_identity(found.get("rules") or (), mesh if security.has_mesh_ca else ""))
+    if "from" in found or not filters:
+        needs_tags = bool(found.get("deniesByTags")) and security.trusts_spiffe_ids
+        filters.append(by_tags(found.get("from") or (), mesh, needs_tags=needs_tags))
+    return filters
 
 
-def allows(text: str, mesh: str, uris: Sequence[str], sni: str) -> bool:
-    """The decision of the filter of `guard` for a client with these URIs in its certificate, and this server name."""
+def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str], sni: str) -> bool:
+    """The decision of the filters of `guards` for a client with these URIs in its certificate, and this server name."""
     found: Json = msgspec.json.decode(text) if text else {}
     if "rules" in found:
         configs = [rule["conf"] for rule in found["rules"]]
         denied = any(_matches(match, uris, sni) for config in configs for match in config.get("deny") or ())
-        return not denied and any(
-            _matches(match, uris, sni) for config in configs for match in _allowed(config)
-        )
+        if denied or not any(_matches(match, uris, sni) for config in configs for match in _allowed(config)):
+            return False
+        if "from" not in found:
+            return True
+
+    def has(tags: Sequence[Json]) -> bool:
+        return all((_uri(tag, mesh) in uris) != bool(tag.get("not")) for tag in tags)
+
+    needs_tags = found.get("deniesByTags") and security is not None and security.trusts_spiffe_ids
+    is_unknown = needs_tags and not any(uri.startswith(TAG_SCHEME) for uri in uris)
     return any(
-        all((_uri(tag, mesh) in uris) != bool(tag.get("not")) for tag in rule["tags"])
+        has(rule["tags"])
+        and not any(map(has, rule.get("unless", ())))
+        and not (is_unknown and _excludes(rule))
         for rule in found.get("from") or ()
         if rule["conf"].get("action", "Deny") != "Deny"
     )
@@ -89,24 +100,23 @@ def _matches(match: Json, uris: Sequence[str], sni: str) -> bool:
     if (name := match.get("sni")) and name["value"] != sni:
         return False
     spiffe = match.get("spiffeID")
-    if spiffe and spiffe["type"] == "Prefix":
-        return any(uri.startswith(spiffe["value"]) for uri in uris)
-    return not spiffe or spiffe["value"] in uris
+    return not spiffe or any(matches_id(spiffe, uri) for uri in uris)
 
 
 # --- by tags -------------------------------------------------------------------------------------
 
 
-def by_tags(rules: Iterable[Json], mesh: str) -> Draft:
-    """RBAC for `from`: the rules are disjoint, and sorted by precedence."""
+def by_tags(rules: Iterable[Json], mesh: str, *, needs_tags: bool) -> Draft:
+    """RBAC for `from`. needs_tags: a certificate without tags does not prove that its client lacks one."""
     allowed: list[Draft] = []
     shadow_denied: list[Draft] = []
     for rule in rules:
         action = rule["conf"].get("action", "Deny")
+        principal = _principal(rule["tags"], mesh, _exclusions(rule, mesh, needs_tags=needs_tags))
         if action != "Deny":
-            allowed.append(_principal(rule["tags"], mesh))
+            allowed.append(principal)
         if action == "AllowWithShadowDeny":
-            shadow_denied.append(_principal(rule["tags"], mesh))
+            shadow_denied.append(principal)
     fields: Draft = {"rules": _policies(allowed)}
     if shadow_denied:
         fields["shadow_rules"] = {"action": "DENY"} | _policies(shadow_denied)
@@ -119,8 +129,20 @@ def _policies(principals: list[Draft]) -> Draft:
     return {"policies": {KIND: {"permissions": [{"any": True}], "principals": principals}}}
 
 
-def _principal(tags: Sequence[Json], mesh: str) -> Draft:
-    found = [_tag_principal(tag, mesh) for tag in tags]
+def _excludes(rule: Json) -> bool:
+    """Whether a rule is only for clients that lack a tag."""
+    return bool(rule.get("unless")) or any(tag.get("not") for tag in rule["tags"])
+
+
+def _exclusions(rule: Json, mesh: str, *, needs_tags: bool) -> list[Draft]:
+    found: list[Draft] = [{"not_id": _principal(tags, mesh)} for tags in rule.get("unless", ())]
+    if needs_tags and _excludes(rule):
+        found.append({"authenticated": {"principal_name": {"prefix": TAG_SCHEME}}})
+    return found
+
+
+def _principal(tags: Sequence[Json], mesh: str, more: Sequence[Draft] = ()) -> Draft:
+    found = [*(_tag_principal(tag, mesh) for tag in tags), *more]
     if not found:
         return {"any": True}
     return found[0] if len(found) == 1 else {"and_ids": {"ids": found}}
@@ -130,7 +152,7 @@ def _uri(tag: Json, mesh: str) -> str:
     """The identity for a tag in certificates: spiffe://<mesh>/<service> for the service, kuma://<tag>/<value> for
     others."""
     key, value = tag["key"], tag["value"]
-    return f"spiffe://{mesh}/{value}" if key == SERVICE_TAG else f"kuma://{key}/{value}"
+    return f"spiffe://{mesh}/{value}" if key == SERVICE_TAG else f"{TAG_SCHEME}{key}/{value}"
 
 
 def _tag_principal(tag: Json, mesh: str) -> Draft:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from pathlib import Path
 from typing import Any
 
@@ -98,10 +99,15 @@ def identified(*documents: Json, mtls: bool = False, labels: Json | None = None,
     ready = [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]
     bundle = {"type": "Pem", "pem": {"value": root().certificate.decode()}}
     head = {"mesh": "default", "name": "identity"}
-    added = [
+    added: list[Json] = [
         {"type": "MeshIdentity", **head, "spec": spec, "status": {"conditions": ready}},
         {"type": "MeshTrust", **head, "spec": {"trustDomain": "new.test", "caBundles": [bundle]}},
     ]
+    if mtls:
+        data = base64.b64encode(root("ca-1").certificate).decode()
+        added.append(
+            {"type": "Secret", "mesh": "default", "name": "default.ca-builtin-cert-ca-1", "data": data}
+        )
     settings = None if mtls else {"meshServices": {"mode": "Exclusive"}}
     return Sidecar(*added, *documents, settings=settings, **metadata)
 

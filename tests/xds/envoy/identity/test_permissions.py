@@ -1,0 +1,166 @@
+"""A denial holds whichever certificate its client presents. Judged by the RBAC filters that Envoy is sent."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, identified, rules
+from tests.xds.envoy.worlds import dataplane, mesh_service, policy
+
+Json = dict[str, Any]
+KIND, SERVICE = "MeshTrafficPermission", "kuma.io/service"
+MESH: Json = {"kind": "Mesh"}
+GUEST = dataplane("guest", address="192.168.0.9")
+NEW_GUEST, NEW_OTHER = ["spiffe://new.test/guest"], ["spiffe://new.test/other"]
+
+
+def subset(**tags: str) -> Json:
+    return {"kind": "MeshSubset", "tags": {SERVICE if key == "service" else key: tags[key] for key in tags}}
+
+
+def by_tags(*entries: tuple[Json, str], name: str = "tags", **top: Any) -> Json:
+    return policy(
+        KIND, name, from_=[{"targetRef": who, "default": {"action": what}} for who, what in entries], **top
+    )
+
+
+def by_id(**lists: Sequence[tuple[str, str]]) -> Json:
+    return rules(KIND, {key: [{"spiffeID": {"type": t, "value": v}} for t, v in lists[key]] for key in lists})
+
+
+def old(service: str, **tags: str) -> list[str]:
+    """The URIs in a certificate of Mesh.mtls."""
+    return [
+        f"spiffe://default/{service}",
+        *(f"kuma://{k}/{v}" for k, v in ({SERVICE: service} | tags).items()),
+    ]
+
+
+def admits(sidecar: Sidecar, uris: Sequence[str]) -> bool:
+    def text(matcher: Json, value: str) -> bool:
+        if "safeRegex" in matcher:
+            return re.fullmatch(matcher["safeRegex"]["regex"], value) is not None
+        return bool(value.startswith(matcher["prefix"]) if "prefix" in matcher else value == matcher["exact"])
+
+    def holds(found: Json) -> bool:
+        ((kind, inner),) = found.items()
+        if kind == "andIds":
+            return all(map(holds, inner["ids"]))
+        if kind == "orMatcher":
+            return any(map(holds, inner["predicate"]))
+        if kind == "singlePredicate":
+            return text(inner["valueMatch"], ",".join(uris))
+        if kind == "authenticated":
+            return any(text(inner["principalName"], uri) for uri in uris)
+        return kind == "any" or not holds(inner)
+
+    def passes(rbac: Json) -> bool:
+        if "rules" in rbac:
+            return any(map(holds, rbac["rules"].get("policies", {}).get(KIND, {}).get("principals", ())))
+        matchers = rbac["matcher"].get("matcherList", {}).get("matchers", ())
+        actions = (each["onMatch"]["action"]["typedConfig"] for each in matchers if holds(each["predicate"]))
+        return next(actions, {"action": "DENY"}).get("action") != "DENY"
+
+    assert not sidecar.failures
+    filters = [each for each in sidecar.manager(HTTP_IN)["httpFilters"] if each["name"].endswith("rbac")]
+    assert filters
+    return all(passes(each["typedConfig"]) for each in filters)
+
+
+TAGS = st.fixed_dictionaries({}, optional={key: st.sampled_from("ab") for key in ("service", "team", "env")})
+
+
+@settings(max_examples=40, deadline=None)
+@given(st.lists(st.tuples(TAGS, st.sampled_from(["Allow", "Deny"])), min_size=1, max_size=5))
+def test_the_last_element_that_matches_a_client_decides(entries: list[tuple[dict[str, str], str]]) -> None:
+    document = by_tags(*((subset(**tags) if tags else MESH, action) for tags, action in entries))
+    sidecar = identified(document, mtls=True)
+    verdicts = []
+    for client in ({"service": s, "team": t, "env": e} for s in "abc" for t in "abc" for e in "abc"):
+        actions = [action for tags, action in entries if tags.items() <= client.items()]
+        verdicts.append(actions[-1:] == ["Allow"])
+        assert admits(sidecar, old(**client)) == verdicts[-1], client
+    assert all(verdicts) or not admits(sidecar, NEW_OTHER), "it may be one of the denied clients"
+
+
+def test_two_denials_do_not_cancel_each_other() -> None:
+    sidecar = Sidecar(by_tags((MESH, "Allow"), (subset(service="a"), "Deny"), (subset(service="b"), "Deny")))
+    assert [admits(sidecar, old(name)) for name in "abc"] == [False, False, True]
+
+
+@pytest.mark.parametrize("kind", [KIND, "MeshFaultInjection"])
+def test_a_denial_holds_beside_many_overlapping_selectors(kind: str) -> None:
+    default = (
+        {"action": "Allow"} if kind == KIND else {"http": [{"abort": {"httpStatus": 500, "percentage": 1}}]}
+    )
+    many = policy(
+        kind,
+        "z",
+        targetRef={"kind": "Mesh", "proxyTypes": ["Sidecar"]} if kind != KIND else MESH,
+        from_=[{"targetRef": subset(**{f"t{n}": "x"}), "default": default} for n in range(13)],
+    )
+    sidecar = Sidecar(many, by_tags((MESH, "Allow"), (subset(service="guest"), "Deny")))
+    assert not admits(sidecar, old("guest", t1="x"))
+    assert admits(sidecar, old("other"))
+
+
+@pytest.mark.parametrize(
+    ("mtls", "labels"),
+    [(False, {}), (True, {}), (True, {"app": "guest"})],
+    ids=["identity", "both", "only-client"],
+)
+def test_a_denial_by_tags_denies_clients_without_tags(mtls: bool, labels: Json) -> None:
+    sidecar = identified(
+        by_tags((MESH, "Allow"), (subset(service="guest"), "Deny")), mtls=mtls, labels=labels
+    )
+    assert not admits(sidecar, NEW_GUEST) and not admits(sidecar, old("guest"))
+    assert admits(sidecar, old("other"))
+    assert admits(identified(by_tags((MESH, "Allow")), mtls=mtls, labels=labels), NEW_GUEST)
+
+
+EVERYBODY = [("Prefix", "spiffe://default"), ("Prefix", "spiffe://new.test")]
+
+
+@pytest.mark.parametrize(
+    ("denied", "mtls"),
+    [
+        (("Exact", "spiffe://default/guest"), False),
+        (("Exact", "spiffe://default/guest"), True),
+        (("Prefix", "spiffe://default/gu"), False),
+        (("Exact", "spiffe://new.test/guest"), True),
+    ],
+)
+def test_a_denial_of_one_id_covers_the_others_of_its_client(denied: tuple[str, str], mtls: bool) -> None:
+    sidecar = identified(GUEST, by_id(allow=EVERYBODY, deny=[denied]), mtls=mtls)
+    assert not admits(sidecar, NEW_GUEST) and not (mtls and admits(sidecar, old("guest")))
+    assert admits(sidecar, NEW_OTHER) and admits(sidecar, old("other"))
+
+
+def test_rules_do_not_switch_a_denial_in_from_off() -> None:
+    allowed = by_id(allow=EVERYBODY)
+    sidecar = Sidecar(allowed, by_tags((subset(service="guest"), "Deny")))
+    assert [admits(sidecar, old(name)) for name in ("guest", "other")] == [False, True]
+    assert admits(Sidecar(allowed, by_tags((MESH, "Deny"))), old("other")), "that is only the default"
+    assert not admits(
+        Sidecar(allowed, by_tags((MESH, "Deny"), targetRef={"kind": "Dataplane"})), old("other")
+    )
+
+
+@pytest.mark.parametrize(
+    "target",
+    [
+        {"kind": "MeshService", "name": "visitors"},
+        {"kind": "MeshService", "labels": {"trusted": "no"}},
+        {"kind": "MeshServiceSubset", "name": "guest", "tags": {"version": "*"}},
+    ],
+)
+def test_a_denial_names_what_certificates_contain(target: Json) -> None:
+    service = mesh_service("visitors", identities=[{"type": "ServiceTag", "value": "guest"}])
+    sidecar = Sidecar(service | {"labels": {"trusted": "no"}}, by_tags((MESH, "Allow"), (target, "Deny")))
+    assert [admits(sidecar, old(name, version="1")) for name in ("guest", "other")] == [False, True]
