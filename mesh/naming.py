@@ -11,13 +11,14 @@ equal names of two zones do not collide.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from functools import cache
 from typing import Any, NamedTuple
 
 from mesh.limits import NAME_CHARS_MAX
 from mesh.registry import KINDS
-from mesh.resource import K8S_NAMESPACE, Resource
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE, Resource
 
 _KRI_PREFIX = "kri"
 _FNV64_OFFSET = 0xCBF29CE484222325
@@ -26,6 +27,7 @@ _SAFE = "bcdfghjklmnpqrstvwxz2456789"  # no vowels, which avoids words, and no c
 _TO_SAFE = {ord(char): _SAFE[ord(char) % len(_SAFE)] for char in "0123456789abcdef"}
 _HASH_SUFFIX_CHARS = 17
 _DNS_LABEL_CHARS_MAX = 63
+_SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]{1,5}))?")
 
 
 def fnv1a64(text: str) -> int:
@@ -58,16 +60,29 @@ def kri(short: str, mesh: str, name: str, *, zone: str = "", namespace: str = ""
     return str(Kri(short, mesh, zone, namespace, name, section))
 
 
+def identify(kind: str, mesh: str, name: str, labels: Mapping[str, str], section: str = "") -> Kri:
+    """The identifier of the resource with this key and these labels, from which all its other names are made.
+
+    Raises KeyError for a kind without a short name.
+    """
+    place = labels.get(ZONE, ""), labels.get(K8S_NAMESPACE, "")
+    return Kri(short_name(kind), mesh, *place, labels.get(DISPLAY_NAME) or name, section)
+
+
+def identifier_of(resource: Resource, section: str = "") -> Kri:
+    """`identify` for a resource."""
+    return identify(resource.kind, resource.mesh, resource.name, resource.labels, section)
+
+
 def kri_of(resource: Resource, section: str = "") -> str:
     """The KRI of a resource. Raises KeyError for a kind without a short name."""
-    return kri(
-        short_name(resource.kind),
-        resource.mesh,
-        resource.display_name,
-        zone=resource.zone,
-        namespace=resource.labels.get(K8S_NAMESPACE, ""),
-        section=section,
-    )
+    return str(identifier_of(resource, section))
+
+
+def parse_service_tag(tag: str) -> tuple[str, str, int] | None:
+    """(name, namespace, port or 0) in the tag of a Kubernetes service, `<name>_<namespace>_svc_<port>`; else None."""
+    found = _SERVICE_TAG.fullmatch(tag)
+    return None if found is None else (found["name"], found["namespace"], int(found["port"] or 0))
 
 
 def short_name(kind: str) -> str:
@@ -108,11 +123,7 @@ def hashed_name(mesh: str, display_name: str, *, zone: str = "", namespace: str 
 
 # --- server names ------------------------------------------------------------------------
 
-_OLD_SNI_KINDS: Mapping[str, str] = {
-    "MeshService": "ms",
-    "MeshExternalService": "mes",
-    "MeshMultiZoneService": "mzms",
-}
+_OLD_SNI_KINDS: Mapping[str, str] = {"msvc": "ms", "extsvc": "mes", "mzsvc": "mzms"}
 
 
 def sni_of_tags(tags: Mapping[str, str], mesh: str = "") -> str:
@@ -126,50 +137,40 @@ def sni_of_tags(tags: Mapping[str, str], mesh: str = "") -> str:
     return service + "{" + ",".join(f"{key}={pairs[key]}" for key in sorted(pairs)) + "}"
 
 
-def sni_of_resource(kind: str, mesh: str, name: str, port: int, tags: Mapping[str, str] | None = None) -> str:
-    """The 2.14 form for a destination: `a<hash>.<name>.<port>.<mesh>.<ms|mes|mzms>`."""
-    more = "".join(f"{key}={value};" for key, value in sorted((tags or {}).items()))
-    digest = fnv1a64(f"{name};{mesh};{more}")
+def hashed_sni(destination: Kri, port: int) -> str:
+    """The 2.14 form for a destination: `a<hash>.<name>.<port>.<mesh>.<ms|mes|mzms>`.
+
+    The name of a MeshService in a namespace is `<name>.<namespace>`, as Kubernetes zones store it.
+    """
+    mesh, name = destination.mesh, destination.name
+    if destination.short == "msvc" and destination.namespace:
+        name = f"{name}.{destination.namespace}"
+    digest = fnv1a64(f"{name};{mesh};")
     short_mesh, short = mesh[: _DNS_LABEL_CHARS_MAX - 1], name[: _DNS_LABEL_CHARS_MAX - 1]
-    return f"a{digest:016x}.{short}.{port}.{short_mesh}.{_OLD_SNI_KINDS[kind]}"
+    return f"a{digest:016x}.{short}.{port}.{short_mesh}.{_OLD_SNI_KINDS[destination.short]}"
 
 
-def sni(resource: Resource, section: str) -> str:
+def sni(destination: Kri, section: str) -> str:
     """The new form: `sni.<short>.<mesh>[.<zone>[.<namespace>]].<name>.<section>`."""
-    parts = ["sni", short_name(resource.kind), resource.mesh]
-    namespace = resource.labels.get(K8S_NAMESPACE, "")
-    if resource.zone:
-        parts.append(resource.zone)
-        if namespace:
-            parts.append(namespace)
-    return ".".join((*parts, resource.display_name, section))
+    place = filter(None, (destination.zone, destination.zone and destination.namespace))
+    return ".".join(("sni", destination.short, destination.mesh, *place, destination.name, section))
 
 
 def snis(resource: Resource) -> list[dict[str, Any]]:
     """The server name of each port of a destination, as the API returns it; [] without ports."""
     match = getattr(resource.spec, "match", None)
     ports = (match,) if match is not None else getattr(resource.spec, "ports", None) or ()
-    return [{"port": p.port, "sni": sni(resource, getattr(p, "name", None) or str(p.port))} for p in ports]
+    own = identifier_of(resource)
+    return [{"port": p.port, "sni": sni(own, getattr(p, "name", None) or str(p.port))} for p in ports]
 
 
 # --- Envoy's resources -------------------------------------------------------------------
 
 
-def cluster_name(resource: Resource, port: int | str, *, unified: bool = False) -> str:
-    """The cluster of one port of a destination: `<mesh>_<name>_<namespace>_<zone>_<short>_<port>`,
-    or its KRI if the proxy requested unified names."""
-    if unified:
-        return kri_of(resource, str(port))
-    namespace = resource.labels.get(K8S_NAMESPACE, "")
-    parts = (
-        resource.mesh,
-        resource.display_name,
-        namespace,
-        resource.zone,
-        short_name(resource.kind),
-        str(port),
-    )
-    return "_".join(parts)
+def cluster_name(destination: Kri, port: int) -> str:
+    """The cluster of a port, unless names are KRIs: `<mesh>_<name>_<namespace>_<zone>_<short>_<port>`."""
+    short, mesh, zone, namespace, name, _ = destination
+    return "_".join((mesh, name, namespace, zone, short, str(port)))
 
 
 def local_cluster_name(port: int, section: str = "", *, unified: bool = False) -> str:

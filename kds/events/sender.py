@@ -195,6 +195,9 @@ class Sender:
         """What the receiver sees of a commit: deletions first, as a name may pass to another resource."""
         changed = Changes(frozenset(ResourceKey(*key) for key in keys), frozenset())
         found = changed_copies(self._rules, before, after, changed)
+        if self.withheld:
+            for key in self.withheld.keys() & set(self._rules.affected(before, after, changed)):
+                self._copy(key, after)  # forgets the reason if it no longer applies
         self.withheld.update((each.key, each.reason) for each in found.withheld)
         there = {copy.key for copy in found.copies}
         yield from (Change(*key) for key in found.removed if key not in there)

@@ -17,10 +17,9 @@ from typing import Any, Protocol
 
 import msgspec
 
-from kds.rules import token_keys
+from kds.rules import producers, token_keys
 from kds.rules.receiver import HASH_SUFFIX, PRODUCER_POLICIES, Abilities, Outgoing, Receiver, Withheld
 from kds.rules.rewriting import rewritten
-from kds.rules.roles import is_of_producer, only_zone
 from kds.rules.sources import Sources
 from mesh.kinds.base import Kds
 from mesh.kinds.zone import Zone
@@ -74,8 +73,13 @@ class ToZone:
         kinds = self.receiver.kinds
         if kinds is not None and resource.kind not in kinds:
             return Withheld(resource.key, f"the zone does not ask for the kind {resource.kind}")
-        if resource.origin == "zone" and KINDS[resource.kind].is_policy and not self._takes_policies_of_zones:
-            return Withheld(resource.key, "the zone does not take policies of other zones")
+        if resource.origin == "zone" and KINDS[resource.kind].is_policy:
+            if not self._takes_policies_of_zones:
+                return Withheld(resource.key, "the zone does not take policies of other zones")
+            confined = producers.passed_on(resource, reader)
+            if isinstance(confined, Withheld):
+                return confined
+            resource = confined
         if resource.kind == "MeshTrust" and self.receiver.is_kuma and self._makes_trust(resource, reader):
             reason = "the zone has made one of this name for a MeshIdentity of that name; rename one"
             return Withheld(resource.key, reason)
@@ -84,6 +88,7 @@ class ToZone:
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
         """See the module. Enabling or disabling a zone affects all that it shares."""
         yield from self.sources.affected(before, after, changes)
+        yield from producers.affected(before, after, changes)
         for key in changes.keys:
             if key.kind == "Zone" and _is_enabled(before, key.name) != _is_enabled(after, key.name):
                 for kind in _SHARED_KINDS:
@@ -100,7 +105,7 @@ class ToZone:
         if Kds.TO_OTHER_ZONES not in kind.kds or resource.zone == self.receiver.name:
             return False
         if kind.is_policy and not (
-            is_of_producer(resource) and only_zone(resource) in ("", self.receiver.name)
+            producers.is_of_producer(resource) and producers.only_zone(resource) in ("", self.receiver.name)
         ):
             return False
         return _is_enabled(reader, resource.zone)

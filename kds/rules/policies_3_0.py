@@ -6,7 +6,6 @@ What has no equal form is withheld instead, with the field and the reason.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
@@ -16,6 +15,7 @@ import msgspec
 from kds.rules.receiver import Withheld
 from mesh.admission import removed_forms
 from mesh.documents.json_form import plain
+from mesh.naming import parse_service_tag
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG, ZONE, Resource
 
@@ -24,7 +24,6 @@ Json = dict[str, Any]
 INBOUND_PART = ".rules"
 _TAGS_ONLY = frozenset({SERVICE_TAG, PROTOCOL_TAG})
 _DESTINATIONS = frozenset({"MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"})
-_OLD_SERVICE_NAME = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>\d+))?")
 # Kinds that allow `rules` only where no gateway is selected; to Kuma 3.0 that is Dataplane, not Mesh.
 _FOR_SIDECARS = frozenset({"MeshRateLimit"})
 
@@ -146,15 +145,16 @@ def _select_by_labels(ref: Json, policy: Resource) -> None:
     if not ref.get("name") or ref.get("labels"):
         return
     name, namespace = ref.pop("name"), ref.pop("namespace", "")
-    old = _OLD_SERVICE_NAME.fullmatch(name) if ref["kind"] == "MeshService" else None
+    old = parse_service_tag(name) if ref["kind"] == "MeshService" else None
     if old is None:
         ref["labels"] = _labels(name, namespace, policy)
         return
-    ref["labels"] = {DISPLAY_NAME: old["name"], K8S_NAMESPACE: old["namespace"]}
-    if old["port"] and "weight" in ref:
-        ref.setdefault("port", int(old["port"]))
-    elif old["port"]:
-        ref.setdefault("sectionName", old["port"])
+    name, namespace, port = old
+    ref["labels"] = {DISPLAY_NAME: name, K8S_NAMESPACE: namespace}
+    if port and "weight" in ref:
+        ref.setdefault("port", port)
+    elif port:
+        ref.setdefault("sectionName", str(port))
 
 
 def _balance(spec: Json) -> None:

@@ -5,8 +5,8 @@ or in other zones.  The copies have different stored names (a hash is appended),
 the resource identifier made of the origin's facts: short kind, mesh, zone, namespace and display name.  So
 this module compares and finds resources by KRI and never by stored name.
 
-The zone is part of the identity only if a zone wrote the resource: a resource of the global cluster is the same
-wherever it is copied to.
+The zone in the identity is the label `kuma.io/zone`, as everywhere else (`mesh.naming.identify`). It is not always the
+zone that wrote the resource: Global may assign an external service to a zone. `Meta.written_in` tells them apart.
 """
 
 from __future__ import annotations
@@ -48,12 +48,16 @@ _ROLES = {
 
 @dataclass(frozen=True)
 class Meta:
-    """Key and labels of one resource.  `mesh` is empty for kinds of global scope."""
+    """Key and labels of one resource.  `mesh` is empty for kinds of global scope.
+
+    not_confined: why this policy of another zone does not apply here (mesh/policy/producers.py); "" if it may.
+    """
 
     kind: str
     mesh: str
     name: str
     labels: Mapping[str, str] = field(default_factory=dict, hash=False)
+    not_confined: str = ""
 
     @property
     def key(self) -> tuple[str, str, str]:
@@ -75,8 +79,19 @@ class Meta:
 
     @cached_property
     def zone(self) -> str:
-        """The zone in the identity; empty for resources of the global cluster."""
-        return "" if self.origin is Origin.GLOBAL else self.labels.get(ZONE, "")
+        """The zone in the identity."""
+        return self.labels.get(ZONE, "")
+
+    @cached_property
+    def is_of_other_zone(self) -> bool:
+        """Whether another zone wrote it. Such copies have the origin `global`, like what Global wrote itself."""
+        is_shared = self.kind == "MeshService" or self.role is Role.PRODUCER
+        return self.origin is Origin.GLOBAL and bool(self.zone) and is_shared
+
+    @cached_property
+    def written_in(self) -> str:
+        """The zone that wrote it; empty for Global."""
+        return self.zone if self.origin is not Origin.GLOBAL or self.is_of_other_zone else ""
 
     @cached_property
     def namespace(self) -> str:
@@ -90,7 +105,7 @@ class Meta:
     @cached_property
     def kri(self) -> str:
         """`kri_<short>_<mesh>_<zone>_<namespace>_<name>_`, without a section."""
-        return kri(self.kind, self.mesh, self.zone, self.namespace, self.display_name)
+        return str(naming.identify(self.kind, self.mesh, self.name, self.labels))
 
 
 def kri(kind: str, mesh: str, zone: str, namespace: str, name: str, section: str = "") -> str:

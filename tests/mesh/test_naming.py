@@ -73,7 +73,16 @@ def test_kinds_without_a_short_name_have_no_kri() -> None:
     ],
 )
 def test_server_names_of_resources(mesh: str, name: str, port: int, expected: str) -> None:
-    assert naming.sni_of_resource("MeshService", mesh, name, port) == expected
+    assert naming.hashed_sni(naming.identify("MeshService", mesh, name, {}), port) == expected
+
+
+def test_the_server_name_of_a_service_in_kubernetes_has_its_namespace() -> None:
+    """The name that the ingress of a Kubernetes zone of Kuma 2.14.3 matched."""
+    labels = {"kuma.io/zone": "z", "k8s.kuma.io/namespace": "demo"}
+    service = naming.identify("MeshService", "default", "backend", labels)
+    assert naming.hashed_sni(service, 80) == "a4ba7a33338984fe3.backend.demo.80.default.ms"
+    everywhere = naming.identify("MeshMultiZoneService", "default", "backend", labels)
+    assert naming.hashed_sni(everywhere, 80) == "a601e0c00295a9fbe.backend.80.default.mzms"
 
 
 def test_server_names_of_tags() -> None:
@@ -94,14 +103,13 @@ def test_new_server_names() -> None:
 
 def test_namespaces_stand_behind_the_zone() -> None:
     item = Resource("MeshService", "m", "web", {"kuma.io/zone": "z", "k8s.kuma.io/namespace": "ns"})
-    assert naming.sni(item, "80") == "sni.msvc.m.z.ns.web.80"
+    assert naming.sni(naming.identifier_of(item), "80") == "sni.msvc.m.z.ns.web.80"
     assert naming.kri_of(item) == "kri_msvc_m_z_ns_web_"
-    assert naming.cluster_name(item, 80) == "m_web_ns_z_msvc_80"
+    assert naming.cluster_name(naming.identifier_of(item), 80) == "m_web_ns_z_msvc_80"
 
 
 def test_names_of_envoy_resources() -> None:
-    assert naming.cluster_name(SERVICE, 80) == "m_web__z_msvc_80"
-    assert naming.cluster_name(SERVICE, 80, unified=True) == "kri_msvc_m_z__web_80"
+    assert naming.cluster_name(naming.identifier_of(SERVICE), 80) == "m_web__z_msvc_80"
     assert naming.inbound_listener_name("1.1.1.1", 80) == "inbound:1.1.1.1:80"
     assert naming.inbound_listener_name("1.1.1.1", 80, "main", unified=True) == "self_inbound_dp_main"
     assert naming.outbound_listener_name("1.1.1.1", 80) == "outbound:1.1.1.1:80"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -9,11 +10,12 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
+from aiohttp import web
 
 from cp.up.scenario import until
 from dp.ports import free_ports
 from tests.policies.conftest import show_logs
-from tests.policies.harness import DEADLINE_S, HOST, MESH
+from tests.policies.harness import DEADLINE_S, HOST, MESH, Seen
 from tests.zones.harness import OWN, ZONES, TwoZones, Zone
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -105,6 +107,44 @@ async def test_the_receiving_zone_decides_who_may_call(zones: TwoZones) -> None:
     await zones.top.put(*PERMISSION, spec=refused)
     await answers(west, west.ports.elsewhere, {"403"})
     await zones.top.put(*PERMISSION, spec=ALLOWED)
+    await answers(west, west.ports.elsewhere, {"east"})
+
+
+OF_EAST = {"kind": "MeshService", "labels": {"kuma.io/display-name": "backend", "kuma.io/zone": "east"}}
+
+
+async def test_a_timeout_for_the_service_of_another_zone(zones: TwoZones) -> None:
+    west, app = zones.zones["west"], zones.zones["east"].apps["east"]
+    released = asyncio.Event()
+
+    async def hold(seen: Seen) -> web.Response:
+        if seen.path == "/held":
+            await released.wait()
+        return web.Response(text=app.name)
+
+    async def times_out() -> bool:
+        try:  # without the policy, the proxy waits for 15 s
+            return (await asyncio.wait_for(west.request(west.ports.elsewhere, "/held"), 3)).status == 504
+        except TimeoutError:
+            return False
+
+    app.answer = hold
+    short = {"to": [{"targetRef": OF_EAST, "default": {"http": {"requestTimeout": "300ms"}}}]}
+    try:
+        async with zones.top.policy("MeshTimeout", short):
+            await until("the request times out", times_out, DEADLINE_S)
+    finally:
+        released.set()
+        app.forget()
+
+
+async def test_a_route_for_the_service_of_another_zone(zones: TwoZones) -> None:
+    """Its backend has only a name, which both zones have: it is that of the caller's zone."""
+    west = zones.zones["west"]
+    default = {"backendRefs": [{"kind": "MeshService", "name": "backend", "port": 80}]}
+    rule = {"matches": [{"path": {"type": "PathPrefix", "value": "/"}}], "default": default}
+    async with zones.top.policy("MeshHTTPRoute", {"to": [{"targetRef": OF_EAST, "rules": [rule]}]}):
+        await answers(west, west.ports.elsewhere, {"west"})
     await answers(west, west.ports.elsewhere, {"east"})
 
 

@@ -32,6 +32,7 @@ from cp.version import version
 from cp.write.denied_traffic import denies_everything, warning
 from kds.link_status import holder_of
 from kds.permissions import WITHOUT_TOKEN
+from kds.rules.producers import held_back
 from kds.takeover import why_refused
 from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
@@ -230,3 +231,7 @@ def link_checks(config: Config, reader: Reader) -> Iterator[Check]:
             yield Check("zones", "warning", f"the link of {link.zone} holds {count} deletions; {remedy}")
         else:
             yield Check("zones", "ok", f"the link of {link.zone} is connected")
+        if config.mode == "global" and (policies := list(held_back(reader, link.zone))):
+            first = f"{policies[0].key.kind} {policies[0].key.name}: {policies[0].reason}"
+            count = len(policies)
+            yield Check("zones", "warning", f"{count} producer policies of {link.zone} stay there; {first}")

@@ -27,6 +27,8 @@ from cp.settings.federation import is_federated
 from cp.settings.schema import Config
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
+from kds import link_status
+from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
     ALLOWED,
     Allowed,
@@ -38,6 +40,7 @@ from kds.link_status import (
     record,
 )
 from kds.permissions import PERMISSIONS, WITHOUT_TOKEN, Permissions, permissions_of
+from kds.rules.producers import held_back
 from kds.takeover import CONFIRMED, TAKEOVER, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.reader import Reader
@@ -132,7 +135,11 @@ class _ZoneLinks:
 
 
 def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
-    """The record, and what the operator decided about the link."""
+    """The record, and what the operator decided about the link. Policies of the zone that Global does not pass on count
+    as withheld."""
+    kept = [link_status.Problem(*each.key, each.reason) for each in held_back(view, link.zone)]
+    problems = (*link.problems, *kept[:PROBLEMS_MAX])
+    link = msgspec.structs.replace(link, withheld=link.withheld + len(kept), problems=problems)
     document: dict[str, Any] = msgspec.to_builtins(link)
     return document | {
         "allowedDeletions": allowed_deletions(view, link.zone),

@@ -2,25 +2,24 @@
 
 `to` may name a destination, select destinations by labels, or use the old service name
 `<name>_<namespace>_svc_<port>`.  A name refers to the resource of the same origin as the policy (same zone, same
-namespace), found by KRI, since copies have other stored names.  All searches use indexes, so a result
+namespace), found by its display name, since copies have other stored names.  All searches use indexes, so a result
 depends only on the resources that could match.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from mesh.naming import parse_service_tag
 from mesh.policy.matching.proxy import item_of
-from mesh.policy.metadata import Meta, kri, with_section
+from mesh.policy.metadata import Meta, with_section
 from mesh.policy.values import Item, TargetRef
 from mesh.reader import Reader
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ResourceKey
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, ResourceKey
 
 REAL_KINDS = frozenset({"MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"})
-_OLD_SERVICE_NAME = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>\d+))?")
 
 
 @dataclass(frozen=True)
@@ -52,26 +51,50 @@ def resolve(reader: Reader, policy: Meta, target: TargetRef) -> list[Destination
     return list(_sections(found, section, port))
 
 
+def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> list[Destination]:
+    """The candidates for a reference that needs one destination, best first, for a client in `zone`.
+
+    A name in a route of Global refers to the MeshService of the client's zone. Among resources with the same labels,
+    those of other zones come last, oldest first: a zone cannot attract traffic by publishing a similar service.
+    """
+    found = resolve(reader, author, ref)
+    if not found and zone and not author.written_in and ref["kind"] == "MeshService":
+        here = Meta(author.kind, author.mesh, author.name, {**author.labels, ORIGIN: "zone", ZONE: zone})
+        found = resolve(reader, here, ref)
+
+    def distance(each: Destination) -> tuple[bool, int]:
+        copy = reader.get(*each.meta.key) if each.meta.is_of_other_zone else None
+        return (False, 0) if copy is None else (True, copy.created_ms)
+
+    return sorted(found, key=distance) if len(found) > 1 else found
+
+
 def _labels(target: TargetRef) -> tuple[Mapping[str, str], int]:
     """The labels to select by, and the port in an old service name."""
     if labels := target.get("labels"):
         return labels, 0
-    old = _OLD_SERVICE_NAME.fullmatch(target.get("name") or "") if target["kind"] == "MeshService" else None
+    old = parse_service_tag(target.get("name") or "") if target["kind"] == "MeshService" else None
     if old is None or target.get("sectionName"):
         return {}, 0
-    return {DISPLAY_NAME: old["name"], K8S_NAMESPACE: old["namespace"]}, int(old["port"] or 0)
+    name, namespace, port = old
+    return {DISPLAY_NAME: name, K8S_NAMESPACE: namespace}, port
 
 
 def _by_labels(reader: Reader, kind: str, mesh: str, labels: Mapping[str, str]) -> Iterator[Item]:
+    if DISPLAY_NAME in labels:  # few resources share a name, but all of a zone share its label
+        named = reader.lookup("by_label", kind, mesh, DISPLAY_NAME, labels[DISPLAY_NAME])
+        others = {pair for pair in labels.items() if pair[0] != DISPLAY_NAME}
+        yield from (item for item in _items(reader, named) if others <= item.meta.labels.items())
+        return
     found = [set(reader.lookup("by_label", kind, mesh, label, value)) for label, value in labels.items()]
     yield from _items(reader, sorted(set.intersection(*found)))
 
 
 def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iterator[Item]:
     name = target.get("name") or ""
-    wanted = kri(kind, policy.mesh, policy.zone, target.get("namespace") or policy.namespace, name)
+    wanted = policy.written_in, target.get("namespace") or policy.namespace
     for item in _items(reader, reader.lookup("by_display_name", kind, policy.mesh, name)):
-        if item.meta.kri == wanted:
+        if (item.meta.written_in, item.meta.namespace) == wanted:
             yield item
             return
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from dataclasses import replace as changed
 from functools import lru_cache
 from typing import Any
 
@@ -15,9 +16,11 @@ from msgspec.structs import replace
 
 from mesh.documents.plain_values import plain
 from mesh.policy.limits import ITEMS_KEPT
-from mesh.policy.metadata import Meta, Origin
+from mesh.policy.metadata import Meta, Origin, Role
+from mesh.policy.producers import NotConfined, confined
 from mesh.policy.values import Item
 from mesh.reader import Reader
+from mesh.registry import KINDS
 from mesh.resource import Resource
 
 
@@ -60,18 +63,28 @@ class Proxy:
 
 
 def item_of(resource: Resource) -> Item:
-    """A resource with its spec as JSON values, durations in canonical form.
+    """A resource with its spec as JSON values, durations in canonical form. A policy of another zone is confined to
+    the services of that zone.
 
     Converting takes ten times as long as a cache look-up, and each policy is examined for each proxy; so the last
     conversion of each resource is cached.
     """
     if isinstance(resource.spec, Mapping):
-        return Item(_meta(resource), resource.spec)
+        return _item(_meta(resource), resource.spec)
     slot = _slot(resource.kind, resource.mesh, resource.name)
     last = slot[0]  # read once: other threads convert, too
     if last is None or (last[0] is not resource and last[0] != resource):
-        last = slot[0] = resource, Item(_meta(resource), plain(resource.spec))
+        last = slot[0] = resource, _item(_meta(resource), plain(resource.spec))
     return last[1]
+
+
+def _item(meta: Meta, spec: Mapping[str, Any]) -> Item:
+    if not (meta.role is Role.PRODUCER and meta.is_of_other_zone and KINDS[meta.kind].is_policy):
+        return Item(meta, spec)
+    try:
+        return Item(meta, confined(meta, spec))
+    except NotConfined as error:
+        return Item(changed(meta, not_confined=str(error)), {})
 
 
 @lru_cache(maxsize=ITEMS_KEPT)

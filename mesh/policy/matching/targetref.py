@@ -119,6 +119,8 @@ def consider(reader: Reader, policy: Item, proxy: Proxy, *, shadow: bool = False
     meta = policy.meta
     if meta.shadow and not shadow:
         return Selection(template="is a shadow policy")
+    if meta.not_confined:
+        return Selection((), "was written in zone {!r}: {}", (meta.zone, meta.not_confined))
     if meta.role is not Role.PRODUCER and not same_zone(meta, proxy.meta):
         return Selection((), "belongs to zone {!r}, the proxy is in {!r}", (meta.zone, proxy.meta.zone))
     if meta.role in (Role.CONSUMER, Role.WORKLOAD_OWNER) and meta.namespace != proxy.meta.namespace:
@@ -152,10 +154,9 @@ def _select_dataplane(policy: Meta, ref: TargetRef, proxy: Proxy) -> Selection:
         if have.get(key) != value:
             return Selection((), "selects proxies with labels {}", (labels,))
     if name := ref.get("name"):
-        wanted = kri(
-            "Dataplane", proxy.meta.mesh, policy.zone, ref.get("namespace") or policy.namespace, name
-        )
-        if wanted != proxy.meta.kri:
+        place = policy.written_in, ref.get("namespace") or policy.namespace
+        if (*place, name) != (proxy.meta.written_in, proxy.meta.namespace, proxy.meta.display_name):
+            wanted = kri("Dataplane", proxy.meta.mesh, *place, name)
             return Selection((), "selects the proxy {}", (wanted,))
     section = ref.get("sectionName")
     if not section:
@@ -213,7 +214,9 @@ def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
 
 def referenced(by: Meta, name: str, resource: Meta) -> bool:
     """Whether a plain name in `by` refers to `resource`, by its name here or at its origin."""
-    zones = {zone for zone in (by.zone, resource.zone) if zone}
+    zones = {zone for zone in (by.written_in, resource.written_in) if zone}
+    if resource.is_of_other_zone and not by.written_in:
+        return name == resource.name  # otherwise any zone could attract the policies of Global
     return name in (resource.name, resource.display_name) and len(zones) <= 1
 
 

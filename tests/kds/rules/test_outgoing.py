@@ -66,8 +66,6 @@ WRITTEN = {kind.name for kind in KINDS.values() if kind.path and not kind.read_o
 EAST, WEST = ToZone(kuma_2_14("east")), ToZone(kuma_2_14("west"))
 RAFTMESH = ToZone(Receiver(name="west", is_kuma=False))
 OFF = {"kuma.io/kds-sync": "disabled"}
-PRODUCER = {**OF_EAST, "k8s.kuma.io/namespace": "shop", "kuma.io/policy-role": "producer"}
-IN_SHOP = {"to": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default": {"idleTimeout": "1s"}}]}
 
 
 @pytest.mark.parametrize(
@@ -99,14 +97,7 @@ IN_SHOP = {"to": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default
         (WEST, resource("GlobalSecret", name="user-token-revocations"), False),
         (WEST, resource("GlobalSecret", name="user-token-signing-key-2"), False),
         (WEST, resource("GlobalSecret", name="zone-link-token"), False),
-        # Of policies, only those that a producer wrote for his own services.
-        (WEST, resource("MeshTimeout", OF_EAST), False),
-        (WEST, resource("MeshTimeout", OF_EAST | {"kuma.io/policy-role": "producer"}, spec=IN_SHOP), False),
-        (WEST, resource("MeshTimeout", PRODUCER), False),
-        (WEST, resource("MeshTimeout", PRODUCER, spec=IN_SHOP), True),
-        (RAFTMESH, resource("MeshTimeout", PRODUCER, spec=IN_SHOP), True),
-        (EAST, resource("MeshTimeout", PRODUCER, spec=IN_SHOP), False),
-        (ToZone(Receiver(name="west")), resource("MeshTimeout", PRODUCER, spec=IN_SHOP), False),
+        (WEST, resource("MeshTimeout", OF_EAST), False),  # see test_producers.py
         (ToGlobal("east"), resource("Dataplane"), True),
         (ToGlobal("east"), resource("MeshTimeout"), True),
         (ToGlobal("east"), resource("MeshTimeout", OF_GLOBAL), False),
@@ -119,48 +110,6 @@ IN_SHOP = {"to": [{"targetRef": {"kind": "MeshService", "name": "web"}, "default
 )
 def test_what_travels(rules: OutgoingRules, source: Resource, travels: bool) -> None:
     assert isinstance(rules.convert(source, EMPTY), Resource) is travels
-
-
-TO_OTHER = {"targetRef": {"kind": "MeshService", "name": "web", "namespace": "other"}}
-BY_LABELS = {"kuma.io/display-name": "web", "k8s.kuma.io/namespace": "shop"}
-
-
-@pytest.mark.parametrize(
-    ("to", "travels"),
-    [
-        ([{"targetRef": {"kind": "MeshService", "name": "web", "namespace": "shop"}}], True),
-        ([{"targetRef": {"kind": "MeshService", "labels": BY_LABELS | {"kuma.io/zone": "east"}}}], True),
-        ([{"targetRef": {"kind": "MeshHTTPRoute", "name": "web"}}], True),
-        # Services of other zones could match.
-        ([{"targetRef": {"kind": "MeshService", "labels": BY_LABELS}}], False),
-        ([{"targetRef": {"kind": "MeshService", "labels": BY_LABELS | {"kuma.io/zone": "west"}}}], False),
-        ([{"targetRef": {"kind": "MeshService", "labels": {"kuma.io/display-name": "web"}}}], False),
-        ([{"targetRef": {"kind": "MeshService", "name": "web", "sectionName": "http"}}], True),
-        ([{"targetRef": {"kind": "MeshExternalService", "name": "web"}}], False),
-        ([{"targetRef": {"kind": "MeshMultiZoneService", "name": "web"}}], False),
-        ([{"targetRef": {"kind": "Mesh"}}], False),
-        ([TO_OTHER], False),
-        ([{"targetRef": {"kind": "MeshService", "name": "web"}}, TO_OTHER], False),
-        ([], False),
-    ],
-)
-def test_global_computes_the_role_of_a_policy_again(to: list[dict[str, Any]], travels: bool) -> None:
-    """As Kuma 2.14.3 does by names, and 3.0 by labels."""
-    entries = [entry | {"default": {"idleTimeout": "1s"}} for entry in to]
-    policy = resource("MeshTimeout", PRODUCER, spec={"to": entries})
-    assert isinstance(WEST.convert(policy, EMPTY), Resource) is travels
-
-
-def test_a_policy_for_inbound_traffic_stays_in_its_zone() -> None:
-    inbound = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s"}}]}
-    assert WEST.convert(resource("MeshTimeout", PRODUCER, spec=IN_SHOP | inbound), EMPTY) is None
-
-
-def test_a_policy_for_one_zone_goes_only_there() -> None:
-    top = {"targetRef": {"kind": "MeshSubset", "tags": {"kuma.io/zone": "west"}}}
-    policy = resource("MeshTimeout", PRODUCER, spec=IN_SHOP | top)
-    assert isinstance(WEST.convert(policy, EMPTY), Resource)
-    assert ToZone(kuma_2_14("north")).convert(policy, EMPTY) is None
 
 
 def test_zones_get_the_public_part_of_the_key_for_zone_tokens() -> None:

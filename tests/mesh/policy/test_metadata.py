@@ -20,8 +20,10 @@ def test_copies_share_the_identity_of_the_original() -> None:
     )
 
 
-def test_what_global_wrote_has_no_zone() -> None:
-    assert _meta(origin="global", zone="east").zone == ""
+def test_the_zone_of_the_identity_need_not_be_the_author() -> None:
+    assigned = _meta(origin="global", zone="east")
+    assert (assigned.zone, assigned.written_in) == ("east", "")
+    assert _meta(origin="global", zone="east", policy_role="producer").written_in == "east"
     assert _meta(zone="east").kri == "kri_mt_default_east__t-hash_"
 
 

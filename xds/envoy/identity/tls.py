@@ -106,13 +106,7 @@ def _sans(security: Security, destination: Destination) -> Iterable[str]:
 
 def readable_sni(destination: Destination, port: DestinationPort) -> str:
     """The server name of a port that is made from the parts of its KRI."""
-    return _readable(destination, port.section)
-
-
-def _readable(destination: Destination, section: str) -> str:
-    short = naming.short_name(destination.kind)
-    place = [part for part in (destination.zone, destination.zone and destination.namespace) if part]
-    return ".".join(("sni", short, destination.mesh, *place, destination.display_name, section))
+    return naming.sni(destination.identifier, port.section)
 
 
 def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str, ...]:
@@ -122,12 +116,12 @@ def readable_snis(destination: Destination, port: DestinationPort) -> tuple[str,
     """
     number = str(port.number)
     numbers = () if any(each.section == number for each in destination.ports) else (number,)
-    return tuple(_readable(destination, section) for section in (port.section, *numbers))
+    return tuple(naming.sni(destination.identifier, section) for section in (port.section, *numbers))
 
 
 def hashed_sni(destination: Destination, port: DestinationPort) -> str:
     """The server name of a port that begins with a hash."""
-    return naming.sni_of_resource(destination.kind, destination.mesh, destination.display_name, port.number)
+    return naming.hashed_sni(destination.identifier, port.number)
 
 
 def sni_of(security: Security, destination: Destination, port: DestinationPort) -> str:

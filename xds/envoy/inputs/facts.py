@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from mesh.naming import kri_of
+from mesh.naming import Kri, identifier_of, short_name
 from mesh.proxies import mtls_rollout
 from mesh.resource import Resource
 from xds.engine import Context, derivation
@@ -129,6 +129,11 @@ class Destination:
     identities: Pairs = ()
     tls_ready: bool = True
 
+    @property
+    def identifier(self) -> Kri:
+        """The parts of its KRI, from which its server names and the names of its clusters are made."""
+        return Kri(short_name(self.kind), self.mesh, self.zone, self.namespace, self.display_name, "")
+
     def port(self, number: int | None) -> DestinationPort | None:
         """The port with a number; without a number, the only or first port."""
         for port in self.ports:
@@ -150,14 +155,15 @@ def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | 
     resource = ctx.get(kind, mesh, name)
     if resource is None:
         return None
+    identifier = identifier_of(resource)
     return Destination(
         kind=kind,
         mesh=mesh,
         name=name,
-        display_name=resource.display_name,
-        zone=resource.zone,
-        namespace=resource.labels.get("k8s.kuma.io/namespace", ""),
-        kri=kri_of(resource),
+        display_name=identifier.name,
+        zone=identifier.zone,
+        namespace=identifier.namespace,
+        kri=str(identifier),
         labels=pairs(resource.labels),
         ports=tuple(_ports(resource)),
         vips=_vips(resource),

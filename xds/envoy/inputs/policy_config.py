@@ -284,7 +284,9 @@ def all_to_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]
 @derivation
 def service_rules(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[SubsetRule, ...]:
     """The `to` rules of some policies of one kind for services known by tags; the first matching rule applies."""
-    return tuple(by_precedence(to_subset_rules(kind, expand_routes(ctx, _items(ctx, kind, mesh, names)))))
+    entries = expand_routes(ctx, _items(ctx, kind, mesh, names))
+    # Labels select resources only. As tags they would stand for the service "", which is a gateway's listener.
+    return tuple(by_precedence(to_subset_rules(kind, [e for e in entries if not e.target.get("labels")])))
 
 
 @derivation

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.policy.matching.destination import resolve
+from mesh.policy.matching.destination import resolve_backend
 from mesh.policy.metadata import Meta
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
 from xds.engine import Context, Query, derivation
@@ -177,7 +177,7 @@ def _targets(
         return [(kind, name)]
     ref = {"kind": kind, "name": name} | ({"labels": dict(labels)} if labels else {})
     meta = Meta("Dataplane", mesh, "", dict(origin))
-    found = [(target.meta.kind, target.meta.name) for target in resolve(ctx, meta, ref)]
+    found = [(target.meta.kind, target.meta.name) for target in resolve_backend(ctx, meta, ref, meta.zone)]
     if found or labels:
         return found
     copies = (ctx.get(*key) for key in ctx.lookup("by_display_name", kind, mesh, name))

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh import naming
-from mesh.policy.matching.destination import resolve
+from mesh.policy.matching.destination import resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
@@ -103,8 +103,7 @@ def shared_cluster_name(facts: Destination, port: DestinationPort, *, unified: b
     """The cluster of one port of a destination, at all proxies but builtin gateways."""
     if unified:
         return with_section(facts.kri, port.section)
-    short = naming.short_name(facts.kind)
-    return "_".join((facts.mesh, facts.display_name, facts.namespace, facts.zone, short, str(port.number)))
+    return naming.cluster_name(facts.identifier, port.number)
 
 
 class Backends:
@@ -148,7 +147,8 @@ class Backends:
                 return ""
             return self.add_service(pairs({SERVICE_TAG: service, **(ref.get("tags") or {})}))
         section = ref.get("sectionName") or ""
-        for target in resolve(self._ctx, _policy_meta(kri, self._profile.mesh), {**ref, "sectionName": ""}):
+        route = _route_meta(self._ctx, self._profile.mesh, kri)
+        for target in resolve_backend(self._ctx, route, {**ref, "sectionName": ""}, self._profile.zone):
             facts = destination(self._ctx, target.meta.kind, self._profile.mesh, target.meta.name)
             port = None
             if facts is not None:
@@ -173,19 +173,18 @@ def may_be_tag(ref: Mapping[str, Any]) -> bool:
     )
 
 
-def _policy_meta(kri: str, mesh: str) -> Meta:
-    """The origin of a route, on which its references depend: names refer to resources of the same origin."""
-    if not kri:
-        return Meta("MeshHTTPRoute", mesh, "", {})
+@derivation
+def _route_meta(ctx: Context, mesh: str, kri: str) -> Meta:
+    """The route with a KRI, on whose origin its references depend: names refer to resources of the same origin."""
     # Not parse_kri: names of meshes and display names may contain underscores.
-    zone, namespace, rest = kri.split("_", 2)[2].removeprefix(f"{mesh}_").split("_", 2)
-    name = rest.rpartition("_")[0]
-    labels = {"kuma.io/display-name": name}
-    if zone:
-        labels |= {"kuma.io/zone": zone, "kuma.io/origin": "zone"}
-    if namespace:
-        labels["k8s.kuma.io/namespace"] = namespace
-    return Meta("MeshHTTPRoute", mesh, name, labels)
+    parts = kri.removesuffix("_").split("_")
+    for kind in sorted(policy_config.ROUTE_POLICIES):
+        for start in range(5, len(parts)):
+            for key in ctx.lookup("by_display_name", kind, mesh, "_".join(parts[start:])):
+                route = policy_config.policy_of(ctx, *key)
+                if route is not None and route.meta.kri == kri:
+                    return route.meta
+    return Meta("MeshHTTPRoute", mesh, "", {})
 
 
 # --- destinations that are resources ---------------------------------------------------------------

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesh.naming import sni_of_resource
+from mesh.naming import hashed_sni, identify
 from tests.xds.envoy.envoy_check import validate
 from tests.xds.envoy.resources.test_zone_proxy import IDENTITY
 from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, node, rendered, view_of
@@ -15,7 +15,7 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT
 
 EVERYWHERE = "default_api___mzsvc_80"
-HASHED = sni_of_resource("MeshMultiZoneService", "default", "api", 80)
+HASHED = hashed_sni(identify("MeshMultiZoneService", "default", "api", {}), 80)
 READABLE = "sni.mzsvc.default.api.80"
 
 

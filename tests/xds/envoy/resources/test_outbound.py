@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesh.naming import sni_of_resource
+from mesh.naming import hashed_sni, identify
 from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, ENDPOINT, LISTENER
@@ -130,9 +130,17 @@ def test_clusters_speak_http2_inside_the_mesh(kind: str, protocol: str) -> None:
     ("kind", "sni", "answers"),
     [
         ("tags", "api{mesh=default}", "api"),
-        ("MeshService", sni_of_resource("MeshService", "default", "api", 80), "api"),
-        ("MeshMultiZoneService", sni_of_resource("MeshMultiZoneService", "default", "api", 80), "api"),
-        ("MeshExternalService", sni_of_resource("MeshExternalService", "default", "api", 80), "zone-egress"),
+        ("MeshService", hashed_sni(identify("MeshService", "default", "api", {}), 80), "api"),
+        (
+            "MeshMultiZoneService",
+            hashed_sni(identify("MeshMultiZoneService", "default", "api", {}), 80),
+            "api",
+        ),
+        (
+            "MeshExternalService",
+            hashed_sni(identify("MeshExternalService", "default", "api", {}), 80),
+            "zone-egress",
+        ),
     ],
 )
 def test_tls_names_who_is_asked_for_and_who_has_to_answer(kind: str, sni: str, answers: str) -> None:

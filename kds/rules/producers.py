@@ -1,0 +1,98 @@
+"""Which policies of a zone Global passes on to other zones, and in which form.
+
+Only those with the role `producer`, of zones that the operator has allowed to have them, confined to the zone's own
+services (mesh/policy/producers.py), and only for targets that exist in that zone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import lru_cache
+
+import msgspec
+
+from kds.permissions import PERMISSIONS, permissions_of
+from kds.rules.receiver import Withheld
+from mesh.documents.plain_values import plain
+from mesh.policy import producers
+from mesh.policy.matching.destination import resolve
+from mesh.policy.metadata import Meta
+from mesh.reader import Reader
+from mesh.registry import KINDS
+from mesh.resource import POLICY_ROLE, ZONE_TAG, Resource, ResourceKey
+from mesh.view import Changes, View
+
+PRODUCER = "producer"
+_POLICIES = tuple(kind.name for kind in KINDS.values() if kind.is_policy)
+_CACHED_POLICIES = 2_000
+
+
+def is_of_producer(policy: Resource) -> bool:
+    """Whether a zone asks for a policy to be passed on. On Universal, all policies have the role `system`."""
+    return policy.origin == "zone" and policy.labels.get(POLICY_ROLE) == PRODUCER
+
+
+def only_zone(policy: Resource) -> str:
+    """The zone whose proxies the policy selects, "" if it may select others."""
+    ref = getattr(policy.spec, "target_ref", None)
+    if ref is None or ref.kind != "MeshSubset":
+        return ""
+    return str((ref.tags or {}).get(ZONE_TAG, ""))
+
+
+def passed_on(policy: Resource, reader: Reader) -> Resource | Withheld:
+    """A producer policy as other zones get it, or why they do not."""
+    zone = policy.zone
+    if not permissions_of(reader, zone).producer_policies:
+        remedy = f"allow it with `raftmesh zone allow {zone} --producer-policies`"
+        return Withheld(policy.key, f"policies of zone {zone} do not apply in other zones; {remedy}")
+    meta = Meta(*policy.key, policy.labels)
+    try:
+        spec = _confined(policy)
+    except producers.NotConfined as error:
+        return Withheld(policy.key, str(error))
+    to = []
+    for entry in spec["to"]:
+        # Kuma finds a port that has a name only by that name.
+        for found in resolve(reader, meta, entry["targetRef"])[:1]:
+            section = {"sectionName": found.section} if found.section else {}
+            to.append({**entry, "targetRef": {**entry["targetRef"], **section}})
+    if not to:
+        return Withheld(policy.key, f"spec.to: none of the targets exists in zone {zone}")
+    return replace(policy, spec=msgspec.convert({**spec, "to": to}, type(policy.spec)))
+
+
+@lru_cache(maxsize=_CACHED_POLICIES)
+def _confined(policy: Resource) -> producers.Json:
+    return producers.confined(Meta(*policy.key, policy.labels), plain(policy.spec))
+
+
+def held_back(reader: Reader, zone: str) -> Iterator[Withheld]:
+    """The producer policies of a zone that Global does not pass on, with the reasons."""
+    found = (passed_on(policy, reader) for policy in _of_zone(reader, zone))
+    return (each for each in found if isinstance(each, Withheld))
+
+
+def affected(before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
+    """The keys of the producer policies for which `passed_on` may have another result after a change."""
+    zones = set()
+    for key in changes.keys:
+        if key.kind == "Config" and key.name.startswith(PERMISSIONS):
+            zones.add(key.name.removeprefix(PERMISSIONS))
+        elif key.kind in producers.TARGET_KINDS:
+            was, now = before.get(*key), after.get(*key)
+            if _as_target(was) != _as_target(now):
+                shared = (each.zone for each in (was, now) if each is not None)
+                zones.update(zone for zone in shared if permissions_of(after, zone).producer_policies)
+    return (policy.key for zone in zones for policy in _of_zone(after, zone))
+
+
+def _as_target(resource: Resource | None) -> object:
+    """What references to a resource depend on."""
+    return None if resource is None else (resource.labels, getattr(resource.spec, "ports", ()))
+
+
+def _of_zone(reader: Reader, zone: str) -> Iterator[Resource]:
+    found = (reader.get(*key) for kind in _POLICIES for key in reader.lookup("by_zone", kind, zone))
+    return (policy for policy in found if policy is not None and is_of_producer(policy))
