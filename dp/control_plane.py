@@ -9,20 +9,24 @@ import json
 import logging
 import os
 import ssl
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
+from dp.envoy.token_file import can_read_token
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
-from dp.http.client import Address, Failed, requested
-from dp.options import Options
+from dp.http.client import Address, Failed, Response, requested
+from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
 from dp.versions import installed
 from mesh.backoff import Backoff
 
 log = logging.getLogger("raftmesh.dp")
+
+T = TypeVar("T")
 
 BOOTSTRAP_BYTES_MAX = 4 << 20
 REQUEST_TIMEOUT_S = 10.0
@@ -39,6 +43,8 @@ FEATURES = (
     "feature-tcp-accesslog-via-named-pipe",
     "feature-no-kafka-filter",
 )
+# The runner renews its token, and Envoy's next stream has the new one.
+RENEWAL_FEATURE = "feature-token-renewal"
 # Only if the host redirects its traffic: Kuma's control plane would take that for granted.
 REDIRECTION_FEATURES = ("feature-embedded-dns", "feature-transparent-proxy-in-dataplane-metadata")
 
@@ -97,8 +103,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         "mesh": options.mesh,
         "name": options.name,
         "proxyType": options.proxy_type,
-        "dataplaneToken": options.token,
-        "dataplaneTokenPath": options.token_file,
+        "dataplaneToken": options.current_token(),
+        "dataplaneTokenPath": str(options.current_token_path),
         "host": host,
         "cpAddresses": list(options.cp_addresses),
         "version": {
@@ -120,6 +126,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["features"] = [*FEATURES, *REDIRECTION_FEATURES]
         request["dataplaneConfig"] = redirection_of(options)
         request["dnsPort"] = options.dns_port
+    if options.cache_dir is not None or can_read_token(envoy_version):
+        request["features"].append(RENEWAL_FEATURE)
     if options.otel:
         request["features"].append(otel.FEATURE)
         request["otelEnv"] = otel.inventory(options.otel)
@@ -178,6 +186,36 @@ async def fetch_bootstrap(options: Options, envoy_version: str, clock: Callable[
     Raises BootstrapRefused if a control plane returned a final error, BadInput if the certificate of none can be
     verified, NoControlPlane otherwise.
     """
+    ask = partial(_request, options=options, envoy_version=envoy_version)
+    return await _from_any("bootstrap", ask, options, clock)
+
+
+async def enroll(options: Options, join_token: str, secret: str, clock: Callable[[], float]) -> str:
+    """Exchange a join token for a token of this proxy (cp/dp_server/enrollment.py). Raises as `fetch_bootstrap`."""
+    body = {"mesh": options.mesh, "name": options.name, "secret": secret, "dataplane": options.resource}
+
+    async def ask(context: ssl.SSLContext, address: str) -> str:
+        response = await _post(context, address, "/tokens/enrollment", body, {"Authorization": join_token})
+        text = " ".join(response.text.split())[:1000] if response.status != 200 else ""
+        if response.status in (404, 405):
+            raise _TokenRefused("--join-token-file: Kuma and older releases of raftmesh take no join tokens")
+        if response.status == 401:
+            raise _TokenRefused(f"--join-token-file: the token was refused: {text}")
+        if response.status in (*_FINAL, 409):
+            raise BootstrapRefused(f"--join-token-file: {text}")
+        if response.status != 200 or not is_token(response.text):
+            raise _Retry(f"status {response.status}: {text[:200]}")
+        return response.text
+
+    return await _from_any("token", ask, options, clock)
+
+
+async def _from_any(
+    what: str,
+    ask: Callable[[ssl.SSLContext, str], Awaitable[T]],
+    options: Options,
+    clock: Callable[[], float],
+) -> T:
     started = clock()
     deadline = started + options.bootstrap_timeout_s
     backoff = Backoff(BACKOFF_FIRST_S, options.backoff_max_s)
@@ -186,7 +224,7 @@ async def fetch_bootstrap(options: Options, envoy_version: str, clock: Callable[
         errors: dict[str, Exception] = {}
         for address in options.cp_addresses:
             try:
-                return await _request(context, address, options, envoy_version)
+                return await ask(context, address)
             except (Failed, _Retry, _WrongPort) as error:
                 errors[address] = error
         reasons = [f"{address}: {each or type(each).__name__}" for address, each in errors.items()]
@@ -203,10 +241,10 @@ async def fetch_bootstrap(options: Options, envoy_version: str, clock: Callable[
         pause_s = backoff.failed()
         if clock() + pause_s > deadline:
             raise NoControlPlane(
-                f"bootstrap: no control plane returned one within {options.bootstrap_timeout_s:g} s; "
+                f"{what}: no control plane returned one within {options.bootstrap_timeout_s:g} s; "
                 f"check --cp-address ({'; '.join(reasons)})"
             )
-        log.warning("bootstrap: not received yet, retrying in %.1f s: %s", pause_s, "; ".join(reasons))
+        log.warning("%s: not received yet, retrying in %.1f s: %s", what, pause_s, "; ".join(reasons))
         await asyncio.sleep(pause_s)
 
 
@@ -275,24 +313,33 @@ def _verify_message(error: Exception) -> str:
     return str(getattr(error.__cause__, "verify_message", "") or error)
 
 
-async def _request(context: ssl.SSLContext, address: str, options: Options, envoy_version: str) -> Bootstrap:
+async def _post(
+    context: ssl.SSLContext, address: str, path: str, body: Mapping[str, Any], headers: Mapping[str, str]
+) -> Response:
+    """Raises Failed, _WrongPort."""
     parts = urlsplit(address)
     assert parts.hostname and parts.port
     response = await requested(
         Address(host=parts.hostname, port=parts.port, context=context),
         "POST",
-        "/bootstrap",
-        headers={"Content-Type": "application/json", "Accept": "application/json"},
-        body=json.dumps(bootstrap_request(options, parts.hostname, envoy_version)).encode(),
+        path,
+        headers={"Content-Type": "application/json", **headers},
+        body=json.dumps(body).encode(),
         timeout_s=REQUEST_TIMEOUT_S,
         limit_bytes=BOOTSTRAP_BYTES_MAX,
     )
+    if 400 <= response.status < 500 and response.headers.get_content_type() == "application/json":
+        raise _WrongPort(" ".join(response.text.split())[:200] or f"status {response.status}")
+    return response
+
+
+async def _request(context: ssl.SSLContext, address: str, options: Options, envoy_version: str) -> Bootstrap:
+    body = bootstrap_request(options, urlsplit(address).hostname or "", envoy_version)
+    response = await _post(context, address, "/bootstrap", body, {"Accept": "application/json"})
     content = response.body
     if len(content) > BOOTSTRAP_BYTES_MAX:
         raise BootstrapRefused(f"{address}: the bootstrap exceeds the limit of {BOOTSTRAP_BYTES_MAX} bytes")
-    text = " ".join(content.decode(errors="replace").split()) if response.status != 200 else ""
-    if 400 <= response.status < 500 and response.headers.get_content_type() == "application/json":
-        raise _WrongPort(text[:200] or f"status {response.status}")
+    text = " ".join(response.text.split()) if response.status != 200 else ""
     if response.status == 401:
         raise _TokenRefused(f"{options.proxy_type} {options.name!r}: the token was refused: {text[:1000]}")
     if response.status in _FINAL:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from dp.errors import BadInput
-from dp.workdir import PATH_BYTES_MAX
+from dp.workdir import PATH_BYTES_MAX, TOKEN
 from mesh.errors import Invalid
 from mesh.formats.yaml_loader import YamlError, load
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
@@ -26,6 +26,7 @@ TOKEN_FILE_BYTES_MAX = 64 << 10
 
 # Of a ZoneIngress that names none; Kuma's documentation promises it.
 INGRESS_PORT = 10001
+_TOKEN = re.compile(r"[!-~][ -~]*")
 _VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
 
 
@@ -37,7 +38,7 @@ class Options:
     keep_envoy: whether Envoy goes on if the runner is killed, for the next runner.
     cache_dir: for the last configuration (dp/cache), None to keep none. cache_key_file: None for one in it.
     redirection: how the host redirects its traffic, None if it does not. dns_port: 0 without a DNS server.
-    token_file: absolute path of the token; Envoy reads a changed one from it, if the control plane allows that.
+    token: as it was given. token_file, join_token_file: absolute paths, or "". state_dir: for the renewed token.
     access_log_bytes: the limit of each file of access logs, 0 for none.
     probe_port: of the application probe proxy, 0 for none.
     admin_port: of Envoy's admin listener; None for a free one, 0 for none.
@@ -53,7 +54,9 @@ class Options:
     skip_verify: bool = False
     token: str = ""
     token_file: str = ""
-    work_dir: Path = Path("/tmp")
+    join_token_file: str = ""
+    state_dir: Path | None = None
+    work_dir: Path = Path("/nonexistent")
     envoy_path: str = ""
     envoy_log_level: str = "info"
     envoy_component_log_level: str = ""
@@ -77,6 +80,33 @@ class Options:
     metrics_key_path: str = ""
     otel: Variables = field(default_factory=dict)
     dynamic_metadata: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def current_token_path(self) -> Path:
+        """The file with the token to present, which dp/credentials replaces."""
+        return self.work_dir / TOKEN
+
+    def current_token(self) -> str:
+        """The token to present now; the given one if no runner has written that file."""
+        try:
+            return token_in_file(str(self.current_token_path), "")
+        except BadInput:
+            return self.token
+
+
+def is_token(text: str) -> bool:
+    """Whether a text can be sent as a token."""
+    return bool(_TOKEN.fullmatch(text))
+
+
+def token_in_file(path: str, what: str, *, may_be_pipe: bool = False) -> str:
+    """The token in a file. what: the option that names it. Raises BadInput."""
+    if not may_be_pipe and not os.path.isfile(path):
+        raise BadInput(f"{what} {path}: is not a regular file")
+    token = read_limited(path, TOKEN_FILE_BYTES_MAX, what).decode(errors="replace").strip()
+    if not is_token(token):
+        raise BadInput(f"{what} {path}: must hold one token, on one line")
+    return token
 
 
 def check_addresses(addresses: Sequence[str]) -> tuple[str, ...]:

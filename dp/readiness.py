@@ -14,11 +14,15 @@ HEADERS = {"x-powered-by": "raftmesh"}
 
 @dataclass(slots=True)
 class Readiness:
-    """envoy: its admin interface, None before it is started. awaits: what is missing, "" if nothing is."""
+    """envoy: its admin interface, None before it is started. awaits: what is missing, "" if nothing is.
+
+    refusal: why the control planes refuse the proxy, "" if they do not.
+    """
 
     awaits: Callable[[], str] = lambda: ""
     envoy: Address | None = None
     is_stopping: bool = False
+    refusal: str = ""
 
     def answer(self, asked: Request) -> Answer:
         """Envoy's own state, unless the runner knows better."""
@@ -26,6 +30,10 @@ class Readiness:
             return Answer(404, "only /ready exists\n", headers=HEADERS)
         if self.is_stopping:
             return Answer(503, "TERMINATING", headers=HEADERS)
+        if self.refusal:
+            return Answer(
+                503, f"NOT_READY: the control plane refuses this proxy: {self.refusal}", headers=HEADERS
+            )
         if missing := self.awaits():
             return Answer(503, f"NOT_READY: {missing}", headers=HEADERS)
         if self.envoy is None:

@@ -16,15 +16,16 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any, Final
 
-from dp.control_plane import with_admin_port
+from dp.control_plane import Bootstrap, with_admin_port
+from dp.credentials.credential import Credential
+from dp.credentials.state import state_file
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parsed
 from dp.envoy.draining import drain, drain_inbounds
 from dp.envoy.launcher import Launcher, Process
-from dp.envoy.refusal import refusal
+from dp.envoy.refusal import watch_refusals
 from dp.envoy.restarts import RESTARTS_MAX, WINDOW_S, RestartPolicy
 from dp.errors import BootstrapRefused, Busy, EnvoyFailed
 from dp.http.server import serving, tcp_socket
@@ -32,7 +33,7 @@ from dp.logs import files as access_log_files
 from dp.options import Options
 from dp.readiness import Readiness
 from dp.services import services
-from dp.workdir import TOKEN, work_dir, write_private
+from dp.workdir import work_dir
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -89,9 +90,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         directory = stack.enter_context(work_dir(options.work_dir))
         probed = _probed_socket(options)
         port = 0 if probed is None else probed.getsockname()[1]
-        token_file = options.token_file or str(write_private(directory / TOKEN, options.token.encode()))
-        options = replace(options, readiness_port=port, token_file=token_file)
-        options = stack.enter_context(with_admin_port(options))
+        options = stack.enter_context(with_admin_port(replace(options, readiness_port=port)))
         log_path = directory / log_file.NAME
         launcher = Launcher(options, directory, stack.enter_context(log_file.opened(log_path)))
         await stack.enter_async_context(launcher)
@@ -108,7 +107,14 @@ async def _serve(options: Options, signals: Signals) -> None:
             from dp.cache import relay, store
 
             cache = await stack.enter_async_context(store.opened(options))
-        fetching = asyncio.ensure_future(launcher.bootstrap(cache.bootstrap if cache else None))
+        credential = Credential(options, state_file(options, cache.key if cache else None))
+
+        async def fetch() -> Bootstrap:
+            await credential.start()
+            stack.callback(asyncio.ensure_future(credential.run()).cancel)
+            return await launcher.bootstrap(cache.bootstrap if cache else None)
+
+        fetching = asyncio.ensure_future(fetch())
         await _first_of(fetching, stopping)
         if not fetching.done():
             fetching.cancel()
@@ -120,13 +126,19 @@ async def _serve(options: Options, signals: Signals) -> None:
         async with services(options, directory, bootstrap, address, dns):
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
-            await _run_envoy(options, partial(launcher.start, config), Admin(address), log_path, signals)
+            admin, report = Admin(address), partial(setattr, readiness, "refusal")
+            refusal = watch_refusals(log_path, admin, credential.remedy, report)
+            await _run_envoy(options, partial(launcher.start, config), admin, refusal, signals)
 
 
 async def _run_envoy(
-    options: Options, start: Callable[[], Awaitable[Process]], admin: Admin, log_path: Path, signals: Signals
+    options: Options,
+    start: Callable[[], Awaitable[Process]],
+    admin: Admin,
+    refusal: Awaitable[str],
+    signals: Signals,
 ) -> None:
-    refused = asyncio.ensure_future(refusal(log_path, admin))
+    log_path, refused = options.work_dir / log_file.NAME, asyncio.ensure_future(refusal)
     refused.add_done_callback(lambda _: signals.stop_at_once())
     beside: list[asyncio.Future[Any]] = [
         refused,
@@ -136,7 +148,7 @@ async def _run_envoy(
     try:
         await supervise(start, admin, signals.stopping, options.access_log_bytes)
         if refused.done():
-            raise BootstrapRefused(f"{options.proxy_type} {options.name!r}: token: {refused.result()}")
+            raise BootstrapRefused(f"{options.proxy_type} {options.name!r}: refused: {refused.result()}")
     except EnvoyFailed:
         log.error("%s ends with:\n%s", log_path, log_file.last_lines(log_path))
         raise

@@ -18,7 +18,7 @@ from dp.errors import BadInput, Busy, Unwritable
 from raftstore import private_files
 
 BOOTSTRAP = "bootstrap.yaml"
-TOKEN = "token"
+TOKEN = "current.token"
 LOCK = "lock"
 # Longer ones leave no room for the names of sockets, of which Linux takes 107 bytes.
 PATH_BYTES_MAX = 85

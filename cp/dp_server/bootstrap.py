@@ -39,6 +39,8 @@ from cp.dp_server.bootstrap_request import BootstrapError, BootstrapRequest, dec
 from cp.http.request_body import check_document, parse_yaml_inline
 from cp.limits import BODY_BYTES_MAX, BODY_TIMEOUT_S, YAML_INLINE_BYTES_MAX
 from cp.problems import Problem
+from dp.control_plane import RENEWAL_FEATURE
+from dp.envoy.token_file import can_read_token, reading_token
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
@@ -94,6 +96,7 @@ class Settings:
     dp_token_required: bool = True
     zone_token_required: bool = True
     reloadable_tokens: bool = False
+    reread_token_files: bool = False
     gateway_connections_max: int = 50_000
 
 
@@ -170,9 +173,21 @@ class Bootstrap:
             "networking": {"corefileTemplate": None, "address": resource.spec.networking.address},
             "metrics": {"aggregate": list(self._applications(resource))},
         }
-        return BootstrapResponse(build(parameters), sidecar)
+        return BootstrapResponse(self._rereading(build(parameters), request), sidecar)
 
     # --- identity of the proxy -----------------------------------------------------------------
+
+    def _rereading(self, config: dict[str, Any], request: BootstrapRequest) -> dict[str, Any]:
+        """Let the Envoy of a runner that does not renew its token, such as kuma-dp, use a replaced token file."""
+        envoy = str(((request.version and request.version.envoy) or {}).get("version"))
+        path = request.dataplane_token_path
+        if not (self._settings.reread_token_files and path and can_read_token(envoy)):
+            return config
+        return (
+            config
+            if RENEWAL_FEATURE in (request.features or ())
+            else reading_token(config, path, keep_header=True)
+        )
 
     def _require_token(self, request: BootstrapRequest, proxy_type: str) -> None:
         settings = self._settings

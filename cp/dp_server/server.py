@@ -133,6 +133,7 @@ class Proxies:
             dp_token_required=server.authn.dp_proxy.type != "none",
             zone_token_required=server.authn.zone_proxy.type != "none",
             reloadable_tokens=server.authn.enable_reloadable_tokens,
+            reread_token_files=server.authn.reread_token_files,
             gateway_connections_max=self._config.proxy.gateway.global_downstream_max_connections,
         )
         app = web.Application()

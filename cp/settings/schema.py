@@ -331,11 +331,13 @@ class ZoneProxyAuthn(Section, frozen=True):
 
 
 class DpAuthn(Section, frozen=True):
-    """enable_reloadable_tokens: Envoy reads the file of its token for each connection, and knows only one replica."""
+    """enable_reloadable_tokens: Envoy reads the file of its token for each connection, and knows only one replica.
+    reread_token_files: the Envoy of kuma-dp, from 1.36 on, reads that file for each stream, with a Lua filter."""
 
     dp_proxy: DpProxyAuthn = DpProxyAuthn()
     zone_proxy: ZoneProxyAuthn = ZoneProxyAuthn()
     enable_reloadable_tokens: bool = False
+    reread_token_files: bool = True
 
 
 class CheckDefaults(Section, frozen=True):

@@ -42,7 +42,7 @@ class Cache:
         self.bootstrap: Bootstrap | None = None
         self.resources: Resources = {}
         self.changed_s = 0.0
-        self._path, self._key, self._proxy = path, key, proxy
+        self._path, self.key, self._proxy = path, key, proxy
         self._mirror = Mirror(self.resources)
         self._unsaved, self._complete = asyncio.Event(), asyncio.Event()
         self._writing = threading.Lock()
@@ -51,7 +51,7 @@ class Cache:
     def load(self) -> None:
         """Read the file. One that cannot be used is reported in the log."""
         try:
-            chunks = encrypted_file.read(self._path, self._key)
+            chunks = encrypted_file.read(self._path, self.key)
             head = json.loads(next(chunks))
             if head["proxy"] != self._proxy:
                 raise ValueError("is for another Dataplane, control plane, redirection or --work-dir")
@@ -131,7 +131,7 @@ class Cache:
 
     def _write(self, chunks: Iterator[bytes]) -> None:
         with self._writing:  # the thread of a cancelled save goes on
-            encrypted_file.write(self._path, self._key, chunks)
+            encrypted_file.write(self._path, self.key, chunks)
 
 
 def _chunks(head: bytes, resources: dict[str, list[bytes]]) -> Iterator[bytes]:

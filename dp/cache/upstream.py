@@ -9,9 +9,8 @@ from collections import deque
 from collections.abc import AsyncIterator
 
 from dp.cache.bootstrap import ControlPlanes
-from dp.errors import BadInput
 from dp.http.client import Address
-from dp.options import TOKEN_FILE_BYTES_MAX, Options, read_limited
+from dp.options import Options
 from dp.rpc.transport import UNAVAILABLE, Channel, RpcError, Stream
 
 
@@ -25,7 +24,7 @@ class Upstream:
         self._addresses = [Address("", host, port, context) for host, port in control_planes.addresses]
         random.shuffle(self._addresses)
         self._next: dict[str, deque[Address]] = {}
-        self._token_file, self._token = options.token_file, options.token
+        self._token = options.current_token
 
     @contextlib.asynccontextmanager
     async def stream(self, method: str) -> AsyncIterator[Stream]:
@@ -46,9 +45,5 @@ class Upstream:
         raise RpcError(UNAVAILABLE, "; ".join(sorted(reasons)))
 
     def _headers(self) -> dict[str, str]:
-        """With the token that is in its file now; with the last one while the file is being replaced."""
-        with contextlib.suppress(BadInput, UnicodeError):
-            token = read_limited(self._token_file, TOKEN_FILE_BYTES_MAX, "").decode("ascii").strip()
-            if token and token.isprintable():
-                self._token = token
-        return {"authorization": self._token} if self._token else {}
+        token = self._token()
+        return {"authorization": token} if token else {}

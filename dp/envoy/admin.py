@@ -56,6 +56,14 @@ class Admin:
         _, state = await self.request("GET", "/ready")
         return state.strip() in ("LIVE", "DRAINING")
 
+    async def is_connected(self) -> bool:
+        """Whether Envoy has an open ADS stream."""
+        try:
+            _, text = await self.request("GET", "/stats?type=Gauges&filter=control_plane.connected_state")
+        except Failed:
+            return False
+        return "control_plane.connected_state: 1" in text
+
     async def is_live(self) -> bool:
         """Whether Envoy has finished its initialisation (`/ready` returns 200 LIVE)."""
         try:

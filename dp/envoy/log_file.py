@@ -14,6 +14,7 @@ NAME = "envoy.log"
 BYTES_MAX = 10 << 20
 CHECK_S = 10.0
 LAST_LINES = 5
+TAIL_BYTES_MAX = 1 << 20
 
 
 def opened(path: Path) -> IO[bytes]:
@@ -34,6 +35,35 @@ async def bound(path: Path, limit_bytes: int = BYTES_MAX) -> None:
                 log.error("%s: is not kept: %s", path, error.strerror)
             os.truncate(path, 0)
         await asyncio.sleep(CHECK_S)
+
+
+class Tail:
+    """Reads what is appended to the file from now on."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._offset = self._size()
+
+    def read(self) -> str:
+        """The new whole lines; of many, only the last TAIL_BYTES_MAX."""
+        size = self._size()
+        if size == self._offset:
+            return ""
+        start = max(self._offset if size > self._offset else 0, size - TAIL_BYTES_MAX)
+        try:
+            with open(self._path, "rb") as file:
+                file.seek(start)
+                content = file.read(size - start)
+        except OSError:
+            return ""
+        self._offset = start + content.rfind(b"\n") + 1
+        return content[: self._offset - start].decode(errors="replace")
+
+    def _size(self) -> int:
+        try:
+            return self._path.stat().st_size
+        except OSError:
+            return 0
 
 
 def last_lines(path: Path) -> str:

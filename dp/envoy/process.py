@@ -69,8 +69,10 @@ def command_line(path: str, config: Path, options: Options) -> list[str]:
     command = [path, "--config-path", str(config), "--log-level", options.envoy_log_level]
     command += ["--drain-time-s", str(int(options.drain_time_s)), "--drain-strategy", "immediate"]
     command += ["--disable-hot-restart"]
-    if options.envoy_component_log_level:
-        command += ["--component-log-level", options.envoy_component_log_level]
+    # Refused streams are warnings of this component (dp/envoy/refusal.py).
+    levels = ["config:warning"] if options.envoy_log_level in ("error", "critical", "off") else []
+    if levels := [*levels, *filter(None, [options.envoy_component_log_level])]:
+        command += ["--component-log-level", ",".join(levels)]
     if options.concurrency is None:
         return [*command, "--cpuset-threads"]
     return [*command, "--concurrency", str(options.concurrency)]

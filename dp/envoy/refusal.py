@@ -1,35 +1,87 @@
-"""Finds out that a control plane refuses the token of a proxy.
+"""Finds out that the control planes refuse a proxy's stream, from Envoy's log: Envoy only tries again, for ever.
 
-raftmesh does so when the runner requests the bootstrap. A control plane of Kuma only checks the token of Envoy's
-streams, and Envoy tries again for ever.
+A single stream that ends is no refusal: its token may have been replaced, or one replica may lack a new signing key.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from dp.envoy.admin import Admin
-from dp.envoy.log_file import last_lines
+from dp.envoy.log_file import Tail
+
+log = logging.getLogger("raftmesh.dp")
 
 CHECK_S = 1.0
-# Another replica may already have a signing key that was just created.
+CONFIRM_S = 2.0
+# How long an Envoy that has no configuration yet may be refused.
 PATIENCE_S = 10.0
-# The code of the status is 16 (unauthenticated), or 2 (unknown) from Kuma.
-_REFUSED = re.compile(r"gRPC config stream.* closed.*: (?:16, |2, authentication failed: )(.*)")
+# The statuses: invalid argument, permission denied, failed precondition, unauthenticated; unknown from Kuma.
+_REFUSED = re.compile(
+    r"AggregatedResources gRPC config stream.*? closed.*?: (?:(?:3|7|9|16), |2, authentication failed: )(.*)"
+)
+_OF_TOKEN = re.compile("token|signing key", re.IGNORECASE)
 
 
-async def refusal(log_path: Path, admin: Admin, patience_s: float = PATIENCE_S) -> str:
-    """Wait until the token has been refused for `patience_s`, and return the reason. Waits for ever if Envoy got its
-    configuration: then it can go on until the token is replaced."""
-    loop = asyncio.get_running_loop()
-    first_s: float | None = None
-    while not await admin.is_live():
-        if found := _REFUSED.findall(last_lines(log_path)):
-            first_s = loop.time() if first_s is None else first_s
-            if loop.time() - first_s >= patience_s:
-                return str(found[-1])
+@dataclass(slots=True)
+class Refusals:
+    """The refusals since Envoy was last connected. reason: of the last one, while they last; otherwise ""."""
+
+    reason: str = ""
+    first_s: float = 0.0
+    count: int = 0
+    _last: str = ""
+    _was_connected: bool = False
+
+    def observe(self, reasons: Sequence[str], is_connected: bool, now_s: float) -> None:
+        """reasons: of the streams that were refused since the last call. is_connected: whether one is open now."""
+        if reasons:
+            self.first_s = self.first_s if self.count else now_s
+            self.count, self._last = self.count + len(reasons), reasons[-1]
+        # A stream is open for a moment before it is refused.
+        if is_connected and self._was_connected and not reasons:
+            self.count, self.reason = 0, ""
+        elif not is_connected and self.count > 1 and now_s - self.first_s >= CONFIRM_S:
+            self.reason = self._last
+        self._was_connected = is_connected and self.count > 0
+
+
+async def watch_refusals(
+    log_path: Path,
+    admin: Admin,
+    remedy: str,
+    report: Callable[[str], None],
+) -> str:
+    """Log a lasting refusal, and call `report` with its reason, and with "" when it is over.
+
+    remedy: for a refused token. Returns the reason once an Envoy without any configuration has been refused for
+    PATIENCE_S; one that has a configuration goes on serving, and this never returns.
+    """
+    clock, tail, refusals, has_served = asyncio.get_running_loop().time, Tail(log_path), Refusals(), False
+    while True:
         await asyncio.sleep(CHECK_S)
-    await asyncio.Event().wait()
-    raise AssertionError
+        has_served = has_served or await admin.is_live()
+        reasons, before = _REFUSED.findall(tail.read()), refusals.reason
+        if not (reasons or refusals.count):
+            continue
+        refusals.observe(reasons, await admin.is_connected(), clock())
+        if refusals.reason and not has_served and clock() - refusals.first_s >= PATIENCE_S:
+            return refusals.reason
+        if refusals.reason == before:
+            continue
+        report(refusals.reason)
+        if not refusals.reason:
+            log.info("control plane: admits this proxy again")
+            continue
+        log.error(
+            "control plane: refuses this proxy, which gets no configuration and will be removed from the mesh: %s. "
+            "To mend it, %s (Envoy's log is %s)",
+            refusals.reason,
+            remedy if _OF_TOKEN.search(refusals.reason) else "correct the Dataplane or its token",
+            log_path,
+        )

@@ -137,6 +137,8 @@ def options_from(args: argparse.Namespace) -> Options:
         skip_verify=args.skip_verify,
         token=token,
         token_file=str(Path(args.dataplane_token_file).absolute()) if args.dataplane_token_file else "",
+        join_token_file=str(Path(args.join_token_file).absolute()) if args.join_token_file else "",
+        state_dir=Path(args.state_dir).absolute() if args.state_dir else None,
         work_dir=Path(args.work_dir).absolute() if args.work_dir else default_work_dir(mesh, name),
         envoy_path=args.binary_path,
         envoy_log_level=args.envoy_log_level,
@@ -163,6 +165,10 @@ def options_from(args: argparse.Namespace) -> Options:
 
 def _token(args: argparse.Namespace) -> str:
     path = args.dataplane_token_file
+    if args.join_token_file and (path or args.dataplane_token):
+        raise BadInput("--join-token-file excludes --dataplane-token-file and --dataplane-token")
+    if args.join_token_file and args.proxy_type != SIDECAR:
+        raise BadInput(f"--join-token-file: a proxy of type {args.proxy_type} needs a zone token instead")
     if not path:
         return str(args.dataplane_token)
     content = read_limited(path, TOKEN_FILE_BYTES_MAX, "--dataplane-token-file")

@@ -46,7 +46,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     """Add all of them."""
     _add_proxy_flags(parser)
     _add_envoy_flags(parser)
-    _add_cache_flags(parser)
+    _add_state_flags(parser)
     _add_service_flags(parser)
 
 
@@ -96,7 +96,7 @@ def _add_proxy_flags(parser: argparse.ArgumentParser) -> None:
     add(
         "--dataplane-token-file",
         default=env("DATAPLANE_RUNTIME_TOKEN_PATH"),
-        help="a file with the proxy's token",
+        help="a file with the proxy's token; it may be replaced while the proxy runs",
     )
     add("--ca-cert-file", default=env("CONTROL_PLANE_CA_CERT_FILE"), help="CA of the control planes (PEM)")
     add(
@@ -161,7 +161,17 @@ def _add_envoy_flags(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _add_cache_flags(parser: argparse.ArgumentParser) -> None:
+def _add_state_flags(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--join-token-file",
+        metavar="FILE",
+        help="instead of a token: a join token, with which the proxy obtains one of its own at its first start",
+    )
+    parser.add_argument(
+        "--state-dir",
+        metavar="DIR",
+        help="where the renewed token is kept (default: --cache-dir, $STATE_DIRECTORY, or beside the token file)",
+    )
     parser.add_argument(
         "--cache-dir",
         metavar="DIR",

@@ -1,0 +1,222 @@
+"""Decides which token a proxy presents, and renews it.
+
+The control plane says when a renewal is due, so the runner neither reads tokens nor needs the right time of day.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+import os
+import random
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Final
+
+from dp.control_plane import enroll
+from dp.credentials.renewal import Answer, Outcome, Renewer
+from dp.credentials.state import State, StateFile
+from dp.errors import BadInput, RunnerError, Unwritable
+from dp.options import Options, token_in_file
+from dp.workdir import write_private
+from mesh.backoff import Backoff
+from mesh.proxies.types import SIDECAR
+
+log = logging.getLogger("raftmesh.dp")
+
+CHECK_S: Final = 1.0
+PAUSE_S_MIN: Final = 0.25
+# The longest pauses after a failure; shorter ones for a token with a short life.
+RETRY_S_MAX: Final = 30.0
+UNSUPPORTED_S_MAX: Final = 600.0
+ATTEMPTS_PER_LIFE: Final = 10
+# Machines that were set up together renew up to this share of the wait later.
+JITTER: Final = 0.05
+
+
+class Credential:
+    """The token of one proxy. renew: see Renewer.renew. clock: Unix seconds."""
+
+    def __init__(
+        self,
+        options: Options,
+        file: StateFile,
+        renew: Callable[[str], Awaitable[Answer]] | None = None,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self._options, self._file, self._clock = options, file, clock
+        self._renew = renew or Renewer(options).renew
+        self._state = self._kept = State()  # in use; in the state file
+        self._is_written = True
+        self._life_s = 0.0  # as far as it is known
+        self._backoff = Backoff(PAUSE_S_MIN, RETRY_S_MAX)
+        self._reported: Outcome | None = None
+        self._unusable = ""
+
+    @property
+    def remedy(self) -> str:
+        """What to do about a refused token."""
+        options = self._options
+        if options.join_token_file:
+            return f"replace {options.join_token_file} with a new token of `raftmesh generate join-token`"
+        kind = "dataplane" if options.proxy_type == SIDECAR else "zone"
+        if options.token_file:
+            return (
+                f"replace {options.token_file} with a new token of `raftmesh generate {kind}-token`; "
+                "no restart is needed"
+            )
+        return (
+            f"restart the proxy with --dataplane-token-file and a token of `raftmesh generate {kind}-token`"
+        )
+
+    async def obtain(self) -> str:
+        """The token to start with: the kept one if it descends from the given one. Raises RunnerError."""
+        self._state = self._kept = self._file.load()
+        if not self._options.join_token_file:
+            self._state = self._newest_of(self._options.token)
+        elif not self._state.token or (
+            self._replacement() and (await self._renew(self._state.token)).outcome is Outcome.REFUSED
+        ):
+            await self._enroll(self._options)
+        return self._state.token
+
+    async def start(self) -> None:
+        """Obtain the token, and write it for Envoy. Raises RunnerError."""
+        write_private(self._options.current_token_path, (await self.obtain()).encode())
+
+    async def run(self) -> None:
+        """Renew the token and follow its file, until cancelled."""
+        # Envoy starts first, unless the token may have aged while no runner was there.
+        wait_s = 0.0 if self._state is self._kept else CHECK_S
+        while True:
+            try:
+                await self._wait(wait_s)
+                wait_s = await self._attempt() if self._state.token else UNSUPPORTED_S_MAX
+            except Exception:
+                log.exception("token: internal error while renewing it; retrying")
+                await asyncio.sleep(wait_s := self._backoff.failed())
+
+    # --- the given file ---------------------------------------------------------------------------
+
+    async def _wait(self, wait_s: float) -> None:
+        """Return when the time has passed by either clock (a suspended machine), or the token file is replaced."""
+        elapsed = asyncio.get_running_loop().time
+        end_s, wall_end_s = elapsed() + wait_s, self._clock() + wait_s
+        while (left_s := min(end_s - elapsed(), wall_end_s - self._clock())) > 0:
+            await asyncio.sleep(min(max(left_s, 0.001), CHECK_S))
+            if not self._is_written:
+                self._use(self._state)
+            if self._options.token_file and (token := self._replacement()):
+                log.info("token: %s was replaced; Envoy's next stream uses it", self._options.token_file)
+                self._life_s, self._reported = 0.0, None
+                self._use(self._newest_of(token))
+                return
+
+    def _newest_of(self, given: str) -> State:
+        """The kept token if it descends from the given one, otherwise that."""
+        return self._kept if self._kept.source == _digest(given) else State(_digest(given), given)
+
+    def _replacement(self) -> str:
+        """The token in the given file if ours does not descend from it; otherwise ""."""
+        options = self._options
+        try:
+            token = token_in_file(options.token_file or options.join_token_file, "token:")
+        except BadInput as error:
+            # A join token is best deleted after its use. A pipe can be read only once.
+            if os.path.isfile(options.token_file) and self._unusable != str(error):
+                log.warning("%s; the last token stays in use", error)
+            self._unusable = str(error)
+            return ""
+        self._unusable = ""
+        return "" if _digest(token) == self._state.source else token
+
+    async def _enroll(self, options: Options) -> None:
+        """Exchange the join token. The secret is saved first: a lost response costs no use. Raises RunnerError."""
+        join_token = token_in_file(options.join_token_file, "--join-token-file", may_be_pipe=True)
+        if not self._state.secret:
+            self._state = replace(self._state, secret=os.urandom(32).hex())
+        self._save()
+        token = await enroll(options, join_token, self._state.secret, time.monotonic)
+        self._state = State(_digest(join_token), token, self._state.secret)
+        self._save()
+        log.info("token: %r has joined mesh %r, and has a token of its own", options.name, options.mesh)
+
+    def _save(self) -> None:
+        """A given token is not saved: if it was a mistake, the former file can be put back."""
+        if self._state.source == _digest(self._state.token):
+            return
+        self._kept = self._state
+        try:
+            self._file.save(self._state)
+        except OSError as error:
+            raise Unwritable(
+                f"token: {error.filename} cannot be written: {error.strerror}; free some space, or set --state-dir"
+            ) from None
+
+    def _use(self, state: State) -> None:
+        """Write a new token for Envoy and for the next runner. After a failure, `_wait` tries again."""
+        self._state, errors = state, []
+        for write in (
+            lambda: write_private(self._options.current_token_path, state.token.encode()),
+            self._save,
+        ):
+            try:
+                write()
+            except Unwritable as error:
+                errors.append(error)
+        if errors and self._is_written:
+            log.error("%s", errors[0])
+        self._is_written = not errors
+
+    # --- renewal ----------------------------------------------------------------------------------
+
+    async def _attempt(self) -> float:
+        """Ask once. Returns the seconds until the next attempt."""
+        answer = await self._renew(self._state.token)
+        self._report(answer)
+        if answer.outcome is Outcome.VALID:
+            if answer.text != self._state.token:
+                self._use(replace(self._state, token=answer.text))
+                log.info("token: renewed; valid for %.0f s", answer.expires_in_s)
+            self._life_s = 2 * (answer.expires_in_s - answer.renew_in_s)
+            self._backoff.succeeded()
+            return max(PAUSE_S_MIN, answer.renew_in_s * (1 + JITTER * random.random()))
+        if answer.outcome is Outcome.REFUSED and self._options.join_token_file and self._replacement():
+            return await self._enroll_again()
+        is_lasting = answer.outcome in (Outcome.IMPOSSIBLE, Outcome.UNSUPPORTED)
+        pause_s = UNSUPPORTED_S_MAX if is_lasting else self._backoff.failed()
+        if self._life_s and answer.outcome is not Outcome.REFUSED:
+            return min(pause_s, max(PAUSE_S_MIN, self._life_s / ATTEMPTS_PER_LIFE))
+        return min(pause_s, self._options.backoff_max_s) if answer.outcome is Outcome.UNREACHABLE else pause_s
+
+    async def _enroll_again(self) -> float:
+        try:
+            await self._enroll(replace(self._options, bootstrap_timeout_s=0.0, refusals_s=0.0))
+        except RunnerError as error:
+            log.error("%s", error)
+            return self._backoff.failed()
+        self._use(self._state)
+        return PAUSE_S_MIN
+
+    def _report(self, answer: Answer) -> None:
+        """Log each kind of failure once. An outage is no news about a token that cannot be renewed anyway."""
+        outcome, before = answer.outcome, self._reported
+        if outcome is before or (outcome is Outcome.UNREACHABLE and before not in (None, Outcome.VALID)):
+            return
+        self._reported = outcome
+        if outcome is Outcome.REFUSED:
+            log.error(
+                "token: cannot be renewed, and Envoy's next stream will be refused: %s. To mend it, %s",
+                answer.text,
+                self.remedy,
+            )
+        elif outcome is Outcome.UNREACHABLE:
+            log.warning("token: no control plane answers a request to renew it; retrying: %s", answer.text)
+        elif outcome is not Outcome.VALID:
+            log.warning("token: will not be renewed: %s. Before it expires, %s", answer.text, self.remedy)
+
+
+def _digest(token: str) -> str:
+    return hashlib.sha256(token.encode(errors="replace")).hexdigest()

@@ -1,0 +1,96 @@
+"""Asks the control planes for the next token (cp/dp_server/token_renewal.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+import ssl
+from enum import IntEnum
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from dp.control_plane import REQUEST_TIMEOUT_S, tls_context
+from dp.http.client import Address, Failed, Response, requested
+from dp.options import TOKEN_FILE_BYTES_MAX, Options, is_token
+
+# The next control plane is asked as well if none has answered within this time.
+HEDGE_S: Final = 1.0
+
+
+class Outcome(IntEnum):
+    """If control planes answer differently, the first of these counts."""
+
+    VALID = 0
+    IMPOSSIBLE = 1
+    REFUSED = 2
+    UNSUPPORTED = 3
+    UNREACHABLE = 4
+
+
+class Answer(NamedTuple):
+    """text: the token if it is VALID, otherwise the reason. The times are seconds from now."""
+
+    outcome: Outcome
+    text: str
+    renew_in_s: float = 0.0
+    expires_in_s: float = 0.0
+
+
+class Renewer:
+    """A client of all control planes."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        self._context: ssl.SSLContext | None = None
+
+    async def renew(self, token: str) -> Answer:
+        """The first token that a control plane returns, which may be the same; otherwise the best reason."""
+        unasked = random.sample(self._options.cp_addresses, len(self._options.cp_addresses))
+        pending: set[asyncio.Task[Answer]] = set()
+        answers: list[Answer] = []
+        try:
+            while (unasked or pending) and not any(each.outcome is Outcome.VALID for each in answers):
+                if unasked:
+                    pending.add(asyncio.create_task(self._ask(unasked.pop(), token)))
+                done, pending = await asyncio.wait(
+                    pending, timeout=HEDGE_S, return_when=asyncio.FIRST_COMPLETED
+                )
+                answers += (each.result() for each in done)
+        finally:
+            for each in pending:
+                each.cancel()
+        return min(answers)
+
+    async def _ask(self, url: str, token: str) -> Answer:
+        self._context = self._context or tls_context(self._options)
+        parts = urlsplit(url)
+        try:
+            response = await requested(
+                Address(host=parts.hostname or "", port=parts.port or 0, context=self._context),
+                "POST",
+                "/tokens/renewal",
+                headers={"authorization": token},
+                timeout_s=REQUEST_TIMEOUT_S,
+                limit_bytes=TOKEN_FILE_BYTES_MAX,
+            )
+        except Failed as error:
+            return Answer(Outcome.UNREACHABLE, f"{url}: {error}")
+        return _answer(url, response)
+
+
+def _answer(url: str, response: Response) -> Answer:
+    if response.status == 200:
+        try:
+            body = json.loads(response.body)
+            if is_token(body["token"]):
+                return Answer(Outcome.VALID, body["token"], float(body["renewIn"]), float(body["expiresIn"]))
+        except (ValueError, KeyError, TypeError):
+            pass
+        return Answer(Outcome.UNREACHABLE, f"{url}: the response holds no token")
+    if response.status in (404, 405):
+        return Answer(Outcome.UNSUPPORTED, "the control plane is Kuma or an older raftmesh")
+    text = " ".join(response.text.split())[:500]
+    if outcome := {401: Outcome.REFUSED, 409: Outcome.IMPOSSIBLE}.get(response.status):
+        return Answer(outcome, text)
+    return Answer(Outcome.UNREACHABLE, f"{url}: status {response.status}: {text}")

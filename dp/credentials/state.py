@@ -1,0 +1,140 @@
+"""The file in which a runner keeps its token for the next runner.
+
+It is written to the first of these directories that can be written: `--state-dir`; `--cache-dir`, encrypted like the
+cache, or else systemd's `$STATE_DIRECTORY`; that of the token file; the work directory. All of them are read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import os
+import stat
+import time
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import quote
+
+from dp.errors import BadInput
+from dp.options import TOKEN_FILE_BYTES_MAX, Options
+from raftstore.private_files import write_private
+
+log = logging.getLogger("raftmesh.dp")
+
+_TEXTS = ("source", "token", "secret")
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class State:
+    """source: the SHA-256 of the token or join token from which `token` descends.
+
+    secret: identifies this machine's enrollment, so that it can be repeated. saved_s: Unix seconds.
+    """
+
+    source: str = ""
+    token: str = ""
+    secret: str = ""
+    saved_s: float = 0.0
+
+
+class Place(NamedTuple):
+    """key: encrypts the file; None for plain text."""
+
+    path: Path
+    key: bytes | None = None
+
+
+class StateFile:
+    """places: in the order of preference. volatile: the directory that may be gone after a reboot."""
+
+    def __init__(self, places: Sequence[Place], volatile: Path | None = None) -> None:
+        self._places = places
+        self._volatile = volatile
+        self._written: Path | None = None
+        self._saved_s = 0.0
+
+    def load(self) -> State:
+        """The newest state; an empty one if there is none. A file that cannot be used is reported in the log."""
+        found = [State()]
+        for place in self._places:
+            try:
+                kept = json.loads(_read(place))
+                found.append(State(*(str(kept[each]) for each in _TEXTS), float(kept["saved_s"])))
+            except FileNotFoundError:
+                continue
+            except (OSError, ValueError, TypeError, KeyError) as error:
+                log.warning("token: %s is ignored: %s", place.path, error)
+        newest = max(found, key=lambda each: each.saved_s)
+        self._saved_s = newest.saved_s
+        return newest
+
+    def save(self, state: State) -> None:
+        """Write it durably. Raises OSError if no directory can be written."""
+        self._saved_s = max(time.time(), self._saved_s + 1)  # the clock may have been set back
+        content = json.dumps(asdict(replace(state, saved_s=self._saved_s))).encode()
+        for place in self._places[:-1]:
+            with contextlib.suppress(OSError):
+                return self._write(place, content)
+        return self._write(self._places[-1], content)
+
+    def _write(self, place: Place, content: bytes) -> None:
+        if place.key is None:
+            write_private(place.path, content)
+        else:
+            from dp.cache import encrypted_file
+
+            encrypted_file.write(place.path, place.key, [content])
+        if place.path == self._written:
+            return
+        self._written = place.path
+        if place.path.parent == self._volatile:
+            log.warning(
+                "token: is kept only in %s, and is lost with it; set --state-dir to a writable directory that "
+                "outlasts a reboot",
+                self._volatile,
+            )
+        else:
+            log.info("token: is kept in %s", place.path)
+
+
+def _read(place: Place) -> bytes:
+    """Raises OSError, ValueError. The directory of a token file may be open to other users."""
+    found = place.path.lstat()
+    if not stat.S_ISREG(found.st_mode) or found.st_uid != os.geteuid():
+        raise ValueError("it is not a regular file of this user")
+    if found.st_size > 2 * TOKEN_FILE_BYTES_MAX:
+        raise ValueError("it is too large")
+    if place.key is None:
+        return place.path.read_bytes()
+    from dp.cache import encrypted_file
+
+    return b"".join(encrypted_file.read(place.path, place.key))
+
+
+def file_name(options: Options) -> str:
+    """Several proxies may share a directory."""
+    return quote(f"{options.mesh or options.proxy_type}.{options.name}", safe="")[:200] + ".credential"
+
+
+def state_file(options: Options, cache_key: bytes | None = None) -> StateFile:
+    """The one of a runner. cache_key: if it has a cache. Raises BadInput if `--state-dir` cannot be written."""
+    name, places = file_name(options), []
+    if options.state_dir is not None:
+        with contextlib.suppress(OSError):
+            options.state_dir.mkdir(mode=0o700, parents=True)
+        if not (options.state_dir.is_dir() and os.access(options.state_dir, os.W_OK | os.X_OK)):
+            raise BadInput(
+                f"--state-dir {options.state_dir}: must be a directory that this user can write to"
+            )
+        places.append(Place(options.state_dir / name))
+    if options.cache_dir is not None:
+        places.append(Place(options.cache_dir / name, cache_key))
+    elif of_systemd := os.environ.get("STATE_DIRECTORY", "").partition(":")[0]:
+        places.append(Place(Path(of_systemd, name)))
+    given = options.token_file or options.join_token_file
+    if given and Path(given).parent not in (options.cache_dir, Path("/dev"), Path("/dev/fd")):
+        places.append(Place(Path(given).with_name(name)))
+    return StateFile([*places, Place(options.work_dir / name)], options.work_dir)

@@ -1,0 +1,75 @@
+"""Changes a bootstrap so that Envoy reads its token from a file for each stream. Pure.
+
+Envoy's own gRPC client sends a fixed header. Google's client can read a file, but knows only one control plane. So the
+cluster of the control planes gets an upstream filter that replaces the header.
+"""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+# The oldest release with which this was tested.
+ENVOY_MIN: Final = (1, 36)
+_TYPE: Final = "type.googleapis.com/envoy.extensions."
+_HTTP: Final = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+_SCRIPT: Final = """function envoy_on_request(request)
+  local file = io.open("PATH")
+  if not file then return end
+  local token = (file:read(65536) or ""):match("^%s*([!-~][ -~]-)%s*$")
+  file:close()
+  if token then request:headers():replace("authorization", token) end
+end
+function envoy_on_response(response) end
+"""
+
+
+def can_read_token(envoy_version: str) -> bool:
+    """Whether an Envoy of this version, such as "1.40.0", takes the filter."""
+    found = re.match(r"(\d{1,4})\.(\d{1,4})", envoy_version)
+    return found is not None and (int(found[1]), int(found[2])) >= ENVOY_MIN
+
+
+def reading_token(bootstrap: Mapping[str, Any], path: str, *, keep_header: bool = False) -> dict[str, Any]:
+    """The bootstrap whose streams (ADS, HDS, LRS) have the token that is in the file when they open.
+
+    keep_header: whether the token in the bootstrap is sent while the file holds none.
+    """
+    found = copy.deepcopy(dict(bootstrap))
+    sources = (
+        found.get("dynamicResources", {}).get("adsConfig"),
+        found.get("hdsConfig"),
+        found.get("clusterManager", {}).get("loadStatsConfig"),
+    )
+    names = set()
+    for service in (each for source in filter(None, sources) for each in source["grpcServices"]):
+        if "envoyGrpc" in service:
+            names.add(service["envoyGrpc"]["clusterName"])
+            if not keep_header:
+                service.pop("initialMetadata", None)
+    for cluster in found.get("staticResources", {}).get("clusters", ()):
+        if cluster["name"] in names:
+            http2 = {
+                "@type": f"type.googleapis.com/{_HTTP}",
+                "explicitHttpConfig": {"http2ProtocolOptions": {}},
+            }
+            options = cluster.setdefault("typedExtensionProtocolOptions", {}).setdefault(_HTTP, http2)
+            options["httpFilters"] = _filters(path)
+    return found
+
+
+def _filters(path: str) -> list[dict[str, Any]]:
+    escaped = re.sub(rb"[^\w/.-]", lambda byte: b"\\%03d" % byte[0][0], path.encode(errors="surrogateescape"))
+    source = {"inlineString": _SCRIPT.replace("PATH", escaped.decode())}
+    return [
+        {
+            "name": "envoy.filters.http.lua",
+            "typedConfig": {"@type": _TYPE + "filters.http.lua.v3.Lua", "defaultSourceCode": source},
+        },
+        {
+            "name": "envoy.filters.http.upstream_codec",
+            "typedConfig": {"@type": _TYPE + "filters.http.upstream_codec.v3.UpstreamCodec"},
+        },
+    ]

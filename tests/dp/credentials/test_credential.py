@@ -1,0 +1,187 @@
+"""Which token a runner presents, and when it renews it: the control plane's real rule, real files, virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from chaos.stored_resources import view_of
+from chaos.virtual_time import run
+from cp.auth.renewal import NotRenewable, renew
+from cp.auth.token_keys import Verifier
+from cp.auth.tokens import InvalidToken, issue, key_document, new_key, of_dataplanes, verify
+from dp.credentials.credential import Credential
+from dp.credentials.renewal import Answer, Outcome
+from dp.credentials.state import State, state_file
+from dp.errors import BadInput
+from dp.options import Options
+
+KEYS, LIFE_S = of_dataplanes("default"), 60
+VIEW = view_of([key_document(KEYS, new_key())])
+
+
+def now() -> float:
+    return 1_700_000_000 + asyncio.get_running_loop().time()
+
+
+class Host:
+    """answer: of the control planes, instead of a renewal."""
+
+    def __init__(self, directory: Path) -> None:
+        for name in ("work", "etc"):
+            (directory / name).mkdir()
+        self.file = directory / "etc" / "token"
+        self.options = Options(
+            ("",), "web-1", "default", work_dir=directory / "work", token_file=str(self.file)
+        )
+        self.answer: Answer | None = None
+        self.is_issuer, self.asked = True, 0
+
+    def give(self) -> str:
+        self.file.write_text(issue(VIEW, KEYS, {"Name": "web-1"}, int(now()), LIFE_S) + "\n")
+        return self.file.read_text().strip()
+
+    async def renew(self, token: str) -> Answer:
+        self.asked += 1
+        try:
+            found = renew(VIEW, KEYS, token, now(), Verifier(True, {}), is_issuer=self.is_issuer)
+        except (InvalidToken, NotRenewable) as error:
+            return Answer(
+                Outcome.REFUSED if isinstance(error, InvalidToken) else Outcome.IMPOSSIBLE, str(error)
+            )
+        return self.answer or Answer(Outcome.VALID, found.token, found.due_s - now(), found.expires_s - now())
+
+    @contextlib.asynccontextmanager
+    async def runner(self) -> AsyncIterator[None]:
+        options = replace(self.options, token=self.file.read_text().strip())
+        credential = Credential(options, state_file(options), self.renew, lambda: now() - 86_400)
+        await credential.start()
+        running = asyncio.create_task(credential.run())
+        yield
+        running.cancel()
+        options.current_token_path.unlink()
+
+    def left_s(self) -> float:
+        return float(verify(VIEW, KEYS, self.options.current_token(), now())["exp"] - now())
+
+
+def logged(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [f"{each.levelname} {each.message}" for each in caplog.records if each.levelname != "INFO"]
+
+
+def test_it_is_renewed_at_half_its_life_across_restarts_with_a_wrong_clock(tmp_path: Path) -> None:
+    async def work() -> None:
+        host = Host(tmp_path)
+        given = host.give()
+        for _ in range(3):
+            async with host.runner():
+                for _ in range(100):
+                    await asyncio.sleep(1)
+                    assert host.left_s() > LIFE_S / 2 - 3
+        assert host.asked <= 300 / (LIFE_S / 2) + 4
+        assert host.file.read_text().strip() == given
+
+    run(work())
+
+
+def test_an_outage_of_less_than_half_a_life_is_outlasted(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def work() -> None:
+        host = Host(tmp_path)
+        host.give()
+        async with host.runner():
+            await asyncio.sleep(29)
+            host.answer = Answer(Outcome.UNREACHABLE, "connection refused")
+            await asyncio.sleep(27)
+            host.answer = None
+            await asyncio.sleep(30)
+            assert host.left_s() > 0
+
+    run(work())
+    assert len(logged(caplog)) == 1
+
+
+def test_a_replaced_file_wins_and_a_mistake_can_be_undone(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def work() -> None:
+        host = Host(tmp_path)
+        first = host.give()
+        async with host.runner():
+            await asyncio.sleep(200)
+            for content in ("", "two\nlines", "wrong", first):
+                host.file.write_text(content)
+                await asyncio.sleep(3)
+            assert host.left_s() > 0
+            second = host.give()
+            await asyncio.sleep(2)
+            assert host.options.current_token() == second
+        third = host.give()
+        async with host.runner():
+            assert host.options.current_token() == third
+
+    run(work())
+    unusable, refused = logged(caplog)
+    assert "last token stays in use" in unusable and refused.startswith("ERROR") and "generate" in refused
+
+
+@pytest.mark.parametrize("reason", ["Kuma", "enableIssuer"])
+def test_what_cannot_be_renewed_is_said_once_at_the_start(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, reason: str
+) -> None:
+    async def work() -> None:
+        host = Host(tmp_path)
+        host.file.write_text(issue(VIEW, KEYS, {}, int(now()), 86_400))
+        host.is_issuer, host.answer = reason == "Kuma", Answer(Outcome.UNSUPPORTED, reason)
+        async with host.runner():
+            await asyncio.sleep(2)
+            assert reason in logged(caplog)[0]
+            await asyncio.sleep(3000)
+        assert (len(logged(caplog)), host.asked) == (1, 6)
+
+    run(work())
+
+
+def test_where_the_state_is_kept(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    options, state = Host(tmp_path).options, State("source", "a-token")
+
+    def kept_in(options: Options, key: bytes | None = None) -> str:
+        state_file(options, key).save(state)
+        assert state_file(options, key).load().token == state.token
+        (path,) = tmp_path.rglob("*.credential")
+        assert path.stat().st_mode & 0o777 == 0o600 and (b"a-token" in path.read_bytes()) == (key is None)
+        path.unlink()
+        return path.parent.name
+
+    assert kept_in(options) == "etc" and logged(caplog) == []
+    read_only = replace(options, token_file="/proc/token")
+    assert kept_in(read_only) == "work" and "--state-dir" in logged(caplog)[0]
+    (tmp_path / "systemd").mkdir()
+    monkeypatch.setenv("STATE_DIRECTORY", str(tmp_path / "systemd"))
+    assert kept_in(read_only) == "systemd"
+    assert kept_in(replace(read_only, cache_dir=tmp_path / "systemd"), bytes(32)) == "systemd"
+    assert kept_in(replace(options, state_dir=tmp_path / "state")) == "state"
+    with pytest.raises(BadInput, match="--state-dir"):
+        state_file(replace(options, state_dir=Path("/proc/state")))
+
+
+def test_a_state_file_that_is_damaged_or_not_ours_is_ignored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = state_file(Host(tmp_path).options)
+    file.save(State("source", "a-token"))
+    with monkeypatch.context() as other:
+        other.setattr(os, "geteuid", lambda: 12345)
+        assert file.load().token == ""
+    for content in ("", "[]", '{"token": 1, "saved_s": "x"}'):
+        next(tmp_path.rglob("*.credential")).write_text(content)
+        assert file.load().token == ""
