@@ -7,13 +7,14 @@ the parts under which that resource is listed.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from types import MappingProxyType
+from typing import Any
 
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, SERVICE_TAG, Resource
+from mesh.resource import CREDENTIAL, DISPLAY_NAME, SERVICE_TAG, Resource
 
 Parts = tuple[str, ...]
 Rule = Callable[[Resource], Iterable[Parts]]
@@ -99,11 +100,53 @@ def _general(policy: Resource) -> Iterable[Parts]:
         yield (policy.mesh,)
 
 
+def _by_selected(resource: Resource) -> Iterable[Parts]:
+    for wanted in _selectors(resource):
+        for pair in (wanted or {}).items():
+            yield resource.mesh, *pair
+
+
+def _selectors(resource: Resource) -> Iterator[Mapping[str, str] | None]:
+    """The labels and tags by which a resource selects proxies; their names as the label DISPLAY_NAME."""
+    spec = resource.spec
+    if resource.kind == "MeshGateway":
+        yield from (each.match for each in spec.selectors)
+    elif resource.kind == "MeshIdentity":
+        yield spec.selector.dataplane.match_labels if spec.selector and spec.selector.dataplane else None
+    elif resource.kind == "MeshService":
+        by_name, by_labels = spec.selector.dataplane_ref, spec.selector.dataplane_labels
+        yield spec.selector.dataplane_tags
+        yield by_labels.match_labels if by_labels else None
+        yield {DISPLAY_NAME: by_name.name} if by_name and by_name.name else None
+    else:
+        for ref in filter(None, _references(spec)):
+            yield ref.tags
+            if ref.kind == "Dataplane":
+                yield {DISPLAY_NAME: ref.name} if ref.name else ref.labels
+
+
+def _references(policy: Any) -> Iterator[Any]:
+    """The target of a policy, its clients, and the backends of its routes."""
+    yield policy.target_ref
+    yield from (each.target_ref for each in getattr(policy, "from_", None) or ())
+    for to in getattr(policy, "to", None) or ():
+        for rule in getattr(to, "rules", None) or ():
+            yield from getattr(rule.default, "backend_refs", None) or ()
+
+
+def _by_token(insight: Resource) -> Iterable[Parts]:
+    credential = (getattr(insight.spec, "metadata", None) or {}).get(CREDENTIAL)
+    if isinstance(credential, dict) and "registeredBytes" in credential:
+        yield (str(credential.get("id", "")),)
+
+
 _POLICIES = frozenset(kind.name for kind in KINDS.values() if kind.order is not None)
 _LABELLED = frozenset(
     {"Dataplane", "MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"}
 )
 _NAMED = _LABELLED | {"MeshTCPRoute", "MeshIdentity", "MeshTrust", "MeshGateway", "MeshOpenTelemetryBackend"}
+_SELECTING = _POLICIES | {"MeshGateway", "MeshIdentity", "MeshService"}
+_INSIGHTS = frozenset({"DataplaneInsight", "ZoneIngressInsight", "ZoneEgressInsight"})
 _DATAPLANE = frozenset({"Dataplane"})
 
 INDEXES: Mapping[str, Index] = MappingProxyType(
@@ -117,6 +160,8 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("by_display_name", ("kind", "mesh", "name"), _NAMED, _by_display_name),
             Index("policy_by_target", ("mesh", "key", "value"), _POLICIES, _by_target),
             Index("general_policy", ("mesh",), _POLICIES, _general),
+            Index("by_selected", ("mesh", "key", "value"), _SELECTING, _by_selected),
+            Index("registered_by_token", ("id",), _INSIGHTS, _by_token),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )
     }

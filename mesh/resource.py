@@ -27,6 +27,8 @@ PROTOCOL_TAG = "kuma.io/protocol"
 EXTERNAL_SERVICE_TAG = "kuma.io/external-service-name"
 ZONE_TAG = "kuma.io/zone"
 
+CREDENTIAL = "credential"  # in the metadata of a proxy's insight: mesh/proxies/credential.py
+
 
 class ResourceKey(NamedTuple):
     """The identity of a resource. `mesh` is "" for kinds of global scope."""

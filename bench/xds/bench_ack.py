@@ -133,8 +133,9 @@ async def _start_client(mesh: LocalMesh, api: Api, replica: Replica, number: int
     await tap.start()
     inbound, outbound = free_ports(2)
     path, token_path = mesh.directory / f"{name}.yaml", mesh.directory / f"{name}.token"
-    path.write_text(yaml.safe_dump(dataplane(name, "client", "v1", inbound, 8080, outbound)))
-    token_path.write_text(await api.dataplane_token(replica.api, MESH, name))
+    document = dataplane(name, "client", "v1", inbound, 8080, outbound)
+    path.write_text(yaml.safe_dump(document))
+    token_path.write_text(await api.dataplane_token(replica.api, MESH, "", dataplane=document))
     command = python("cp.cli", "dp", "run", "--dataplane-file", str(path), "--cp-address", tap.address)
     command += ["--ca-cert-file", str(mesh.ca_path), "--dataplane-token-file", str(token_path)]
     command += ["--work-dir", str(mesh.directory / f"{name}-proxy"), "--concurrency", "1"]

@@ -183,7 +183,7 @@ async def _run(report: Report, directory: Path) -> None:
             stack.push_async_callback(replica.process.kill)
             await replica.process.start()
         await until("the replicas are ready", are_ready, 120)
-        token = await api.dataplane_token(address, "default", "")
+        token = await api.dataplane_token(address, "default", "", unbound=True)
         for first in range(0, count, BATCH):
             await api.transact(address, [_put(first + each) for each in range(BATCH)], f"proxies-{first}")
         proxies, before_mb = [], _memory_mb(cluster)

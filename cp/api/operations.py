@@ -198,11 +198,15 @@ OPERATIONS: dict[str, Spec] = {
         "A token for proxies",
         _TOKEN,
         body=obj(
-            {"mesh": TEXT},
+            {},
             {
+                "dataplane": {"type": "object", "description": "Binds the token to this Dataplane."},
+                "anyName": FLAG,
+                "unbound": FLAG,
+                "mesh": TEXT,
                 "name": TEXT,
                 "tags": {"type": "object", "additionalProperties": array(TEXT)},
-                "type": one_of(*KIND_OF_TYPE),
+                "type": one_of(*KIND_OF_TYPE, "gateway"),
                 "workload": TEXT,
                 "validFor": _DURATION,
             },

@@ -48,6 +48,13 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
         if authentication.type == "none":
             what = f"connect as any proxy (dpServer.authn.{name}.type is none)"
             yield Grant("every client", what, is_risky=True)
+    if dp_authn.dp_proxy.token_binding == "none":
+        what = (
+            "claim any service that its token does not forbid (dpServer.authn.dpProxy.tokenBinding is none)"
+        )
+        yield Grant("every proxy", what)
+    if config.dp_server.local_addresses == "always":
+        yield Grant("every proxy", "register a loopback address (dpServer.localAddresses is always)")
     if not is_loopback(config.diagnostics.interface):
         what = f"read metrics (diagnostics.interface is {config.diagnostics.interface})"
         yield Grant("every client", what)

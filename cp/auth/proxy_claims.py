@@ -5,8 +5,9 @@
 | of a mesh (`/tokens/dataplane`) | its Dataplanes: sidecars, gateways, and zone proxies with `networking.listeners` |
 | of a zone (`/tokens/zone`) | ZoneIngress and ZoneEgress of that zone, as its scope says |
 
-An empty claim allows any value. A claim that is not empty admits only proxies that have what it names: a token
-for one service does not admit a zone proxy, which belongs to no service and receives the keys of external services.
+An empty claim allows any value here; proxy_binding.py limits that. A claim that is not empty admits only proxies
+that have what it names: a token for one service does not admit a zone proxy, which belongs to no service and receives
+the keys of external services.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ from cp.auth.tokens import InvalidToken
 from mesh.proxies.identity import PATH
 from mesh.proxies.types import SIDECAR, TYPE_OF_KIND
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, WORKLOAD, ZONE, Resource
+from mesh.resource import ORIGIN, SERVICE_TAG, WORKLOAD, Resource
 
 Claims = Mapping[str, Any]
+GATEWAY = "gateway"  # a type that Kuma's tokens do not have
 
 
 def check_names(claims: Claims, mesh: str, name: str) -> None:
@@ -32,8 +34,9 @@ def check_names(claims: Claims, mesh: str, name: str) -> None:
 def check_dataplane(claims: Claims, dataplane: Resource) -> None:
     """Check that a token of a mesh admits a proxy with this Dataplane. Raises InvalidToken."""
     wanted = claims.get("Type") or SIDECAR
-    types = _types(dataplane)
-    if wanted != SIDECAR and types != {wanted}:
+    types = types_of(dataplane)
+    is_gateway = dataplane.spec.is_builtin_gateway or dataplane.spec.is_delegated_gateway
+    if wanted != SIDECAR and types != {wanted} and not (wanted == GATEWAY and is_gateway):
         found = " and ".join(sorted(types))
         raise InvalidToken(f"the token admits proxies of type {str(wanted)!r}; this proxy is of type {found}")
     tags = claims.get("Tags") or {}
@@ -51,8 +54,8 @@ def check_dataplane(claims: Claims, dataplane: Resource) -> None:
 
 def _check_service_of_workload(claims: Claims, dataplane: Resource) -> None:
     """Check that a token for a workload that names no services admits only the service of that name."""
-    workload = claims.get("Workload")
-    if not workload or SERVICE_TAG in (claims.get("Tags") or {}):
+    named, workload = claims.get("Tags") or {}, dataplane.labels.get(WORKLOAD, "")
+    if SERVICE_TAG in named or not (claims.get("Workload") or (workload and WORKLOAD in named)):
         return
     for service in (tags.get(SERVICE_TAG, workload) for tags in _tag_sets(dataplane)):
         if service != workload:
@@ -85,15 +88,11 @@ def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:
             )
 
 
-def check_zone_label(zone: str, dataplane: Resource) -> None:
-    """Check that a Dataplane does not pass for one of another zone, also in its SPIFFE ID. Raises InvalidToken.
-
-    A write checks the label, too, but not if the resource says that it came from Global.
-    """
-    if dataplane.origin == "global" and dataplane.zone not in ("", zone):
-        raise InvalidToken(
-            f"the label {ZONE} is {dataplane.zone!r}; remove it: this control plane's zone is {zone!r}"
-        )
+def check_origin(sent: Resource) -> None:
+    """Check that a proxy does not pass for a copy from Global, whose zone and other labels a write would not check.
+    Raises InvalidToken."""
+    if sent.origin == "global":
+        raise InvalidToken(f"the label {ORIGIN} is 'global'; remove it: a proxy belongs to its zone")
 
 
 def check_scope(claims: Claims, kind: str, zone: str) -> None:
@@ -121,7 +120,7 @@ def _equal(what: str, asked: str, claim: Any) -> None:
         raise InvalidToken(f"{what}: {asked} is different than in token: {claim}")
 
 
-def _types(dataplane: Resource) -> set[str]:
+def types_of(dataplane: Resource) -> set[str]:
     """The types of a Dataplane's proxy: sidecar (or gateway), ingress, egress, or several."""
     networking = dataplane.spec.networking
     if networking is None:

@@ -20,7 +20,7 @@ from mesh.kinds.base import Kind
 from mesh.kinds.security.accessrole import AccessRole, AccessRoleBinding, Qualifier, RefMatch, Rule
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import SERVICE_TAG, WORKLOAD, Resource, ResourceKey
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource, ResourceKey
 
 ROLE_KINDS = ("AccessRole", "AccessRoleBinding")
 WRITES = frozenset({"CREATE", "UPDATE", "DELETE"})
@@ -207,7 +207,8 @@ def _has_all(wanted: Mapping[str, str] | None, given: Mapping[str, str] | None) 
 
 
 def _fits_token(qualifier: Qualifier, tags: Mapping[str, Sequence[str]]) -> bool:
-    """Whether the token is limited to the values that the qualifier allows for each of its tags."""
+    """Whether the token is limited to the values that the qualifier allows for each of its tags, and has no other
+    tags: a proxy gets those of its token."""
     if qualifier.dp_token is None or not qualifier.dp_token.tags:
         return False
     allowed: dict[str, list[str]] = {}
@@ -215,8 +216,12 @@ def _fits_token(qualifier: Qualifier, tags: Mapping[str, Sequence[str]]) -> bool
         allowed.setdefault(tag.name, []).append(tag.value)
     if WORKLOAD in tags and SERVICE_TAG in allowed:  # with a MeshIdentity, the workload is the proxy's name
         allowed.setdefault(WORKLOAD, allowed[SERVICE_TAG])
-    return all(
-        bool(tags.get(name)) and all(any(_matches(each, value) for each in values) for value in tags[name])
+    if WORKLOAD in allowed:
+        allowed.setdefault(SERVICE_TAG, allowed[WORKLOAD])
+    if PROTOCOL_TAG in tags:
+        allowed.setdefault(PROTOCOL_TAG, ["*"])
+    return tags.keys() == allowed.keys() and all(
+        bool(tags[name]) and all(any(_matches(each, value) for each in values) for value in tags[name])
         for name, values in allowed.items()
     )
 

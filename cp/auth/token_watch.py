@@ -31,11 +31,12 @@ _REVOKED_BY = ("jti", "iat", "Name", "Zone")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class WatchedToken:
-    """The token of one stream. claims: those by which it can be revoked."""
+    """The token of one stream. claims: those by which it can be revoked. proxy: whose stream it is, if any."""
 
     keys: Keys
     claims: Mapping[str, Any]
     check: Callable[[], None]
+    proxy: ResourceKey | None = None
 
 
 class TokenWatch:
@@ -44,6 +45,7 @@ class TokenWatch:
     def __init__(self, live: LiveView, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
         self._open: dict[Keys, dict[WatchedToken, None]] = {}
+        self._of_proxy: dict[ResourceKey, dict[WatchedToken, None]] = {}
         self._ends: dict[WatchedToken, float] = {}
         self._unchecked: dict[WatchedToken, None] = {}
         self._checking: asyncio.Handle | None = None
@@ -53,12 +55,19 @@ class TokenWatch:
 
     def __len__(self) -> int:
         """The number of tokens of which anything is kept."""
-        return len(set(self._ends).union(self._unchecked, *self._open.values()))
+        return len(set(self._ends).union(self._unchecked, *self._open.values(), *self._of_proxy.values()))
 
-    def add(self, keys: Keys, token: str, check: Callable[[], None]) -> WatchedToken:
-        """Watch a token until `remove`. check: verifies it, and ends the stream if it is invalid; must not block."""
+    def add(
+        self, keys: Keys, token: str, check: Callable[[], None], proxy: ResourceKey | None = None
+    ) -> WatchedToken:
+        """Watch a token until `remove`. check: verifies it, and ends the stream if it is invalid; must not block.
+        proxy: a resource that the token has to cover, also after it has changed."""
         claims = unverified_claims(token)
-        watched = WatchedToken(keys, {name: claims[name] for name in _REVOKED_BY if name in claims}, check)
+        watched = WatchedToken(
+            keys, {name: claims[name] for name in _REVOKED_BY if name in claims}, check, proxy
+        )
+        if proxy is not None:
+            self._of_proxy.setdefault(proxy, {})[watched] = None
         self._open.setdefault(keys, {})[watched] = None
         expires_s = claims.get("exp")
         # Where streams need no token nobody has verified this one: it may claim any number, or none.
@@ -73,6 +82,10 @@ class TokenWatch:
         del self._open[watched.keys][watched]
         if not self._open[watched.keys]:
             del self._open[watched.keys]
+        if watched.proxy is not None:
+            del self._of_proxy[watched.proxy][watched]
+            if not self._of_proxy[watched.proxy]:
+                del self._of_proxy[watched.proxy]
         self._ends.pop(watched, None)
         self._unchecked.pop(watched, None)
         if not self._ends and self._timer is not None:
@@ -97,6 +110,10 @@ class TokenWatch:
         ):
             for keys, tokens in list(self._open.items()):
                 self._recheck(_affected(view, secrets, keys, tokens))
+        # At once, because the stream would get the certificate of whatever its Dataplane has become.
+        for key in changes.keys:
+            for watched in list(self._of_proxy.get(key, ())):
+                watched.check()
         # With a MeshIdentity, the labels that a proxy chose become its name (proxy_claims.check_workload).
         for mesh in {key.mesh for key in changes.keys if key.kind == "MeshIdentity"}:
             self._recheck(self._open.get(of_dataplanes(mesh), ()))

@@ -33,6 +33,7 @@ ALGORITHM = "RS256"
 SKEW_S = 5
 TEN_YEARS_S = 10 * 365 * 24 * 3600
 TOKEN_CHARS_MAX = 16_384
+CLAIMS_BYTES_MAX = 8_192  # so that a token fits into TOKEN_CHARS_MAX, with any key
 LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logging in
 
 

@@ -62,6 +62,7 @@ class Proxies:
             authentication=self._admission,
             instance=instance,
             number=number,
+            identify=self._admission.identify,
         )
         self._reporter = Reporter(
             connections,

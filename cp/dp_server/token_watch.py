@@ -42,7 +42,9 @@ class ProxyTokens:
         if stream.closed or stream.node is None:
             return
         check = partial(self._verify, stream.node, stream.headers, stream.end)
-        self._open[stream] = self._tokens.add(_keys_of(stream.node), token_in(stream.headers), check)
+        self._open[stream] = self._tokens.add(
+            _keys_of(stream.node), token_in(stream.headers), check, key_of(stream.node)
+        )
         check()
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:

@@ -11,8 +11,9 @@ import orjson
 
 from cp.proxy_lifecycle.reported_admin import reported_admin
 from mesh.kinds.observability.insights import Version
+from mesh.proxies.credential import Credential
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, type_in
-from mesh.resource import ResourceKey
+from mesh.resource import CREDENTIAL, ResourceKey
 from xds.config_source import NodeInfo, StreamRefused
 
 RESOURCE_BYTES_MAX = 1 << 20
@@ -23,7 +24,8 @@ METADATA_BYTES_MAX = 8 << 10  # of a node in its insight; Kuma's data-plane runn
 class NodeIdentity:
     """The proxy of a stream.
 
-    document: the resource that it sent, if any. version, metadata: recorded in its insight.
+    document: the resource that it sent, if any. version, metadata: recorded in its insight, and so is
+    credential, if it needed a token.
     """
 
     kind: str
@@ -32,10 +34,17 @@ class NodeIdentity:
     document: Mapping[str, Any] | None = None
     version: Version | None = None
     metadata: Mapping[str, Any] = field(default_factory=dict)
+    credential: Credential | None = None
 
     @property
     def key(self) -> ResourceKey:
         return ResourceKey(self.kind, self.mesh, self.name)
+
+    @property
+    def recorded(self) -> dict[str, Any] | None:
+        """The metadata of its insight."""
+        own = {CREDENTIAL: msgspec.to_builtins(self.credential)} if self.credential is not None else {}
+        return {**self.metadata, **own} or None
 
 
 def key_of(node: NodeInfo) -> ResourceKey:
@@ -79,8 +88,9 @@ def _version(reported: Any) -> Version | None:
         return None
 
 
-# Metadata that is stored elsewhere: the resource as a record, the version with each subscription.
-_RECORDED_ELSEWHERE = ("dataplane.resource", "version")
+# Metadata that is stored elsewhere: the resource as a record, the version with each subscription. The
+# credential is what the control plane found.
+_RECORDED_ELSEWHERE = ("dataplane.resource", "version", CREDENTIAL)
 
 
 def _recorded(node: NodeInfo, document: Mapping[str, Any] | None) -> dict[str, Any]:

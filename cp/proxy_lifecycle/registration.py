@@ -23,6 +23,7 @@ from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
 from cp.proxy_lifecycle.presence import stream_status, subscription_id
 from cp.proxy_lifecycle.served_proxies import ADMISSION_S, DataplaneWrite, Registration, Report, ServedProxies
 from cp.proxy_lifecycle.stale_streams import StaleStreams
+from cp.proxy_lifecycle.token_budget import TokenBudget
 from cp.reconciliation.driver import ReconcilerDriver
 from cp.settings.schema import Config
 from cp.view.live import LiveView
@@ -45,12 +46,15 @@ from xds.types import Snapshot
 # Timeout in which a stopping worker writes the ends of earlier streams.
 STOP_S = 1.0
 
+Identify = Callable[[NodeInfo, Mapping[str, str]], NodeIdentity]
+
 
 class Registrar:
     """Admits proxies, registers their Dataplanes, and records their streams.
 
     authentication: checked before anything else. As a ConfigSource it wraps `source`, to be notified when streams
-    begin and end. number: of this worker. instance: the name of this process in the insights.
+    begin and end. number: of this worker. instance: the name of this process in the insights. identify: the proxy of
+    an authenticated stream, with as much of its resource as it may register.
     """
 
     def __init__(
@@ -64,12 +68,15 @@ class Registrar:
         authentication: Admission,
         instance: str,
         number: int = 0,
+        identify: Identify = lambda node, headers: proxy_of(node),
     ) -> None:
         self._config = config
         self._live = live
         self._source = source
         self._connections = connections
         self._authentication = authentication
+        self._identify = identify
+        self._budget = TokenBudget(config.dp_server.limits.proxies_per_token)
         self._instance = instance
         self._number = number
         self._process = secrets.token_hex(4)
@@ -111,7 +118,7 @@ class Registrar:
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """See xds.config_source.Admission. On any exception the registration of the stream is undone."""
         await self._authentication.admit(node, headers)
-        registration = self._begin(node)
+        registration = self._begin(node, self._identify(node, headers))
         try:
             await self._admitted(registration)
             # What is stored now may need another token than what was stored, or sent.
@@ -130,19 +137,18 @@ class Registrar:
                 async with asyncio.timeout_at(registration.begun_at + ADMISSION_S):
                     await judged.wait()
 
-    def _begin(self, node: NodeInfo) -> Registration:
+    def _begin(self, node: NodeInfo, proxy: NodeIdentity) -> Registration:
         if self._stopping:
             raise StreamRefused("UNAVAILABLE", STOPPING)
-        proxy = proxy_of(node)
         stream = DiscoverySubscription(
             id=subscription_id(self._config.raft.node_id, self._number, secrets.token_hex(8), self._process),
             control_plane_instance_id=self._instance,
             connect_time=wall_time(),
             version=proxy.version,
         )
-        registration = self._by_node[id(node)] = Registration(
-            proxy, stream, self._loop.time(), self._live.index
-        )
+        registration = Registration(proxy, stream, self._loop.time(), self._live.index)
+        self._budget.take(registration, self._live.view)
+        self._by_node[id(node)] = registration
         self._served.begin(registration)
         self._reconciling.wake()
         return registration
@@ -155,6 +161,7 @@ class Registrar:
     def _end(self, registration: Registration, node: NodeInfo) -> None:
         if self._by_node.get(id(node)) is registration:
             del self._by_node[id(node)]
+        self._budget.release(registration)
         if self._stopping:
             return
         connection = self._connections.of(node)
@@ -165,7 +172,9 @@ class Registrar:
     def _plan(self, view: View, proxy: NodeIdentity) -> DataplaneWrite | None:
         """See served_proxies.PlanDataplane."""
         stored = view.get(*proxy.key)
-        if proxy.document is None or (stored is not None and self._is_stored(proxy.document, stored)):
+        if proxy.document is None or (
+            stored is not None and is_stored(proxy.document, stored, self._config, view)
+        ):
             return None
         operation = PutOp(proxy.document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
         made = plan(view, [operation], self._config, allowed=allow_everything, own=True)
@@ -174,19 +183,11 @@ class Registrar:
             return None
         return DataplaneWrite(tuple(made.writes), tuple(made.guards))
 
-    def _is_stored(self, document: Mapping[str, object], stored: Resource) -> bool:
-        """Whether the Dataplane that a proxy sent equals the stored one."""
-        try:
-            sent = complete(decode(document), control_plane_of(self._config, self._live.view), stored)
-        except (Invalid, BadRequest):
-            return False
-        return bool(sent.spec == stored.spec) and sent.labels.items() <= stored.labels.items()
-
     # --- ConfigSource ---
 
     def connect(self, node: NodeInfo, on_change: OnChange) -> ProxyHandle:
         """See xds.config_source.ConfigSource."""
-        registration = self._by_node.get(id(node)) or self._begin(node)
+        registration = self._by_node.get(id(node)) or self._begin(node, proxy_of(node))
         registration.connected = True
         try:
             handle = self._source.connect(node, on_change)
@@ -201,6 +202,15 @@ class Registrar:
         if registration is not None:
             self._served.report(registration, report)
             self._reconciling.wake()
+
+
+def is_stored(document: Mapping[str, object], stored: Resource, config: Config, view: View) -> bool:
+    """Whether the Dataplane that a proxy sent equals the stored one."""
+    try:
+        sent = complete(decode(document), control_plane_of(config, view), stored)
+    except (Invalid, BadRequest):
+        return False
+    return bool(sent.spec == stored.spec) and sent.labels.items() <= stored.labels.items()
 
 
 def wall_time() -> str:

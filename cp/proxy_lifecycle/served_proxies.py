@@ -277,7 +277,7 @@ class ServedProxies:
         """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
         spec = connected(spec, replace(registration.stream, status=status), self._wall_time())
-        return replace(spec, metadata=dict(registration.proxy.metadata) or None)
+        return replace(spec, metadata=registration.proxy.recorded)
 
     def _absent(
         self, key: ResourceKey, insight: Resource | None, view: View, now: float

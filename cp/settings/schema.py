@@ -317,9 +317,13 @@ class ProxyToken(Section, frozen=True):
 
 
 class DpProxyAuthn(Section, frozen=True):
-    """type: how Dataplanes authenticate; with `none`, every client may connect as any of them."""
+    """type: how Dataplanes authenticate; with `none`, every client may connect as any of them.
+    token_binding: which tokens give a proxy only the services, labels and tags that they name: `newTokens`, all but
+    those of Kuma, of earlier releases and from `--unbound`; `allTokens`; `none`, as in Kuma, where a proxy also
+    replaces a resource that an operator wrote. Tokens for a Dataplane file are always bound to it."""
 
     type: Literal["", "dpToken", "none"] = "dpToken"
+    token_binding: Literal["newTokens", "allTokens", "none"] = "newTokens"
     dp_token: ProxyToken = ProxyToken()
 
 
@@ -381,8 +385,10 @@ class Traffic(Section, frozen=True):
 
 class DpLimits(Section, frozen=True):
     """connections_per_address: with 0, one address can use at most half of the process's file descriptors.
-    head_timeout: for the request line and headers."""
+    head_timeout: for the request line and headers. proxies_per_token: how many proxies a token without a name can
+    register, with 64 KiB each on average; 0 for no limit."""
 
+    proxies_per_token: Annotated[int, Meta(ge=0)] = 1_000
     connections_per_address: Annotated[int, Meta(ge=0)] = 0
     head_timeout: Duration = 5.0
 

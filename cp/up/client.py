@@ -63,12 +63,12 @@ class Api:
         if answer.status >= 300:
             raise ApiError(answer.status, answer.body)
 
-    async def dataplane_token(self, replica: str, mesh: str, name: str) -> str:
-        """A token for one proxy.
+    async def dataplane_token(self, replica: str, mesh: str, name: str, **fields: Any) -> str:
+        """A token for one proxy. fields: of the request, such as `dataplane` in place of the name.
 
         Retries after a 404: a cluster that has just started may not have its default mesh yet.
         """
-        body = {"mesh": mesh, "name": name, "validFor": "24h"}
+        body = {"mesh": mesh, "name": name, "validFor": "24h", **fields}
         deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:

@@ -34,6 +34,11 @@ class Proxy:
         write_private(self.token_path, token.encode(), durable=False)
         await self.process.start()
 
+    async def bound_token(self, api: Api, replica: str) -> str:
+        """A token for its Dataplane. replica: the URL of the API that signs it."""
+        document = yaml.safe_load(self.token_path.with_suffix(".yaml").read_text())
+        return await api.dataplane_token(replica, document["mesh"], "", dataplane=document)
+
 
 @dataclass(frozen=True, slots=True)
 class Service:
@@ -49,8 +54,8 @@ class Service:
     async def start(self, issuer: Replica, api: Api) -> None:
         """Start the service and its proxy, with a token that `issuer` signs."""
         await self.process.start()
-        token = await api.dataplane_token(issuer.api, MESH, self.name)
-        await Proxy(self.name, self.proxy, self.inbound, self.token_path).start(token)
+        proxy = Proxy(self.name, self.proxy, self.inbound, self.token_path)
+        await proxy.start(await proxy.bound_token(api, issuer.api))
 
 
 def dataplane(

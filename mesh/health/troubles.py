@@ -13,6 +13,7 @@ from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
 from mesh.proxies.coverage import gap_of, has_issuing_identity
+from mesh.proxies.credential import Credential, credential_in
 from mesh.reader import Reader
 
 Severity = Literal["error", "warning"]
@@ -38,9 +39,18 @@ CODES: dict[str, tuple[Severity, str]] = {
     "policy-without-mtls": ("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),
     "denial-of-old-id": ("warning", "add the client's new SPIFFE ID to `deny`"),
     "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
+    "tags-ignored": ("warning", "give it a token from raftmesh generate dataplane-token -f FILE"),
+    "resource-ignored": (
+        "warning",
+        "apply the proxy's file, or delete the stored resource and restart the proxy",
+    ),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),
+    "unbound-token": (
+        "warning",
+        "give it a token from raftmesh generate dataplane-token -f FILE, and revoke the old one",
+    ),
 }
 """Severity and remedy of each code, the most urgent first."""
 
@@ -78,8 +88,9 @@ def troubles_of(topology: Topology, now_s: float) -> Iterator[Trouble]:
     """The troubles of all services and proxies. now_s: Unix seconds."""
     for service in topology.services:
         yield from _of_service(service)
-    for proxy in topology.proxies.values():
+    for key, proxy in topology.proxies.items():
         yield from _of_proxy(proxy, now_s)
+        yield from _of_credential(proxy, credential_in(topology.sources[key][1]))
 
 
 def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -> Iterator[Trouble]:
@@ -96,6 +107,19 @@ def unenforced_policies(reader: Reader) -> Iterator[Trouble]:
     for mesh in reader.list("Mesh"):
         for policy, code, message in mismatches(reader, mesh.name):
             yield trouble(code, (*policy.key, policy.zone), message)
+
+
+def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Trouble]:
+    subject = proxy.type, proxy.mesh, proxy.name, proxy.zone
+    if credential.ignored:
+        message = "was registered without labels or tags that its token does not contain"
+        yield trouble("tags-ignored", subject, message, ", ".join(credential.ignored))
+    if credential.overruled:
+        message = "was written by an operator, so the different one that its proxy sent is ignored"
+        yield trouble("resource-ignored", subject, message)
+    if credential.binding == "none":
+        message = "has an unbound token, with which it can claim the identity and traffic of other services"
+        yield trouble("unbound-token", subject, message, f"token id {credential.id}")
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Trouble]:

@@ -10,9 +10,8 @@ import ipaddress
 import socket
 from collections.abc import Iterator
 
-from mesh.documents.codec import to_document
 from mesh.proxies.host_addresses import HasRecords, ip_of
-from mesh.proxies.self_registration import Rule, fields_of
+from mesh.proxies.self_registration import Rule, fields_of, outline
 from mesh.resource import Resource
 
 _THIS_NETWORK = ipaddress.ip_network("0.0.0.0/8")
@@ -51,7 +50,7 @@ def _parsed(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | Non
 
 def local_addresses(reader: HasRecords, proxy: Resource) -> Iterator[tuple[str, str]]:
     """(field, address) of the local addresses at which others would connect to a proxy; host names by their record."""
-    document = to_document(proxy)
+    document = outline(proxy)
     # Otherwise clients are sent to the address at which it listens.
     is_advertised = proxy.kind == "ZoneIngress" or "advertisedAddress" in document.get("networking", ())
     for rule in (Rule.ADDRESS, Rule.LISTEN_ADDRESS):

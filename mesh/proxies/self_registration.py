@@ -1,21 +1,31 @@
-"""Who may set each field of a Dataplane, ZoneIngress or ZoneEgress that a proxy registers itself.
+"""Who may set each field of a Dataplane, ZoneIngress or ZoneEgress that a proxy registers itself (docs/adr/0058).
 
-The checks find the fields through this table. A test compares it with the declarations
+The checks find the fields through this table, and docs/tokens.md shows it. A test compares it with the declarations
 of the kinds, so a new field needs a row.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from enum import Enum
 from types import MappingProxyType
 from typing import Any
+
+from msgspec.structs import replace as changed
+
+from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
+from mesh.documents.codec import to_document
+from mesh.resource import ENV, MESH, ORIGIN, PROTOCOL_TAG, ZONE, Resource
+
+Pair = tuple[str, str]
 
 
 class Rule(Enum):
     """Who sets a field. The values are shown in the documentation."""
 
     TOKEN = "the token"
+    TAGS = "the token, for each key and value"
     ADDRESS = "the proxy; no local address"
     LISTEN_ADDRESS = "the proxy; no local address, but it may be unspecified"
     PROXY = "the proxy"
@@ -35,8 +45,8 @@ _OF_ZONE_PROXIES = {
 FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
     {
         "Dataplane": {
-            **_rows(Rule.TOKEN, "", "mesh name labels"),
-            **_rows(Rule.TOKEN, "networking.", "inbound[].tags gateway.tags gateway.type listeners[].type"),
+            **_rows(Rule.TOKEN, "", "mesh name networking.gateway.type networking.listeners[].type"),
+            **_rows(Rule.TAGS, "", "labels networking.inbound[].tags networking.gateway.tags"),
             **_rows(Rule.ADDRESS, "networking.", "address advertisedAddress listeners[].address"),
             _INBOUND + "address": Rule.LISTEN_ADDRESS,
             **_rows(Rule.PROXY, _INBOUND, "port name protocol state health"),
@@ -56,6 +66,41 @@ FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
     }
 )
 """By kind and path; `[]` stands for each item of a list. A row covers everything below its path."""
+
+LABELS: Mapping[str, Rule] = MappingProxyType(
+    dict.fromkeys(
+        (ORIGIN, ZONE, MESH, ENV, PROXY_TYPE, ZONE_INGRESS_LISTENER, ZONE_EGRESS_LISTENER), Rule.CONTROL_PLANE
+    )
+)
+"""The labels that need no token: the write replaces or refuses other values than the control plane's."""
+TAGS: Mapping[str, Rule] = MappingProxyType({ZONE: Rule.CONTROL_PLANE, PROTOCOL_TAG: Rule.PROXY})
+"""The same for tags."""
+
+
+def outline(proxy: Resource) -> dict[str, Any]:
+    """The document of a proxy without its destinations, of which it may have thousands."""
+    if proxy.kind != "Dataplane" or proxy.spec.networking is None:
+        return to_document(proxy)
+    networking = changed(proxy.spec.networking, outbound=(), transparent_proxying=None)
+    return to_document(replace(proxy, spec=changed(proxy.spec, networking=networking)))
+
+
+def claimed(dataplane: Resource) -> Iterator[tuple[str, dict[str, str]]]:
+    """(path, contents) of the labels and of each set of tags, without those that need no token."""
+    for path, parent, key in fields_of(outline(dataplane), Rule.TAGS):
+        free = LABELS if key == "labels" else TAGS
+        yield path, {name: value for name, value in parent[key].items() if name not in free}
+
+
+def to_register(proxy: Resource, without: Collection[Pair] = ()) -> dict[str, Any]:
+    """The document of a proxy without these labels and tags, and without the fields of the control plane."""
+    document = to_document(proxy)
+    for _, parent, key in fields_of(document, Rule.TAGS):
+        free = LABELS if key == "labels" else TAGS
+        parent[key] = dict(pair for pair in parent[key].items() if pair[0] in free or pair not in without)
+    for _, parent, key in fields_of(document, Rule.CONTROL_PLANE):
+        del parent[key]
+    return document
 
 
 def fields_of(document: Mapping[str, Any], rule: Rule) -> Iterator[tuple[str, Any, str]]:

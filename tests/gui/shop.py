@@ -125,7 +125,7 @@ async def running_shop(directory: Path) -> AsyncIterator[Shop]:
             return "admin-user-token" in str(await shop.get("/global-secrets"))
 
         await until("the cluster has its signing keys", signs_tokens)
-        token = await api.dataplane_token(shop.url, "default", "edge")
+        token = await edge.bound_token(api, shop.url)
         await shop.apply(SECURITY, "ana", "encrypt all traffic")
         await shop.apply(TIMEOUT, "ben", "reports take up to 8 s")
         await edge.start(token)

@@ -103,7 +103,8 @@ class Site:
             policy = {"type": "MeshTrafficPermission", "mesh": "default", "name": "all", "spec": ALLOWED}
             await api.put(CONTROL_PLANE, "/meshes/default/meshtrafficpermissions/all", policy)
             for name, proxy in self.proxies.items():
-                token = await api.dataplane_token(CONTROL_PLANE, "default", name)
+                document = yaml.safe_load((self.directory / name / "dataplane.yaml").read_text())
+                token = await api.dataplane_token(CONTROL_PLANE, "default", "", dataplane=document)
                 path = self.directory / name / "token"
                 path.touch(mode=0o600)
                 path.write_text(token)

@@ -156,7 +156,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         for document in dataplanes(ports, list(free), served):
             proxy = make_proxy(tmp_path, cluster, document, 0)
             stack.push_async_callback(proxy.process.kill)
-            await proxy.start(await api.dataplane_token(cluster.replicas[1].api, "default", proxy.name))
+            await proxy.start(await proxy.bound_token(api, cluster.replicas[1].api))
         yield found
 
 

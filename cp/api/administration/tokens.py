@@ -8,12 +8,16 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
+import orjson
 from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed
+from cp.auth.proxy_binding import bound_claims, grants
+from cp.auth.proxy_claims import GATEWAY
 from cp.auth.tokens import (
+    CLAIMS_BYTES_MAX,
     TEN_YEARS_S,
     USER,
     ZONE,
@@ -31,10 +35,11 @@ from cp.http.request_body import read_object
 from cp.limits import INDEX_WAIT_S
 from cp.problems import Problem
 from cp.settings.federation import is_federated
-from mesh.errors import FieldError
+from mesh.documents.codec import decode
+from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.formats.durations import parse_lifetime_s
-from mesh.proxies.types import KIND_OF_TYPE, ZONE_PROXY_TYPES
-from mesh.resource import WORKLOAD
+from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, ZONE_PROXY_TYPES
+from mesh.resource import Resource
 from mesh.view import View
 
 T = TypeVar("T")
@@ -42,7 +47,7 @@ T = TypeVar("T")
 TITLE = "Could not issue a token"
 INVALID = "Invalid request"
 DISABLED = Problem(400, TITLE, "issuing tokens using the control plane is disabled.")
-PROXY_TYPES = ("", *KIND_OF_TYPE)
+PROXY_TYPES = ("", *KIND_OF_TYPE, GATEWAY)
 CP_SCOPE = "cp"  # for a zone's control plane, not its proxies
 SCOPES = (*ZONE_PROXY_TYPES, CP_SCOPE)
 
@@ -67,17 +72,9 @@ class _Tokens:
             raise DISABLED
         user = user_of(request, self._context)
         body = _Body(await read_object(request, INVALID))
-        mesh, name = body.text("mesh"), body.text("name")
-        tags, kind = body.tags("tags"), body.one_of("type", PROXY_TYPES)
-        workload, valid_s = body.text("workload"), body.duration("validFor")
-        if not mesh:
-            body.fault("mesh", "cannot be empty")
-        body.check()
-        # Beside tags, a workload widens the token (proxy_claims.check_workload), so a role must allow it, too.
-        named = {WORKLOAD: [workload, *tags.get(WORKLOAD, ())]} if tags and workload else {}
-        self._context.access.authorize_token(user, "GENERATE_DATAPLANE_TOKEN", mesh, {**tags, **named})
-        claims = dataplane_claims(name, mesh, tags, kind or "dataplane", workload)
-        return await self._issued(of_dataplanes(mesh), claims, valid_s or TEN_YEARS_S)
+        valid_s = body.duration("validFor")
+        claims = requested_claims(body, user, self._context)
+        return await self._issued(of_dataplanes(claims["Mesh"]), claims, valid_s or TEN_YEARS_S)
 
     async def zone(self, request: web.Request) -> web.Response:
         config = self._context.config
@@ -123,6 +120,35 @@ class _Tokens:
         return web.Response(text=token, content_type="text/plain")
 
 
+def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any]:
+    """The claims of the dataplane token that a request asks for. Raises Problem if the request has any fault, or the
+    user may not generate that token."""
+    mesh, name = body.text("mesh"), body.text("name")
+    tags, kind = body.tags("tags"), body.one_of("type", PROXY_TYPES)
+    workload, is_unbound, any_name = body.text("workload"), body.flag("unbound"), body.flag("anyName")
+    if (dataplane := body.dataplane("dataplane")) is not None:
+        claims = bound_claims(dataplane, any_name=any_name)
+        given = {"name": name, "tags": tags, "type": kind, "workload": workload, "unbound": is_unbound}
+        for field in filter(given.get, given):
+            body.fault(field, "cannot be combined with dataplane")
+        if mesh not in ("", dataplane.mesh):
+            body.fault("mesh", "must be that of dataplane")
+    else:
+        claims = dataplane_claims(name, mesh, tags, kind or SIDECAR, workload)
+        claims["Binding"] = "none" if is_unbound else "claims"
+        if any_name:
+            body.fault("anyName", "requires dataplane")
+        if not mesh:
+            body.fault("mesh", "cannot be empty")
+    if len(orjson.dumps(claims)) > CLAIMS_BYTES_MAX:
+        body.fault(
+            "dataplane" if dataplane else "tags", f"the token's claims exceed {CLAIMS_BYTES_MAX} bytes"
+        )
+    body.check()
+    context.access.authorize_token(user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims))
+    return claims
+
+
 async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
     """A new token. Raises Problem (404) without a signing key."""
 
@@ -163,6 +189,25 @@ class _Body:
 
     def text(self, name: str) -> str:
         return self._read(name, "", lambda value: isinstance(value, str), "must be a string")
+
+    def flag(self, name: str) -> bool:
+        return self._read(name, False, lambda value: isinstance(value, bool), "must be true or false")
+
+    def dataplane(self, name: str) -> Resource | None:
+        """None if it is absent. Raises Problem if it cannot be decoded."""
+        if (document := self._given.get(name)) is None:
+            return None
+        try:
+            if isinstance(document, dict):
+                return decode(document, kind="Dataplane")
+            self.fault(name, "must be an object")
+        except Invalid as invalid:
+            for error in invalid.errors:
+                self.fault(f"{name}.{error.field}", error.reason)
+        except BadRequest as error:
+            self.fault(name, error.detail)
+        self.check()
+        return None
 
     def texts(self, name: str) -> list[str] | None:
         return self._read(name, cast(list[str] | None, None), _are_strings, "must be a list of strings")

@@ -17,7 +17,13 @@ from cp.settings.shared import flat, tree_of
 from mesh.view import View
 
 # What Kuma always does, whatever its settings.
-ALWAYS = {"apiServer.authn.openToNetwork": True, "diagnostics.interface": "0.0.0.0"}
+ALWAYS = {
+    "apiServer.authn.openToNetwork": True,
+    "diagnostics.interface": "0.0.0.0",
+    "dpServer.authn.dpProxy.tokenBinding": "none",
+    "dpServer.localAddresses": "always",
+    "dpServer.limits.proxiesPerToken": 0,
+}
 # Settings that describe the machine, or that the API of Kuma hides.
 _NOT_KEPT = ("environment", "general.workDir")
 _HIDDEN = "*****"

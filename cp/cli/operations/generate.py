@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import base64
+import json
 import sys
 import time
 from collections.abc import Mapping
@@ -15,11 +16,23 @@ from pathlib import Path
 from typing import Any
 
 from cp.api.administration.tokens import PROXY_TYPES, SCOPES
-from cp.auth.tokens import dataplane_claims, new_key, public_pem, sign, user_claims, zone_claims
+from cp.auth.proxy_binding import bound_claims, names_something
+from cp.auth.tokens import (
+    CLAIMS_BYTES_MAX,
+    dataplane_claims,
+    new_key,
+    public_pem,
+    sign,
+    user_claims,
+    zone_claims,
+)
 from cp.cli.common import add_connection_flags, client_of, guarded
 from cp.cli.errors import CommandError
 from cp.cli.operations.self_signed import save_certificate
+from cp.cli.resources.documents import decode_document, read, variables
+from mesh.documents.codec import DEFAULT_MESH
 from mesh.formats.durations import format_s, parse_lifetime_s
+from mesh.proxies.self_registration import outline
 
 KEY_FILE_BYTES_MAX = 1 << 16  # an RSA key of 16,384 bits has 13 kB in PEM
 
@@ -28,8 +41,30 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     group = commands.add_parser("generate", help="create tokens, signing keys and certificates")
     actions = group.add_subparsers(dest="action", required=True, metavar="WHAT")
     dataplane = _token(actions, "dataplane-token", "a token for a data plane proxy", dataplane_token)
+    dataplane.add_argument(
+        "-f",
+        "--dataplane-file",
+        metavar="FILE|-",
+        help="valid only for this Dataplane: its name, type, labels and tags",
+    )
+    dataplane.add_argument(
+        "-v",
+        "--var",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="the value of {{ NAME }} in the file",
+    )
+    dataplane.add_argument(
+        "--any-name", action="store_true", help="with -f: valid for Dataplanes of any name"
+    )
+    dataplane.add_argument(
+        "--unbound",
+        action="store_true",
+        help="as in Kuma: the proxy may claim any service, label and tag that the other flags do not forbid",
+    )
     dataplane.add_argument("--name", default="", help="valid only for the Dataplane with this name")
-    dataplane.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
+    dataplane.add_argument("-m", "--mesh", default="", help="the name of the mesh (default: default)")
     dataplane.add_argument(
         "--tag",
         action="append",
@@ -93,12 +128,47 @@ def _token(actions: Any, name: str, text: str, handler: Any) -> argparse.Argumen
 
 
 def dataplane_token(args: argparse.Namespace) -> int:
-    tags = _tags(args.tag)
-    claims = dataplane_claims(args.name, args.mesh, tags, args.proxy_type or "dataplane", args.workload)
-    body = {"name": args.name, "mesh": args.mesh, "tags": tags, "type": args.proxy_type}
-    if args.workload:
-        body["workload"] = args.workload
-    return _print_token(args, "dataplane", body, claims)
+    return _print_token(args, "dataplane", *dataplane_request(args))
+
+
+def dataplane_request(args: argparse.Namespace) -> tuple[dict[str, Any], dict[str, Any]]:
+    """The body of the request for a dataplane token, and the claims to sign without the API. Raises CommandError."""
+    if args.dataplane_file:
+        return _bound_request(args)
+    if args.any_name or args.var:
+        raise CommandError("--any-name and --var: require -f")
+    tags, mesh = _tags(args.tag), args.mesh or DEFAULT_MESH
+    claims = dataplane_claims(args.name, mesh, tags, args.proxy_type or "dataplane", args.workload)
+    if not args.unbound and not names_something(claims):
+        raise CommandError(
+            "name the proxy with -f DATAPLANE_FILE, --name, --workload or --tag; "
+            "a token for any proxy of the mesh requires --unbound"
+        )
+    body = {"name": args.name, "mesh": mesh, "tags": tags, "type": args.proxy_type}
+    optional = {"workload": args.workload, "unbound": args.unbound}
+    body |= {field: value for field, value in optional.items() if value}
+    return body, claims | {"Binding": "none" if args.unbound else "claims"}
+
+
+def _bound_request(args: argparse.Namespace) -> tuple[dict[str, Any], dict[str, Any]]:
+    for flag in ("name", "tag", "proxy_type", "workload", "unbound"):
+        if getattr(args, flag):
+            raise CommandError(f"--{flag.replace('_', '-')}: cannot be combined with -f; change the file")
+    documents = read([args.dataplane_file], variables(args.var))
+    if [each.get("type") for each in documents] != ["Dataplane"]:
+        raise CommandError(
+            f"-f {args.dataplane_file}: must contain one Dataplane; "
+            "a ZoneIngress or ZoneEgress needs `raftmesh generate zone-token`"
+        )
+    document = {"mesh": args.mesh or DEFAULT_MESH} | documents[0]
+    dataplane = decode_document(0, document)
+    if args.mesh not in ("", dataplane.mesh):
+        raise CommandError(f"--mesh: the Dataplane is in mesh {dataplane.mesh!r}; leave the flag out")
+    claims = bound_claims(dataplane, any_name=args.any_name)
+    if len(json.dumps(claims)) > CLAIMS_BYTES_MAX:
+        raise CommandError(f"-f {args.dataplane_file}: its labels and tags exceed {CLAIMS_BYTES_MAX} bytes")
+    # Without `mesh`, so that an earlier release refuses the request, and does not issue an unbound token.
+    return {"dataplane": outline(dataplane), "anyName": args.any_name}, claims
 
 
 def zone_token(args: argparse.Namespace) -> int:

@@ -320,11 +320,21 @@ async def test_a_role_for_one_service_makes_no_token_of_another_workload(
     when = [{"dpToken": {"tags": each}} for each in (allowed, allowed + named)]
     rule = {"access": ["GENERATE_DATAPLANE_TOKEN"], "when": when}
     await apply(api, ONLY_ADMINS, role("r", rule), binding("b", "jane", "r"))
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
+    web = {"type": "Dataplane", "mesh": "default", "name": "web-1", "networking": networking}
     for fields, expected in (
         ({"workload": "web"}, 200),
         ({"workload": "bank"}, status),
         ({"tags": tags | {"kuma.io/workload": ["bank"]}}, status),
         ({"workload": "db"}, 403),
+        ({"tags": tags | {"team": ["bank"]}}, 403),
+        ({"unbound": True}, 403),
+        ({"type": "gateway"}, 403),
+        ({"tags": {}, "name": "bank-1"}, 403),
+        ({"tags": {}, "dataplane": web}, 200),
+        ({"tags": {}, "dataplane": web | {"labels": {"app": "bank"}}}, 403),
+        ({"dataplane": web}, 400),
+        ({"tags": {}, "dataplane": web | {"networking": 5}}, 400),
     ):
         body = {"mesh": "default", "tags": tags, **fields}
         assert (await api.call("POST", "/tokens/dataplane", body, headers=jane)).status == expected, fields

@@ -122,5 +122,5 @@ def test_a_proxy_cannot_claim_another_zone() -> None:
     """The label is `.Zone` in the path of its SPIFFE ID."""
     document = dataplane({"kuma.io/origin": "global", "kuma.io/zone": "west"}, inbound=[inbound()])
     node = NodeInfo("default.p", metadata={"dataplane.resource": json.dumps(document)})
-    with pytest.raises(StreamRefused, match="'west'"):
+    with pytest.raises(StreamRefused, match="is 'global'"):
         admission().check(node, {"authorization": sign(PEM, "1", of_mesh(), NOW, 60)})

@@ -228,7 +228,8 @@ def test_tokens() -> None:
         return roles.may_generate(tagged, "GENERATE_DATAPLANE_TOKEN", "default", tags)
 
     assert may({"kuma.io/service": ["web"]})
-    assert may({"kuma.io/service": ["web"], "version": ["2"]})
+    assert may({"kuma.io/service": ["web"], "kuma.io/protocol": ["http"]})
+    assert not may({"kuma.io/service": ["web"], "team": ["bank"]})  # the proxy would get that tag
     assert not may({})  # a token without the tag is good for any value of it
     assert not may({"kuma.io/service": []})
     assert not may({"kuma.io/service": ["web", "api"]})

@@ -27,9 +27,9 @@ def admitted(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     found: list[str] = []
     add = TokenWatch.add
 
-    def recording(self: TokenWatch, keys: Any, token: str, check: Any) -> Any:
+    def recording(self: TokenWatch, keys: Any, token: str, *rest: Any) -> Any:
         found.append(token)
-        return add(self, keys, token, check)
+        return add(self, keys, token, *rest)
 
     monkeypatch.setattr(TokenWatch, "add", recording)
     return found

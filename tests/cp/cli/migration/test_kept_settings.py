@@ -36,7 +36,11 @@ def test_what_the_user_had_is_kept_and_defaults_are_omitted() -> None:
         "store": {"unsafeDelete": True},
         "general": {"tlsCertFile": "/w/kuma-cp.crt", "tlsKeyFile": "/w/kuma-cp.key"},
         "apiServer": {"authn": {"openToNetwork": True}},
-        "dpServer": {"authn": {"dpProxy": {"type": "none"}}},
+        "dpServer": {
+            "authn": {"dpProxy": {"type": "none", "tokenBinding": "none"}},
+            "localAddresses": "always",
+            "limits": {"proxiesPerToken": 0},
+        },
         "multizone": {"zone": {"name": "east"}},
         "xdsServer": {"dataplaneDeregistrationDelay": "30s"},
         "diagnostics": {"interface": "0.0.0.0"},

@@ -9,7 +9,7 @@ from pathlib import Path
 import jwt
 import pytest
 
-from cp.auth.tokens import USER, new_key, read_public_key, verify
+from cp.auth.tokens import USER, new_key, of_dataplanes, read_public_key, unverified_claims, verify
 from mesh.view import View
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import ApiFactory
@@ -33,7 +33,9 @@ async def test_tokens_from_the_control_plane(make_api: ApiFactory, cli: Cli) -> 
     assert ran.status == 0, ran.err
     claims = jwt.decode(ran.out, options={"verify_signature": False})
     assert (claims["Name"], claims["Mesh"], claims["Tags"]) == ("a", "default", {"x": ["1", "2"]})
-    assert claims["exp"] - claims["iat"] == 86_400
+    assert (claims["exp"] - claims["iat"], claims["Binding"]) == (86_400, "claims")
+    ran = await cli("generate", "dataplane-token", "--unbound", *DAY, api=api)
+    assert unverified_claims(ran.out)["Binding"] == "none"
     ran = await cli("generate", "zone-token", *DAY, api=api)
     assert ran.status == 0, ran.err
     claims = jwt.decode(ran.out, options={"verify_signature": False})
@@ -81,6 +83,9 @@ def test_a_public_key_is_read_from_both_halves() -> None:
         (["user-token", "--name", "a", "--valid-for", "0s"], "--valid-for: must be greater than 0"),
         (["user-token", "--name", "a", *DAY, "--kid", "1"], "--signing-key-path and --kid"),
         (["zone-token", "--scope", "moon", *DAY], "unknown scope 'moon'; allowed: ingress, egress, cp"),
+        (["dataplane-token", *DAY], "requires --unbound"),
+        (["dataplane-token", "-f", "-", "--name", "a", *DAY], "--name: cannot be combined with -f"),
+        (["dataplane-token", "--name", "a", "--any-name", *DAY], "require -f"),
         (["dataplane-token", "--tag", "x", *DAY], "--tag 'x': must be name=value"),
         (
             ["public-key", "--signing-key-path", "/nowhere"],
@@ -95,3 +100,44 @@ async def test_what_cannot_be_generated(arguments: list[str], message: str, cli:
     ran = await cli("generate", *arguments)
     assert (ran.status, ran.err.startswith("Error: ")) == (1, True)
     assert message in ran.err
+
+
+DATAPLANE = """\
+type: Dataplane
+name: {{ name }}
+labels: {kuma.io/workload: shop, kuma.io/zone: default}
+networking:
+  address: 10.0.0.8
+  inbound:
+  - {port: 80, tags: {kuma.io/service: web, kuma.io/protocol: http, version: v1}}
+  - {port: 81, tags: {kuma.io/service: admin}}
+"""
+
+
+async def test_a_token_is_bound_to_a_file_also_offline(
+    make_api: ApiFactory, cli: Cli, tmp_path: Path
+) -> None:
+    api = await make_api(**ISSUERS)
+    while not of_dataplanes("default").exist(api.worker.live.view):
+        assert await api.worker.live.wait_for(api.worker.live.index + 1, 60.0)
+    (tmp_path / "web.yaml").write_text(DATAPLANE)
+    (tmp_path / "key").write_text((await cli("generate", "signing-key")).out)
+    command = ("generate", "dataplane-token", "-f", str(tmp_path / "web.yaml"), "-v", "name=web-1", *DAY)
+    offline = ("--signing-key-path", str(tmp_path / "key"), "--kid", "1")
+    for flags, name in (((), "web-1"), (offline, "web-1"), (("--any-name",), "")):
+        ran = await cli(*command, *flags, api=api)
+        assert ran.status == 0, ran.err
+        assert {key: value for key, value in unverified_claims(ran.out).items() if key.istitle()} == {
+            "Name": name,
+            "Mesh": "default",
+            "Type": "dataplane",
+            "Workload": "shop",
+            "Tags": {"kuma.io/service": ["admin", "web"]},
+            "Binding": "dataplane",
+            "Dataplane": {
+                "types": ["dataplane"],
+                "labels": {"kuma.io/workload": "shop"},
+                "tags": [{"kuma.io/service": "admin"}, {"kuma.io/service": "web", "version": "v1"}],
+            },
+        }
+    assert unverified_claims((await cli(*command, "-m", "other", *offline)).out)["Mesh"] == "other"

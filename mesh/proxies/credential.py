@@ -1,0 +1,38 @@
+"""What the insight of a proxy records about its token, so that every replica knows it. Never the token itself."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from mesh.resource import CREDENTIAL, Resource
+
+Binding = Literal["dataplane", "claims", "none"]
+IGNORED_MAX = 10
+
+
+class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """The entry `credential` of an insight's metadata.
+
+    id: the token's claim `jti`. expires: Unix seconds. binding: as it applies here; None for the token of a zone.
+    registered_bytes: the size of the resource that the proxy registered, if the token has no name.
+    ignored: labels and tags that were left out of it, as `name=value`; at most IGNORED_MAX.
+    overruled: the proxy sent another resource than the one that an operator wrote.
+    """
+
+    id: str = ""
+    expires: float | None = None
+    binding: Binding | None = None
+    registered_bytes: int = 0
+    ignored: tuple[str, ...] = ()
+    overruled: bool = False
+
+
+def credential_in(insight: Resource | None) -> Credential:
+    """The record in an insight; an empty one if there is none, or an invalid one from another zone."""
+    metadata = (insight.spec.metadata if insight is not None else None) or {}
+    try:
+        return msgspec.convert(metadata.get(CREDENTIAL, {}), Credential, strict=False)
+    except msgspec.ValidationError:
+        return Credential()
