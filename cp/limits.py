@@ -16,6 +16,10 @@ BODY_TIMEOUT_S = 10.0
 API_HEAD_S = 10.0
 # Kuma's write timeout: a client that does not read its response for this long is disconnected.
 API_WRITE_S = 30.0
+# Of the requests at one port that are neither authenticated nor answered: from one address, and from all. A bootstrap
+# request has a few KB.
+HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX = 32 * MIB
+HTTP_UNAUTHENTICATED_BYTES_MAX = 128 * MIB
 # A transaction of many documents: the largest that the store accepts.
 TRANSACTION_BYTES_MAX = 8 * MIB
 TRANSACTION_DOCUMENTS_MAX = 1_000  # each may add guards, of which the store allows 2,000

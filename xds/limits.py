@@ -9,8 +9,40 @@ REQUEST_BYTES_MAX = 16 << 20
 # The same before a stream's token is known to be valid: to process a message takes a tenth of a second per MiB, in
 # which the event loop is blocked. A node with the largest Dataplane (1 MiB) fits.
 UNVERIFIED_REQUEST_BYTES_MAX = (1 << 20) + (256 << 10)
-# Streams without a valid token that have more than one frame buffered: 80 MiB for a server.
-UNVERIFIED_CALLS_MAX = 64
+# What the calls of a server hold whose tokens were not verified: of one address, and of all.
+UNVERIFIED_BYTES_PER_ADDRESS_MAX = 16 << 20
+UNVERIFIED_BYTES_MAX = 64 << 20
+# The same with valid tokens, for unfinished requests and streams that wait for admission: of one token, and of all.
+# That is some hundred ordinary proxies with one token, or two seconds of admissions.
+VERIFIED_BYTES_PER_TOKEN_MAX = 64 << 20
+VERIFIED_BYTES_MAX = 256 << 20
+# What a call that is not admitted counts for, besides its headers and requests: its task, session and timers.
+CALL_BYTES = 16 << 10
+
+# Processor time for the clients of one address that are not authenticated: a share of one core, and a burst that pays
+# for a hundred proxies at once. What a client has cost is refunded when it is authenticated.
+STRANGER_CPU_SHARE = 0.1
+STRANGER_CPU_BURST_S = 2.0
+# Paid in advance when such a connection starts a call, so that it need not wait again in the middle of its request.
+CALL_DEPOSIT_CPU_S = 0.02
+# Memory of the connections without an authenticated call: each without its input, those of one address, and all.
+CONNECTION_BYTES = 32 << 10
+UNAUTHENTICATED_CONNECTION_BYTES_PER_ADDRESS_MAX = 64 << 20
+UNAUTHENTICATED_CONNECTION_BYTES_MAX = 256 << 20
+# The same for reading the requests of one admitted proxy. It takes less than a thousandth of a core.
+PROXY_CPU_SHARE = 0.25
+PROXY_CPU_BURST_S = 5.0
+# A connection that has cost this much without authentication waits behind the others of its address, or is closed.
+# Envoy's takes some milliseconds, and two seconds with the longest request.
+CONNECTION_HEAVY_CPU_S = 0.05
+CONNECTION_UNADMITTED_CPU_S_MAX = 3.0
+# Estimates of work that is not measured: a TLS handshake; starting a call and verifying its token; parsing a byte.
+HANDSHAKE_CPU_S = 0.002
+CALL_CPU_S = 0.0005
+PARSED_BYTE_CPU_S = 0.1 / (1 << 20)
+# Accounts of one budget, at some 1 KB each; and connections and requests that wait for one account.
+CPU_ACCOUNTS_MAX = 20_000
+DEFERRED_PER_ACCOUNT_MAX = 5_000
 
 # The metadata of a node, without the Dataplane in it, which is one string. Envoy's are a few KiB.
 NODE_METADATA_BYTES_MAX = 128 << 10

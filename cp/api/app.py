@@ -30,7 +30,7 @@ from cp.api.administration import (
 from cp.api.administration.gui import path_of as gui_path
 from cp.api.context import CONTEXT, Context
 from cp.api.inspection import envoy_admin, explain, insights, inspect, proxy_config, streams, traffic
-from cp.api.requests.auth import Gate
+from cp.api.requests.auth import USER, Gate
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
@@ -146,6 +146,8 @@ def _around(
             connection.head_read()
         metrics.http_inflight.inc()
         try:
+            if connection is not None:
+                await connection.turn()
             response = await answer(request, handler)
             status = response.status
             return response
@@ -170,6 +172,8 @@ def _around(
             preflight = cors.preflight(request)
             if preflight is None:
                 gate.admit(request, _right(request, rights))
+                if USER in request and (connection := connection_of(request)) is not None:
+                    connection.authenticated()
                 context.store.check_unlocked()  # while the worker stops
             response = preflight or await handler(request)
         except Exception as error:  # the catch-all: the client gets a response to every failure

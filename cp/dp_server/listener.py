@@ -115,6 +115,8 @@ class DpServer:
             await self._grpc.start(f"unix:{path}")
         await self._runner.setup()
         self._timeouts = ClientTimeouts(self._head_timeout, API_WRITE_S)
+        if isinstance(self._grpc, AdsServer):
+            self._timeouts.cpu = self._grpc.budgets.addresses
         self._listener = TlsServer(
             listening,
             self._tls,
@@ -123,6 +125,7 @@ class DpServer:
             handshake_timeout_s=HANDSHAKE_TIMEOUT_S,
             shutdown_timeout_s=FLUSH_TIMEOUT_S,
             unbuffered=not path,
+            cpu=self._timeouts.cpu,
         )
 
     async def stop(self, grace: float = 10.0) -> None:

@@ -18,7 +18,15 @@ import orjson
 from cp.auth.proxy_binding import binding_of, check_new, check_own, check_stored
 from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone_proxy
 from cp.auth.token_keys import Verifier, stream_verifier
-from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
+from cp.auth.tokens import (
+    TOKEN_CHARS_MAX,
+    ZONE,
+    InvalidToken,
+    Keys,
+    of_dataplanes,
+    token_in,
+    unverified_claims,
+)
 from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
 from cp.proxy_lifecycle.presence import insight_key, version_kept
 from cp.proxy_lifecycle.registration import is_stored
@@ -136,18 +144,18 @@ class TokenAdmission:
                 f"use an address of the proxy's machine, which connects from {source} (see dpServer.localAddresses)",
             )
 
-    def has_valid_token(self, headers: Mapping[str, str]) -> bool:
-        """Whether a request has a valid token, for any proxy; always true if some proxies need none."""
-        if not (self._dataplanes and self._zone_proxies):
-            return True
-        token = token_in(headers)
-        try:
-            mesh = unverified_claims(token).get("Mesh")
+    def token_id(self, headers: Mapping[str, str]) -> str | None:
+        """The id of the valid token in a request, for any proxy. Without one: None, or "" if some proxies need none."""
+        token, needs_none = token_in(headers), not (self._dataplanes and self._zone_proxies)
+        claims = unverified_claims(token) if 0 < len(token) <= TOKEN_CHARS_MAX else {}
+        if needs_none or not isinstance(headers, AdmittedHeaders):  # otherwise its admission has verified it
+            mesh = claims.get("Mesh")
             tokens, keys = (self._of_dataplanes, of_dataplanes(str(mesh))) if mesh else (self._of_zones, ZONE)
-            tokens.verify(self._live.view, keys, token, self._clock())
-        except InvalidToken:
-            return False
-        return True
+            try:
+                self._verified(tokens, keys, headers)
+            except InvalidToken:
+                return "" if needs_none else None
+        return f"{claims.get('Mesh', '')}/{claims.get('jti') or sorted(claims.items())}"
 
     def _check_dataplane(self, verdict: _Verdict, headers: Mapping[str, str]) -> _Verdict:
         proxy, stored, view = verdict.proxy, verdict.stored, self._live.view

@@ -7,6 +7,9 @@ middleware reports when a head was read and when the response is complete.
 
 The write timeout starts when writing has to pause for the client, not with the response, so that a watch may stay open
 for days as long as it is read. `Deadlines` is the pure part; one timer per site checks all its connections.
+
+The wrapper also charges the budgets of the client's address (ADR 64): memory for a request until it is authenticated or
+answered, and processor time for handshakes and requests, which is refunded to authenticated clients.
 """
 
 from __future__ import annotations
@@ -21,7 +24,10 @@ from aiohttp import web
 
 from cp.http.address_limit import PerAddress
 from cp.http.tls_server import TlsServer
-from cp.limits import HANDSHAKE_S
+from cp.limits import HANDSHAKE_S, HTTP_UNAUTHENTICATED_BYTES_MAX, HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX
+from xds.limits import CALL_CPU_S, HANDSHAKE_CPU_S, PARSED_BYTE_CPU_S
+from xds.server.budgets import CpuBudget, MemoryBudget
+from xds.server.relayed_address import network_of
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -63,6 +69,10 @@ class ClientTimeouts:
 
     def __init__(self, head_s: float, write_s: float, connections: PerAddress | None = None) -> None:
         self.connections = connections
+        self.cpu = CpuBudget()
+        self.memory = MemoryBudget["Connection"](
+            HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX, HTTP_UNAUTHENTICATED_BYTES_MAX
+        )
         self.heads: Deadlines[Connection] = Deadlines(head_s)
         self.writes: Deadlines[Connection] = Deadlines(write_s)
         self._loop = asyncio.get_running_loop()
@@ -95,6 +105,11 @@ class Connection(asyncio.Protocol):
         self._is_idle = False
         self._is_refused = False
         self._address = ""  # for which this connection is counted
+        self._network = ""
+        self._held_bytes: int | None = 0  # of the current request; None once it is authenticated
+        self._owed_s = 0.0
+        self._is_trusted = False  # its last request was authenticated
+        self._waiting: asyncio.Task[object] | None = None
 
     # --- called by the application -------------------------------------------------------
 
@@ -102,15 +117,48 @@ class Connection(asyncio.Protocol):
         """The head of a request is complete. Its handler has no timeout."""
         self._timeouts.heads.end(self)
 
+    async def turn(self) -> None:
+        """Wait until the client's address can pay for a request; not if its last one was authenticated. Cancelled if
+        the client leaves meanwhile."""
+        cpu, self._waiting = self._timeouts.cpu, asyncio.current_task()
+        try:
+            if self._is_trusted or not self._network:
+                cpu.spend(self._network, CALL_CPU_S)
+            else:
+                await cpu.turn(self._network, CALL_CPU_S)
+        finally:
+            self._waiting = None
+        self._owed_s += CALL_CPU_S
+
+    def authenticated(self) -> None:
+        """The request does not count for the budgets of strangers. Idempotent."""
+        self._hold(None)
+        self._timeouts.cpu.spend(self._network, -self._owed_s)
+        self._owed_s, self._is_trusted = 0.0, True
+
     def answered(self) -> None:
         """The response is complete: the next byte starts the head of another request."""
+        if self._held_bytes is not None:
+            self._timeouts.cpu.spend(self._network, self._held_bytes * PARSED_BYTE_CPU_S)
+            self._owed_s, self._is_trusted = 0.0, False
+        self._hold(0)
         self._is_idle = True
+
+    def _hold(self, size_bytes: int | None) -> None:
+        """Count bytes for the address, and abort the oldest connections that exceed a budget."""
+        self._held_bytes, memory = size_bytes, self._timeouts.memory
+        memory.hold(self._network, self, size_bytes or 0)
+        while size_bytes and (oldest := memory.excess(self._network)) is not None:
+            oldest._hold(0)
+            oldest.transport.abort()
 
     # --- called by the transport -----------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self._address = address_of(transport)
+        self._network = network_of(self._address)
+        self._owed_s = HANDSHAKE_CPU_S if transport.get_extra_info("ssl_object") is not None else 0.0
         connections = self._timeouts.connections
         if connections is not None and not connections.open(self._address):
             self._is_refused = True
@@ -125,6 +173,8 @@ class Connection(asyncio.Protocol):
         if self._is_idle:
             self._is_idle = False
             self._timeouts.begin(self._timeouts.heads, self)
+        if self._held_bytes is not None and not self.transport.is_closing():
+            self._hold(self._held_bytes + len(data))
         self._inner.data_received(data)
 
     def eof_received(self) -> bool | None:
@@ -145,6 +195,9 @@ class Connection(asyncio.Protocol):
             self._timeouts.connections.close(self._address)
         self._timeouts.heads.end(self)
         self._timeouts.writes.end(self)
+        self._timeouts.memory.hold(self._network, self, 0)
+        if self._waiting is not None:
+            self._waiting.cancel()
         self._inner.connection_lost(exc)
 
 
@@ -162,7 +215,11 @@ async def timed(request: web.Request, handler: Handler) -> web.StreamResponse:
         return await handler(request)
     connection.head_read()
     try:
-        return await handler(request)
+        await connection.turn()
+        response = await handler(request)
+        if response.status < 400:  # on these ports, a handler decides who may ask
+            connection.authenticated()
+        return response
     finally:
         connection.answered()
 
@@ -207,6 +264,7 @@ class Site(web.BaseSite):
                 lambda: Connection(server(), self.timeouts),
                 connections.alike(),
                 handshake_timeout_s=HANDSHAKE_S,
+                cpu=self.timeouts.cpu,
             )
             return
         self._server = await asyncio.get_running_loop().create_server(

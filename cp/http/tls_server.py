@@ -18,6 +18,9 @@ from cp.http.address_limit import PerAddress
 from cp.http.tls_alerts import CONNECTION
 from cp.http.tls_socket import TlsTransport, handshake
 from raftstore.net.throttled_log import ThrottledLog
+from xds.limits import HANDSHAKE_CPU_S
+from xds.server.budgets import CpuBudget
+from xds.server.relayed_address import network_of
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +35,7 @@ class TlsServer:
 
     tls: None for a port without TLS. handshakes: limits the connections of each address that are in their handshake.
     make_protocol: called for each connection whose handshake is done. unbuffered: for thousands of connections that
-    are mostly idle (tls_socket.py).
+    are mostly idle (tls_socket.py). cpu: is charged for each handshake, which waits while its address is overdrawn.
     """
 
     def __init__(
@@ -45,7 +48,9 @@ class TlsServer:
         handshake_timeout_s: float,
         shutdown_timeout_s: float | None = None,
         unbuffered: bool = False,
+        cpu: CpuBudget | None = None,
     ) -> None:
+        self._cpu = cpu if cpu is not None else CpuBudget()
         self._listening = listening
         self._tls = tls
         self._unbuffered = unbuffered
@@ -93,6 +98,8 @@ class TlsServer:
         try:
             connection.setblocking(False)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            async with asyncio.timeout(self._handshake_timeout_s):
+                await self._cpu.turn(network_of(address), HANDSHAKE_CPU_S)
             if self._unbuffered and self._tls is not None:
                 peer = connection.getpeername()
                 secured = await handshake(connection, self._tls, self._handshake_timeout_s)

@@ -43,6 +43,7 @@ async def serve_port(
         keepalive_timeout=limits.idle_timeout,
         shutdown_timeout=1.0,
         handler_cancellation=True,
+        auto_decompress=False,
     )
     await runner.setup()
     await Site(

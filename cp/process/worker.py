@@ -224,6 +224,7 @@ class Worker:
             access_log=None,
             keepalive_timeout=api.limits.idle_timeout,
             shutdown_timeout=2.0,
+            auto_decompress=False,
         )
         await runner.setup()
         self._stops.append(runner.cleanup)

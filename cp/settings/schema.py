@@ -453,7 +453,8 @@ class Streams(Section, frozen=True):
     unchanged, so that a rolling restart has ended, and its proxies have reconnected. admission_per_second: new
     streams that are admitted. admission_burst: how many may come at once. drain_per_second: streams that a stopping
     replica closes. balance_per_second: streams that a replica with too many sends away. balance_interval: between
-    two comparisons of the replicas.
+    two comparisons of the replicas. per_token: open streams with one token at one worker; a proxy has three; 0: no
+    limit.
     """
 
     admission_per_second: Annotated[float, Meta(ge=0)] = 200.0
@@ -463,6 +464,7 @@ class Streams(Section, frozen=True):
     balance_tolerance: Annotated[float, Meta(ge=0.05, le=10)] = 0.2
     balance_interval: Duration = 10.0
     balance_settle: Duration = 30.0
+    per_token: Annotated[int, Meta(ge=0)] = 10_000
 
 
 class XdsServer(Section, frozen=True):

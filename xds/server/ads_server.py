@@ -33,16 +33,16 @@ from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect
 from xds.protocol.session import Session
 from xds.protocol.sotw import SotwSession
+from xds.server.call_budgets import CallBudgets, TokenId
 from xds.server.doubts import Doubts
 from xds.server.grpc_call import Call
-from xds.server.grpc_connection import GrpcConnection
+from xds.server.grpc_connection import ConnectionBudgets, GrpcConnection
 from xds.server.health import HealthSource, HealthStreams
 from xds.server.load_reports import LoadSink, LoadStreams
 from xds.server.pacing import Pacer
 from xds.server.quota import Quota, too_many
 from xds.server.stream import Observer, Stream
 from xds.server.stream_admission import Gate
-from xds.server.unverified_calls import HasValidToken, UnverifiedCalls
 
 log = logging.getLogger(__name__)
 
@@ -56,8 +56,8 @@ LOAD_METHOD = "StreamLoadStats"
 STOPPING = "the control plane is stopping"
 
 
-def _always(headers: Mapping[str, str]) -> bool:
-    return True
+def _no_token_needed(headers: Mapping[str, str]) -> str:
+    return ""
 
 
 class AdsServer:
@@ -74,13 +74,13 @@ class AdsServer:
         drain_rate: float = 0.0,
         freshness: Freshness | None = None,
         authentication: Admission | None = None,
-        has_valid_token: HasValidToken = _always,
+        token_id: TokenId = _no_token_needed,
         health: HealthSource | None = None,
         loads: LoadSink | None = None,
         watch_token: WatchToken = unwatched,
+        streams_per_token: int = 0,
     ) -> None:
-        """has_valid_token: whether the headers of a stream contain a valid token, whose ever it is. If not, the
-        stream may send short messages only until it is admitted.
+        """token_id, streams_per_token: see call_budgets.py.
         authentication: says whose a stream is without any effect; asked before a stream joins the queue of those
         that wait to be admitted, and for health streams.
         health: which health checks proxies run; none by default.
@@ -99,7 +99,8 @@ class AdsServer:
             authentication or self._admission, first_request_timeout, loads, watch_token
         )
         self._authentication = authentication if authentication is not None else AdmitAll()
-        self._unverified = UnverifiedCalls(has_valid_token)
+        self.budgets = ConnectionBudgets()
+        self.call_budgets = CallBudgets(token_id, streams_per_token)
         self._quota = Quota()
         self._doubts = Doubts()
         self._observers = (_QuotaObserver(self._quota), *observers)
@@ -114,9 +115,11 @@ class AdsServer:
             f"/{SERVICE}/{DELTA_METHOD}": partial(self._discover, DeltaSession),
             f"/{SERVICE}/{SOTW_METHOD}": partial(self._discover, SotwSession),
             f"/{HEALTH_SERVICE}/{HEALTH_METHOD}": lambda call: self._health.serve(
-                call, call.headers, call.address, call.write
+                call, call.headers, call.address, call.write, partial(self._admit, call)
             ),
-            f"/{LOAD_SERVICE}/{LOAD_METHOD}": self._loads.serve,
+            f"/{LOAD_SERVICE}/{LOAD_METHOD}": lambda call: self._loads.serve(
+                call, partial(self._admit, call)
+            ),
         }
         self._pacer = Pacer(lambda job: asyncio.get_running_loop().call_soon(job))
 
@@ -142,7 +145,9 @@ class AdsServer:
 
     def protocol(self, address: str = "", on_lost: Callable[[], None] = lambda: None) -> asyncio.Protocol:
         """The protocol for one connection of the client at an IP address. on_lost: called when it has closed."""
-        connection = GrpcConnection(self._accept, lambda lost: self._connections.pop(lost)(), address)
+        connection = GrpcConnection(
+            self._accept, lambda lost: self._connections.pop(lost)(), address, self.budgets
+        )
         self._connections[connection] = on_lost
         return connection
 
@@ -178,7 +183,7 @@ class AdsServer:
             stream.end("UNAVAILABLE", STOPPING)
 
     def _accept(self, path: str, call: Call) -> None:
-        call.on_buffered = self._unverified.check
+        self.call_budgets.begin(call)
         task = asyncio.get_running_loop().create_task(self._serve(path, call))
         self._calls.add(task)
         task.add_done_callback(self._calls.discard)
@@ -197,7 +202,12 @@ class AdsServer:
             log.exception("stream from %s: %s failed", call.address, path)
             call.end("INTERNAL", "internal error; search the control plane's log")
         finally:
-            self._unverified.forget(call)
+            self.call_budgets.forget(call)
+
+    def _admit(self, call: Call, node_id: str) -> None:
+        """Count the call of an authenticated proxy. Raises StreamRefused."""
+        call.authenticated(node_id)
+        self.call_budgets.admit(call)
 
     async def _discover(self, session: type[Session], call: Call) -> None:
         """Pass requests to a stream until one side ends it."""
@@ -229,6 +239,8 @@ class AdsServer:
             self._freshness,
             self._authentication,
             self._doubts,
+            call.authenticated,
+            partial(self._admit, call),
         )
         self._quota.begin(stream, address)
         self._streams[stream.id] = stream

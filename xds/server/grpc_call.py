@@ -16,12 +16,21 @@ from urllib.parse import quote
 from grpclib.const import Status
 from h2.exceptions import ProtocolError
 
-from xds.limits import FRAME_BYTES, REQUEST_BYTES_MAX, REQUESTS_AT_ONCE, STATUS_BYTES_MAX, STREAM_WINDOW_BYTES
+from xds.limits import (
+    CALL_BYTES,
+    FRAME_BYTES,
+    PARSED_BYTE_CPU_S,
+    REQUEST_BYTES_MAX,
+    REQUESTS_AT_ONCE,
+    STATUS_BYTES_MAX,
+    STREAM_WINDOW_BYTES,
+)
 from xds.server.h2_server import H2Server
 
 _PREFIX = struct.Struct(">BI")
 # With its header, a frame fills one record of TLS, which is one system call.
 _DATA_BYTES = FRAME_BYTES - 9
+_HEADER_BYTES = 128  # two strings and their entry in a dict
 _HEADERS = ((":status", "200"), ("content-type", "application/grpc"))
 _UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
@@ -35,19 +44,26 @@ class Connection(Protocol):
     is_writable: bool
 
     def flush(self) -> None: ...
+    def authenticated(self, proxy: str) -> None: ...
+    def released(self, proxy: str) -> None: ...
+    def spend(self, cost_s: float) -> None: ...
 
 
 class Call:
     """A Transport (stream.py), and an asynchronous iterator of the requests. address: of the client, "" if unknown.
 
     It keeps no message that was read or sent. The client may send one window more than has been read.
-    on_buffered: called after each received frame, until the first response, which only an admitted client gets.
+    on_buffered: called when `held_bytes` may have changed. proxy: its node id once it is authenticated, else "".
     """
 
     def __init__(self, connection: Connection, number: int, headers: Mapping[str, str], address: str) -> None:
         self.headers = headers
         self.address = address
         self.on_buffered: Callable[[Call], None] | None = None
+        self.proxy = ""
+        self.is_admitted = False
+        self.received_bytes = 0
+        self._fixed_bytes = CALL_BYTES + sum(_HEADER_BYTES + len(key) + len(headers[key]) for key in headers)
         self._connection = connection
         self._number = number
         self._received = bytearray()
@@ -58,11 +74,17 @@ class Call:
         self._has_responded = self._is_half_closed = self._is_closed = False
 
     @property
-    def buffered_bytes(self) -> int:
-        """What was received, and not read yet."""
-        return len(self._received)
+    def held_bytes(self) -> int:
+        """What counts for budgets: until admission everything, because handlers keep what they have read."""
+        return len(self._received) if self.is_admitted else self._fixed_bytes + self.received_bytes
 
     # --- for the handler -----------------------------------------------------------------------
+
+    def authenticated(self, proxy: str) -> None:
+        """Note that the client has a valid token for this node id. Idempotent."""
+        if not self._is_closed and not self.proxy:
+            self.proxy = proxy
+            self._connection.authenticated(proxy)
 
     async def read(self, bytes_max: int = REQUEST_BYTES_MAX) -> bytes | None:
         """The next request; None if there are no more, or the call has ended. A longer one ends the call."""
@@ -98,6 +120,9 @@ class Call:
             elif len(self._received) >= (end := _PREFIX.size + length):
                 message = bytes(memoryview(self._received)[_PREFIX.size : end])
                 del self._received[:end]
+                self._connection.spend(length * PARSED_BYTE_CPU_S)
+                if self.on_buffered is not None:
+                    self.on_buffered(self)
                 return message
         return None
 
@@ -111,7 +136,6 @@ class Call:
 
     def send(self, *messages: bytes) -> None:
         """Write responses, or queue them while the client does not read. The caller limits how many are queued."""
-        self.on_buffered = None
         if not self._is_closed:
             parts = [part for data in messages for part in (_PREFIX.pack(0, len(data)), data)]
             self._unsent.append(memoryview(b"".join(parts)))
@@ -150,6 +174,7 @@ class Call:
     def receive(self, data: bytes, window_bytes: int) -> None:
         """Accept the content of a frame."""
         self._received += data
+        self.received_bytes += len(data)
         self._unacknowledged += window_bytes
         if self.on_buffered is not None:
             self.on_buffered(self)
@@ -162,6 +187,8 @@ class Call:
 
     def closed(self) -> None:
         """Nothing can be sent or read any more. Idempotent."""
+        if self.proxy and not self._is_closed:
+            self._connection.released(self.proxy)
         self._is_closed = True
         self._received.clear()
         self._unsent.clear()

@@ -11,6 +11,7 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import cast
 
 from h2 import events
@@ -18,8 +19,10 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
 
 from xds import limits
+from xds.server.budgets import CpuBudget, MemoryBudget
 from xds.server.grpc_call import Call
 from xds.server.h2_server import H2Server
+from xds.server.relayed_address import network_of
 
 log = logging.getLogger(__name__)
 logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain headers, and so tokens
@@ -33,15 +36,41 @@ _PING_CHECKS = 2
 _CHECK_STEP_S = 0.25
 
 
+@dataclass(frozen=True, slots=True)
+class ConnectionBudgets:
+    """Shared by the connections of a server. clock: seconds of processor time."""
+
+    addresses: CpuBudget = field(default_factory=CpuBudget)
+    proxies: CpuBudget = field(
+        default_factory=lambda: CpuBudget(limits.PROXY_CPU_SHARE, limits.PROXY_CPU_BURST_S)
+    )
+    memory: MemoryBudget[GrpcConnection] = field(
+        default_factory=lambda: MemoryBudget(
+            limits.UNAUTHENTICATED_CONNECTION_BYTES_PER_ADDRESS_MAX,
+            limits.UNAUTHENTICATED_CONNECTION_BYTES_MAX,
+        )
+    )
+    clock: Callable[[], float] = time.thread_time
+
+
 class GrpcConnection(asyncio.Protocol):
-    """on_call: gets each new call with its path. on_lost: called once, at the end. address: of the client."""
+    """on_call: gets each new call with its path. on_lost: called once, at the end. address: of the client.
+
+    budgets: what its frames cost is charged to the address, and while it has authenticated calls to their proxies.
+    """
 
     def __init__(
         self,
         on_call: Callable[[str, Call], None],
         on_lost: Callable[[GrpcConnection], None],
         address: str = "",
+        budgets: ConnectionBudgets | None = None,
     ) -> None:
+        self._budgets = budgets if budgets is not None else ConnectionBudgets()
+        self._network = network_of(address)
+        self._proxies: dict[str, int] = {}  # authenticated calls by node id
+        self._deposit_s = 0.0
+        self._owed_s = limits.HANDSHAKE_CPU_S  # charged to the address, and not refunded
         self.h2 = H2Server()
         self.calls: dict[int, Call] = {}
         self.blocked: dict[Call, None] = {}
@@ -93,6 +122,27 @@ class GrpcConnection(asyncio.Protocol):
         ):
             self._transport.write(data)
 
+    def authenticated(self, proxy: str) -> None:
+        """A call has a valid token for a proxy."""
+        self._proxies[proxy] = self._proxies.get(proxy, 0) + 1
+        self._budgets.addresses.spend(self._network, -self._owed_s)
+        self._owed_s = self._deposit_s = 0.0
+        self._hold()
+
+    def released(self, proxy: str) -> None:
+        """An authenticated call has ended."""
+        self._proxies[proxy] -= 1
+        if not self._proxies[proxy]:
+            del self._proxies[proxy]
+
+    def spend(self, cost_s: float) -> None:
+        """Charge processor time. If a load balancer has put several proxies here, the first pays for its share."""
+        budget, account = self._payer()
+        covered_s = min(cost_s, self._deposit_s)
+        self._deposit_s -= covered_s
+        budget.spend(account, (cost_s - covered_s) / max(len(self._proxies), 1))
+        self._owed_s += 0.0 if self._proxies else cost_s - covered_s
+
     def close(self, code: ErrorCodes = ErrorCodes.NO_ERROR) -> None:
         """Send GOAWAY and close, without waiting for a client that does not read. Idempotent."""
         if (transport := self._transport) is not None:
@@ -104,18 +154,44 @@ class GrpcConnection(asyncio.Protocol):
 
     # --- inside --------------------------------------------------------------------------------
 
+    def _payer(self) -> tuple[CpuBudget, str]:
+        if self._proxies:
+            return self._budgets.proxies, next(iter(self._proxies))
+        return self._budgets.addresses, self._network
+
+    def _hold(self) -> None:
+        """Count the memory of a connection without an authenticated call, and close the oldest beyond a budget."""
+        is_counted, memory = self._transport is not None and not self._proxies, self._budgets.memory
+        memory.hold(self._network, self, limits.CONNECTION_BYTES + self._unframed_bytes if is_counted else 0)
+        while is_counted and (oldest := memory.excess(self._network)) is not None:
+            oldest.close(ErrorCodes.ENHANCE_YOUR_CALM)
+
     def _process(self, data: bytes) -> None:
         """Process frames for a few milliseconds; the rest waits for as long, in which other clients are served."""
         deadline = time.perf_counter() + limits.CONNECTION_SLICE_S
         for start in range(0, len(data), limits.FRAME_BYTES):
             if self._transport is None or self._transport.is_closing():
                 return
-            if start and time.perf_counter() > deadline:
+            budget, account = self._payer()
+            is_overdrawn = not self._deposit_s and budget.is_overdrawn(account)
+            if is_overdrawn or (start and time.perf_counter() > deadline):
                 self._postponed = data[start:]
                 self._transport.pause_reading()
-                self._loop.call_later(limits.CONNECTION_SLICE_S, self._continue)
+                if is_overdrawn:
+                    budget.defer(
+                        account, self._continue, is_heavy=self._owed_s > limits.CONNECTION_HEAVY_CPU_S
+                    )
+                else:
+                    self._loop.call_later(limits.CONNECTION_SLICE_S, self._continue)
                 break
+            if self._owed_s > limits.CONNECTION_UNADMITTED_CPU_S_MAX:
+                log.debug("closing the connection of %s: too much work without admission", self._address)
+                self.close(ErrorCodes.ENHANCE_YOUR_CALM)
+                return
+            began_s = self._budgets.clock()
             self._receive(data[start : start + limits.FRAME_BYTES], self._transport)
+            self.spend(self._budgets.clock() - began_s)
+            self._hold()
         self._resume_calls()
         self.flush()
 
@@ -175,6 +251,10 @@ class GrpcConnection(asyncio.Protocol):
         metadata = {name: value for name, value in headers.items() if not name.startswith(":")}
         call = self.calls[event.stream_id] = Call(self, event.stream_id, metadata, self._address)
         self._used_at = self._loop.time()
+        if not self._proxies and not self._deposit_s:
+            self.spend(limits.CALL_DEPOSIT_CPU_S)
+            self._deposit_s = limits.CALL_DEPOSIT_CPU_S
+        self.spend(limits.CALL_CPU_S)
         self._on_call(headers.get(":path", ""), call)
 
     def _resume_calls(self) -> None:
@@ -204,6 +284,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def _detach(self) -> None:
         self._transport, self._postponed = None, b""
+        self._hold()
         if self._timer is not None:
             self._timer.cancel()
         for call in list(self.calls.values()):

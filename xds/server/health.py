@@ -129,7 +129,12 @@ class HealthStreams:
         return len(self._open)
 
     async def serve(
-        self, requests: AsyncIterator[bytes], headers: Mapping[str, str], address: str, send: Send
+        self,
+        requests: AsyncIterator[bytes],
+        headers: Mapping[str, str],
+        address: str,
+        send: Send,
+        on_admitted: Callable[[str], None] = lambda node_id: None,
     ) -> None:
         """Serve one stream until the client ends it. Raises StreamRefused if it has to end with an error."""
         if self._quota.full(address):
@@ -142,6 +147,7 @@ class HealthStreams:
             await self._freshness.confirm()  # first: a stale view may lack the key of the token
             await self._admission.admit(node, headers)
             admitted = AdmittedHeaders(headers)
+            on_admitted(node.id)
             self._quota.admit(stream, node.id)
             handle = self._source.connect(node, stream.wake)
             try:

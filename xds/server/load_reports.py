@@ -87,7 +87,7 @@ class LoadStreams:
         self._quota = Quota()
         self._open: set[Call] = set()
 
-    async def serve(self, call: Call) -> None:
+    async def serve(self, call: Call, on_admitted: Callable[[str], None]) -> None:
         """Serve one stream until it ends. Raises StreamRefused if it has to end with an error."""
         if self._quota.full(call.address):
             raise StreamRefused("RESOURCE_EXHAUSTED", too_many(call.address))
@@ -95,7 +95,7 @@ class LoadStreams:
         self._open.add(call)
         self._quota.begin(call, call.address)
         try:
-            node = await self._start(stream)
+            node = await self._start(stream, on_admitted)
             with self._watch_token(node, call.headers, call.end):
                 last = clock()
                 while await self._receive(stream, node):
@@ -114,7 +114,7 @@ class LoadStreams:
         for call in self._open:
             call.end(code, detail)
 
-    async def _start(self, stream: _Stream) -> NodeInfo:
+    async def _start(self, stream: _Stream, on_admitted: Callable[[str], None]) -> NodeInfo:
         """Admit the stream by its first request, which has counts, too, if Envoy had a stream before."""
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -126,6 +126,7 @@ class LoadStreams:
         if not node.id:
             raise StreamRefused("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
         await self._admission.admit(node, stream.call.headers)
+        on_admitted(node.id)
         self._quota.admit(stream.call, node.id)
         if self._sink is not None:
             stream.handle = self._sink.connect(node.id, stream.update)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
@@ -79,7 +79,11 @@ class Stream:
         freshness: Freshness | None = None,
         authentication: Admission | None = None,
         doubts: Doubts | None = None,
+        on_authenticated: Callable[[str], None] = lambda node_id: None,
+        on_admitted: Callable[[str], None] = lambda node_id: None,
     ) -> None:
+        """on_admitted: called before the proxy gets its configuration; may raise StreamRefused."""
+        self._on_authenticated, self._on_admitted = on_authenticated, on_admitted
         self._doubts = doubts if doubts is not None else Doubts()
         self._freshness = freshness if freshness is not None else AlwaysFresh()
         self._authentication = authentication if authentication is not None else AdmitAll()
@@ -176,10 +180,12 @@ class Stream:
             await self._freshness.wait(resumed)
             # First, so that no proxy has to wait behind clients without a valid token.
             await self._authentication.admit(node, self.headers)
+            self._on_authenticated(node.id)
             await self._gate.enter(resumed)
             await self._admission.admit(node, self.headers)
             if self._closed:
                 return
+            self._on_admitted(node.id)
             self._handle = self._source.connect(node, self._on_change)
             self.session.doubt(self._doubts.take(node.id))
             for observer in self._observers:

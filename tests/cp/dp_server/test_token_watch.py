@@ -247,8 +247,8 @@ def test_whether_a_token_is_valid_for_any_proxy() -> None:
     async def work() -> None:
         world, foreign = World(), sign(new_key(), "1", dataplane_claims("dp-1", "default", {}, ""), NOW, 60)
         for given, expected in ((token(), True), ("", False), ("x.y.z", False), (foreign, False)):
-            assert world.admission.has_valid_token({"authorization": f"Bearer {given}"}) == expected
-        assert World(RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE="none").admission.has_valid_token({})
+            assert bool(world.admission.token_id({"authorization": f"Bearer {given}"})) == expected
+        assert World(RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE="none").admission.token_id({}) == ""
 
     run(work())
 

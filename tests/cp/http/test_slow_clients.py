@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -16,6 +17,8 @@ from cp.api.app import create_app
 from cp.http.slow_clients import ClientTimeouts, Deadlines, Site
 from tests.cp.api.resources.test_crud import T1, TIMEOUT
 from tests.cp.conftest import Api
+from xds.limits import CALL_CPU_S
+from xds.server.budgets import CpuBudget, MemoryBudget
 
 SOON_S = 60.0  # a deadline of the test, far beyond what it takes
 GET = b"GET /meshes HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -146,3 +149,49 @@ async def test_who_reads_nothing_is_let_go(api: Api) -> None:
                     await asyncio.sleep(0.05)
         assert not timeouts.writes
         client.close()
+
+
+async def test_unfinished_heads_stay_within_the_budget_of_their_address(api: Api) -> None:
+    async with served(api) as (port, timeouts):
+        timeouts.memory = MemoryBudget(25_000, 100_000)
+        connections = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
+        for number, (_, writer) in enumerate(connections):
+            writer.write(GET[:-2] + b"X-Filler: " + b"x" * 8000 + b"\r\n")
+            await until(lambda n=number: timeouts.memory.total_bytes > min(n + 1, 3) * 8000)  # type: ignore[misc]
+        with contextlib.suppress(ConnectionError):
+            assert await asyncio.wait_for(connections[0][0].read(), SOON_S) == b""
+        for reader, writer in connections[1:]:
+            writer.write(b"\r\n")
+            assert (await answer_of(reader)).startswith(b"HTTP/1.1 ")
+        assert timeouts.memory.total_bytes == 0
+        for _, writer in connections:
+            writer.close()
+
+
+async def test_forged_tokens_are_charged_to_their_address(api: Api) -> None:
+    """The budget pays for a few, and is not refilled during the test."""
+    valid = (
+        await api.call(
+            "POST", "/tokens/user", {"name": "a", "groups": ["mesh-system:admin"], "validFor": "1h"}
+        )
+    ).text
+
+    async with served(api) as (port, timeouts):
+        timeouts.cpu = CpuBudget(share=1e-9, burst_s=5 * CALL_CPU_S)
+        user, stranger = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
+
+        async def ask(client: tuple[asyncio.StreamReader, asyncio.StreamWriter], token: str) -> bytes:
+            client[1].write(GET[:-2] + f"Authorization: Bearer {token}\r\n\r\n".encode())
+            return (await answer_of(client[0])).split()[1]
+
+        assert {await ask(user, valid) for _ in range(10)} == {b"200"}
+        refused = 0
+        while not timeouts.cpu.is_overdrawn("127.0.0.1"):
+            assert await ask(stranger, valid[:-8] + "A" * 8) == b"401" and refused < 5
+            refused += 1
+        waiting = asyncio.create_task(ask(stranger, "forged"))
+        assert {await ask(user, valid) for _ in range(10)} == {b"200"}
+        assert not waiting.done()
+        waiting.cancel()
+        for _, writer in (user, stranger):
+            writer.close()

@@ -246,10 +246,10 @@ async def test_stopping_tells_the_proxies() -> None:
 async def test_who_has_no_valid_token_may_send_short_messages_only(token: str) -> None:
     """A long one occupies the event loop for a second or more."""
 
-    def has_valid_token(headers: Mapping[str, str]) -> bool:
-        return headers.get("authorization") == "secret"
+    def token_id(headers: Mapping[str, str]) -> str | None:
+        return "one" if headers.get("authorization") == "secret" else None
 
-    server = AdsServer(mesh(), TokenAdmission(), has_valid_token=has_valid_token)
+    server = AdsServer(mesh(), TokenAdmission(), token_id=token_id)
     async with serving(server) as connect:
         envoy = FakeEnvoy(
             "default.dp-1",
