@@ -118,6 +118,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         "systemCaPath": next(filter(os.path.exists, SYSTEM_CAS), ""),
         "ipv6Enabled": has_ipv6(),
     }
+    if options.access_log_dir:
+        request["accessLogDir"] = options.access_log_dir
     if options.admin_port:
         request["adminPort"] = options.admin_port
     if options.readiness_port:

@@ -39,6 +39,7 @@ class Options:
     cache_dir: for the last configuration (dp/cache), None to keep none. cache_key_file: None for one in it.
     redirection: how the host redirects its traffic, None if it does not. dns_port: 0 without a DNS server.
     token: as it was given. token_file, join_token_file: absolute paths, or "". state_dir: for the renewed token.
+    access_log_dir: absolute path of the directory in which policies may write logs; "" to leave it to the settings.
     access_log_bytes: the limit of each file of access logs, 0 for none.
     probe_port: of the application probe proxy, 0 for none.
     admin_port: of Envoy's admin listener; None for a free one, 0 for none.
@@ -57,6 +58,7 @@ class Options:
     join_token_file: str = ""
     state_dir: Path | None = None
     work_dir: Path = Path("/nonexistent")
+    access_log_dir: str = ""
     envoy_path: str = ""
     envoy_log_level: str = "info"
     envoy_component_log_level: str = ""

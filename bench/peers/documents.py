@@ -74,8 +74,19 @@ def route(turn: int, proxies: int) -> Change:
 
 def access_log(turn: int, proxies: int) -> Change:
     """All inbounds log to a file."""
-    marker = f"/tmp/bench-{turn}.log"
-    rules = [{"default": {"backends": [{"type": "File", "file": {"path": marker}}]}}]
+    marker = f"bench-{turn}-log"
+    rules = [
+        {
+            "default": {
+                "backends": [
+                    {
+                        "type": "File",
+                        "file": {"path": "/dev/null", "format": {"type": "Plain", "plain": marker}},
+                    }
+                ]
+            }
+        }
+    ]
     return Change(_policy("MeshAccessLog", {"rules": rules}), marker.encode(), proxies)
 
 

@@ -6,6 +6,8 @@ return keys are restricted to the users and groups in the settings.
 `rbac`: every write, token and inspection of a proxy needs a role (cp/auth/roles.py). Roles are resources: the
 rules of each user are cached, and the cache is dropped when a role or binding changes, on each replica at the
 same index.
+
+With either type, a user who has a ready role (cp/auth/ready_roles.py) has exactly its rules.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 
-from cp.auth import roles
+from cp.auth import ready_roles, roles
 from cp.auth.rights import Right
 from cp.auth.roles import ROLE_KINDS, Edit, Rules
 from cp.auth.users import ADMIN, ADMIN_GROUP, ANONYMOUS, AUTHENTICATED, SYSTEM, UNAUTHENTICATED, User
@@ -22,7 +24,7 @@ from cp.problems import Problem
 from cp.settings.schema import Config, StaticAccess, Subjects
 from cp.view.live import LiveView
 from mesh.registry import KINDS, Kind
-from mesh.resource import ResourceKey
+from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import KIND, Changes, View
 from raftstore.types import Commit
 
@@ -76,15 +78,20 @@ def denied(user: User, what: str) -> Problem:
     return Problem(403, "Access Denied", f'user "{user}" cannot {what}')
 
 
+def _is_cross_mesh(resource: Resource | None) -> bool:
+    conf = resource.spec.conf if resource is not None and resource.kind == "MeshGateway" else None
+    return conf is not None and any(listener.cross_mesh for listener in conf.listeners)
+
+
 class Access:
     """Authorizes the requests of one worker. Each method raises Problem (403) if the user lacks the right."""
 
     def __init__(self, config: Config, live: LiveView) -> None:
         self._static = config.access.static
-        self._by_roles = config.access.type == "rbac"
+        self._is_rbac = config.access.type == "rbac"
         self._live = live
         self._rules: dict[User, Rules] = {}
-        if self._by_roles:
+        if self._is_rbac:
             live.subscribe(self._follow)
 
     def authorize_path(self, user: User, right: Right) -> None:
@@ -94,18 +101,18 @@ class Access:
         elif right is Right.METADATA:
             self.authorize_settings(user)
         elif right is Right.WRITE:
-            if self._by_roles and not roles.may_access(self._rules_of(user), *roles.WRITES):
+            if self._by_roles(user) and not roles.may_access(self._rules_of(user), *roles.WRITES):
                 raise denied(user, "access the resource")
         elif right.name in _STATIC:
             what, subjects = _STATIC[right.name]
-            if not self._by_roles:
+            if not self._by_roles(user):
                 require(subjects(self._static), user, what)
             elif not roles.may_access(self._rules_of(user), *_ROLES.get(right.name, (right.name,))):
                 raise denied(user, what)
 
     def authorize_resource(self, user: User, kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
         """Authorize a write of a resource, or, without `edit`, reading it."""
-        if not self._by_roles:
+        if not self._by_roles(user):
             if kind.admin_only or (edit is not None and kind.name in ROLE_KINDS):
                 require(self._static.admin_resources, user, f'access the resource of type "{kind.name}"')
             return
@@ -113,18 +120,36 @@ class Access:
         if edit is not None:
             if not roles.may_write(rules, edit):
                 raise denied(user, "access the resource")
+            if ready_roles.is_limited(user) and any(map(_is_cross_mesh, edit)):
+                raise denied(
+                    user, "write a MeshGateway with crossMesh, which the proxies of other meshes get"
+                )
         elif kind.admin_only and not roles.may_read_secret(rules, kind, key):
             raise denied(user, f'access the resource of type "{kind.name}"')
 
     def authorize_token(
-        self, user: User, access: Token, mesh: str = "", tags: Mapping[str, Sequence[str]] | None = None
+        self,
+        user: User,
+        access: Token,
+        mesh: str = "",
+        tags: Mapping[str, Sequence[str]] | None = None,
+        name: str = "",
     ) -> None:
-        """Authorize generating such a token. mesh, tags: of a proxy's token."""
+        """Authorize generating such a token. mesh, tags, name: of a proxy's token."""
         what, subjects = _STATIC[access]
-        if not self._by_roles:
+        if not self._by_roles(user):
             require(subjects(self._static), user, what)
         elif not roles.may_generate(self._rules_of(user), access, mesh, tags):
             raise denied(user, what)
+        elif (
+            name
+            and ready_roles.is_limited(user)
+            and not roles.may_generate(self._rules_of(user), access, mesh)
+        ):
+            # Services and policies can select a proxy by its name.
+            service = (tags or {})[SERVICE_TAG][0]
+            if not f"{name}-".startswith(f"{service}-"):
+                raise denied(user, f'{what} for the name "{name}", which must begin with "{service}-"')
 
     def authorize_user_token(self, user: User, wanted: User) -> None:
         """Authorize generating a token for `wanted`: it must not grant more than the user has.
@@ -139,7 +164,7 @@ class Access:
             raise denied(user, f'generate a token for the group "{foreign[0]}", of which it is not a member')
         if wanted.name.startswith(SYSTEM):
             raise denied(user, f'generate a token for "{wanted.name}": the prefix {SYSTEM} is reserved')
-        if self._by_roles:
+        if self._by_roles(user):
             own = self._rules_of(user)
             more = any(rule not in own for rule in self._rules_of(wanted))
         else:
@@ -151,14 +176,14 @@ class Access:
     def authorize_inspection(self, user: User, access: Look, proxy: ResourceKey) -> None:
         """Authorize inspecting a proxy, given by the key of its Dataplane or zone proxy."""
         what, subjects = _STATIC[access]
-        if not self._by_roles:
+        if not self._by_roles(user):
             require(subjects(self._static), user, what)
         elif not roles.may_view(self._rules_of(user), access, KINDS[proxy.kind], proxy):
             raise denied(user, what)
 
     def authorize_settings(self, user: User) -> None:
         """Authorize reading the settings of the control plane."""
-        if not self._by_roles:
+        if not self._by_roles(user):
             require(self._static.control_plane_metadata, user, _METADATA)
         elif not roles.may_access(
             self._rules_of(user), "VIEW_CONTROL_PLANE_METADATA", "GENERATE_DATAPLANE_TOKEN"
@@ -170,8 +195,11 @@ class Access:
         if not self._is_administrator(user):
             raise denied(user, "operate the cluster")
 
+    def _by_roles(self, user: User) -> bool:
+        return self._is_rbac or ready_roles.is_limited(user)
+
     def _is_administrator(self, user: User) -> bool:
-        if self._by_roles:
+        if self._by_roles(user):
             return roles.may_everything(self._rules_of(user))
         return permits(self._static.admin_resources, user)
 
@@ -180,7 +208,9 @@ class Access:
         if found is None:
             if len(self._rules) >= ACCESS_USERS_MAX:
                 self._rules.clear()
-            found = self._rules[user] = roles.rules_of(self._live.view, user)
+            is_limited = ready_roles.is_limited(user)
+            found = ready_roles.rules_of(user) if is_limited else roles.rules_of(self._live.view, user)
+            self._rules[user] = found
         return found
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:

@@ -55,6 +55,10 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
         yield Grant("every proxy", what)
     if config.dp_server.local_addresses == "always":
         yield Grant("every proxy", "register a loopback address (dpServer.localAddresses is always)")
+    if "/" in config.defaults.access_log_dirs:
+        yield Grant(
+            "authors of policies", "write to any file on the hosts of proxies (defaults.accessLogDirs)"
+        )
     if not is_loopback(config.diagnostics.interface):
         what = f"read metrics (diagnostics.interface is {config.diagnostics.interface})"
         yield Grant("every client", what)
@@ -68,6 +72,8 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
 
 
 def _by_settings(config: Config) -> Iterator[Grant]:
+    remedy = "generate tokens with --role, or set access.type to rbac"
+    yield Grant("users without a role", f"write and delete every Mesh, Dataplane and policy ({remedy})")
     for field, (setting, what) in _RESTRICTED.items():
         groups = getattr(config.access.static, field).groups
         everybody = UNAUTHENTICATED in groups and config.api_server.authn.open_to_network

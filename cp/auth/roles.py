@@ -3,24 +3,32 @@
 A rule grants an access to resources by kind, name and mesh; with `when`, only if the contents meet one of
 its qualifiers. Everything that is not granted is refused: no rule revokes a right.
 
-Contents are judged in parts. A policy consists of pairs of one entry of `to` and one of
-`from`, and each pair must be covered by *one* qualifier: two qualifiers that each cover half of a
-policy do not add up to a right that no rule grants. A qualifier that names a field which the kind
-does not have is never met. The semantics follow Kong Mesh's documentation of its RBAC, and the
-narrower reading where that is ambiguous (docs/adr/0015).
+Contents are judged in parts. A qualifier with `to` covers only entries of `to`, and one with `from` only entries of
+`from`; `rules` and `default` need a qualifier with neither. The backends of a route count as entries of `to`. A
+qualifier that names a field which the kind does not have is never met. The semantics follow Kong Mesh's documentation
+of its RBAC, and the narrower reading where that is ambiguous or unsafe (docs/adr/0015, 0061).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
+
+from msgspec.structs import replace
 
 from cp.auth.users import User
 from mesh.kinds.base import Kind
-from mesh.kinds.security.accessrole import AccessRole, AccessRoleBinding, Qualifier, RefMatch, Rule
+from mesh.kinds.security.accessrole import (
+    AccessRole,
+    AccessRoleBinding,
+    Qualifier,
+    RefMatch,
+    RefSection,
+    Rule,
+)
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource, ResourceKey
+from mesh.resource import MESH, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource, ResourceKey
 
 ROLE_KINDS = ("AccessRole", "AccessRoleBinding")
 WRITES = frozenset({"CREATE", "UPDATE", "DELETE"})
@@ -133,7 +141,7 @@ def _covers(rule: Rule, kind: Kind, key: ResourceKey) -> bool:
 
 
 def _meets(when: Sequence[Qualifier], kind: Kind, spec: Any) -> bool:
-    """Whether each pair of entries of `to` and `from` is covered by one of the qualifiers."""
+    """Whether the qualifiers cover every part of the contents."""
     fitting = [
         qualifier
         for qualifier in when
@@ -141,28 +149,38 @@ def _meets(when: Sequence[Qualifier], kind: Kind, spec: Any) -> bool:
         and _fits_ref(qualifier.target_ref, getattr(spec, "target_ref", None))
         and _fits_selectors(qualifier, spec)
     ]
-    to = _covered(
-        getattr(spec, "to", None), [each.to.target_ref if each.to else None for each in fitting], fitting
+    if any(each.to is None and each.from_ is None for each in fitting):
+        return True
+    if not fitting or getattr(spec, "rules", None) or getattr(spec, "default", None) is not None:
+        return False
+    to = _covered(_destinations(spec), [each.to for each in fitting])
+    sources = _covered(
+        (each.target_ref for each in getattr(spec, "from_", None) or ()), [each.from_ for each in fitting]
     )
-    sources = [each.from_.target_ref if each.from_ else None for each in fitting]
-    inbound = _covered(getattr(spec, "from_", None), sources, fitting)
-    if getattr(spec, "rules", None):
-        # They are what follows `from`, and say nothing of who is meant by a targetRef.
-        inbound |= {frozenset(at for at, each in enumerate(fitting) if each.from_ is None)}
-    return all(outward & inward for outward in to for inward in inbound)
+    # A qualifier with both sections allows only that pair.
+    alone = frozenset(at for at, each in enumerate(fitting) if each.to is None or each.from_ is None)
+    return all((*to, *sources)) and all(
+        outward & inward or (outward & alone and inward & alone) for outward in to for inward in sources
+    )
 
 
-def _covered(
-    entries: Sequence[Any] | None, wanted: Sequence[RefMatch | None], fitting: Sequence[Qualifier]
-) -> set[frozenset[int]]:
-    """For each distinct entry, the positions of the qualifiers that allow it; all positions if there is no entry."""
-    if not entries:
-        return {frozenset(range(len(fitting)))}
+def _destinations(spec: Any) -> Iterator[Any]:
+    """The targets of `to`, and the backends to which its routes send or mirror requests, with the callers' identity."""
+    for entry in getattr(spec, "to", None) or ():
+        yield entry.target_ref
+        for rule in getattr(entry, "rules", None) or ():
+            mirrors = (each.request_mirror for each in getattr(rule.default, "filters", None) or ())
+            for ref in (*(rule.default.backend_refs or ()), *(each.backend_ref for each in mirrors if each)):
+                yield replace(ref, kind="MeshService") if ref.kind == "MeshServiceSubset" else ref
+
+
+def _covered(refs: Iterable[Any], sections: Sequence[RefSection | None]) -> set[frozenset[int]]:
+    """For each distinct reference, the positions of the sections that allow it."""
     return {
         frozenset(
-            at for at, match in enumerate(wanted) if match is None or _fits_ref(match, entry.target_ref)
+            at for at, each in enumerate(sections) if each is not None and _fits_ref(each.target_ref, ref)
         )
-        for entry in entries
+        for ref in refs
     }
 
 
@@ -184,11 +202,22 @@ def _fits_ref(wanted: RefMatch | None, ref: Any) -> bool:
     return (
         wanted.kind == ref.kind
         and wanted.name in (None, ref.name)
-        and wanted.namespace in (None, ref.namespace)
+        and wanted.namespace in (None, ref.namespace or "")
         and wanted.section_name in (None, ref.section_name)
         and _has_all(wanted.labels, ref.labels)
         and _has_all(wanted.tags, ref.tags)
+        and not _is_overridden(wanted, ref)
     )
+
+
+def _is_overridden(wanted: RefMatch, ref: Any) -> bool:
+    """Whether a field that the qualifier leaves open replaces one that it requires, instead of narrowing it."""
+    if wanted.name is None and not wanted.labels:
+        return False
+    tags = ref.tags or {}
+    if ref.kind != "Dataplane" and ref.name and ref.labels and not (wanted.name and wanted.labels):
+        return True
+    return tags.get(SERVICE_TAG, ref.name) != ref.name or (MESH in tags and MESH not in (wanted.tags or {}))
 
 
 def _fits_selectors(qualifier: Qualifier, spec: Any) -> bool:

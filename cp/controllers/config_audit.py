@@ -66,7 +66,7 @@ class Auditor:
         node, view, have = connection.stream.node, self._source.engine.view, held(snapshot)
         try:
             found = await asyncio.to_thread(
-                audit, view, node, self._zone, have, self._source.restrict_outbound
+                audit, view, node, self._zone, have, self._source.restrict_outbound, self._source.log_dirs
             )
         except Exception:
             log.exception("cannot audit the configuration of %s", node.id)

@@ -7,6 +7,8 @@ from typing import Any
 
 import msgspec
 
+from mesh.formats.log_formats import LOG_DIR
+
 
 class BootstrapError(Exception):
     """The request is refused. `text` is the body of the response."""
@@ -68,6 +70,7 @@ class BootstrapRequest(_Camel):
     workdir: str | None = None
     metrics_resources: _MetricsResources | None = None
     system_ca_path: str | None = None
+    access_log_dir: str | None = None
     dataplane_config: dict[str, Any] | None = None
     ipv6_enabled: bool | None = None
     spire_resources: _SpireResources | None = None
@@ -108,6 +111,8 @@ def metadata_of(request: BootstrapRequest) -> dict[str, Any]:
     }
     if version.dependencies:
         metadata["version"]["dependencies"] = version.dependencies
+    if request.access_log_dir:
+        metadata[LOG_DIR] = request.access_log_dir
     if request.dns_port:
         metadata["dataplane.dns.port"] = str(request.dns_port)
     if request.readiness_port:

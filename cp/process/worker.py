@@ -257,6 +257,7 @@ class Worker:
             linger=partial(loop.call_later, LINGER_S),
             zone=self.config.multizone.zone.name,
             restrict_outbound=self.config.defaults.restrict_outbound,
+            log_dirs=self.config.defaults.access_log_dirs,
         )
         unsubscribe = self.live.subscribe(lambda view, changes, _: source.advance(view, changes))
         self._source = source

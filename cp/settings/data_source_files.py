@@ -36,13 +36,19 @@ def file_faults(mesh: Resource, directory: str) -> Iterator[FieldError]:
 
     directory: `general.dataSourceDir`.
     """
-    mtls = mesh.spec.mtls
+    for field, name in named_files(mesh).items():
+        try:
+            check_name(directory, name)
+        except Unreadable as error:
+            yield FieldError(field, str(error))
+
+
+def named_files(mesh: Resource) -> dict[str, str]:
+    """The files in the CAs of a Mesh, by the path of their field."""
+    mtls, found = mesh.spec.mtls, {}
     for position, backend in enumerate(mtls.backends if mtls is not None else ()):
         for field in ("cert", "key") if backend.type in (PROVIDED, *EXTERNAL_TYPES) else ():
             source = (backend.conf or {}).get(field)
-            name = source.get("file") if isinstance(source, Mapping) else None
-            try:
-                if name is not None:
-                    check_name(directory, str(name))
-            except Unreadable as error:
-                yield FieldError(f"mtls.backends[{position}].conf.{field}.file", str(error))
+            if isinstance(source, Mapping) and source.get("file") is not None:
+                found[f"mtls.backends[{position}].conf.{field}.file"] = str(source["file"])
+    return found

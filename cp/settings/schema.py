@@ -132,10 +132,12 @@ class Defaults(Section, frozen=True):
     """`compatibility`: the line of Kuma of new meshes. `restrict_outbound`: whether a transparent proxy without
     `reachableBackends` reaches nothing; null: as in the line of its mesh (3.0: nothing, 2.14: everything).
     skip_mesh_creation: do not create the mesh `default`. skip_hostname_generators: do not create the default
-    HostnameGenerators."""
+    HostnameGenerators. access_log_dirs: the directories in which policies may write logs on the hosts of proxies whose
+    runner names none, such as kuma-dp; `/` allows every file, as in Kuma."""
 
     compatibility: Literal["2.14", "3.0"] = "2.14"
     restrict_outbound: bool | None = None
+    access_log_dirs: tuple[str, ...] = ()
     skip_mesh_creation: bool = False
     skip_hostname_generators: bool = False
 

@@ -92,7 +92,10 @@ class Derivation:
         self._zone = config.multizone.zone.name
         self._proxies_max = proxies_max
         self._source = DerivedConfigSource(
-            view, zone=self._zone, restrict_outbound=config.defaults.restrict_outbound
+            view,
+            zone=self._zone,
+            restrict_outbound=config.defaults.restrict_outbound,
+            log_dirs=config.defaults.access_log_dirs,
         )
         self._meshes: set[str] = set()
         self._followed: dict[ResourceKey, _Followed] = {}

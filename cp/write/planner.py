@@ -42,6 +42,7 @@ from cp.write.lost_identities import (
     relied_on,
     without_identity,
 )
+from cp.write.needed_secrets import needed_secrets
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order, located
 from cp.write.provided_authorities import authority_faults
 from kds.link_status import REMOVAL
@@ -52,10 +53,10 @@ from mesh.admission.validation import validate_delete
 from mesh.documents.codec import decode, encode_value
 from mesh.errors import FieldError
 from mesh.health import permissions
-from mesh.kinds.security.meshidentity import uses_key_of_replicas
+from mesh.health.log_files import log_file_warnings
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies import mtls_rollout
-from mesh.redaction import HIDDEN, hidden_fields, secret_references
+from mesh.redaction import HIDDEN, hidden_fields
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
@@ -199,8 +200,9 @@ class _Planner:
             check_writable(kind, self._config, self._base)
         if kind.scope == "mesh":
             self._need_mesh(resource.mesh)
-        self._allowed(kind, resource.key, Edit(previous, resource))
-        self._check_keys(resource)
+        self._authorize(resource.key, Edit(previous, resource))
+        if fields := hidden_fields(resource):
+            raise not_valid(PROCESS, [FieldError(field, STILL_HIDDEN) for field in fields])
         self._check_accepted(admitted, resource)
         self._guard_record(resource.key, operation.expect, previous)
         self._plan.put(resource)
@@ -212,22 +214,12 @@ class _Planner:
         if resource.kind == "Mesh" and previous is not None:
             self._begin_mtls_rollout(previous, resource)
 
-    def _check_keys(self, resource: Resource) -> None:
-        """Check the references to Secrets: a user who refers to a Secret must be allowed to read it."""
-        if fields := hidden_fields(resource):
-            raise not_valid(PROCESS, [FieldError(field, STILL_HIDDEN) for field in fields])
-        mesh = resource.name if resource.kind == "Mesh" else resource.mesh
-        needed = [
-            (ResourceKey("Secret", mesh, name), f'{field} refers to the Secret "{name}"')
-            for field, name in secret_references(resource)
-        ]
-        # It may be the key of another mesh, and the author chooses the trust domain for which it signs.
-        if resource.kind == "MeshIdentity" and uses_key_of_replicas(resource):
-            reason = "spec.provider.bundled.ca.privateKey refers to a key of the replicas; use a Secret"
-            needed.append((ResourceKey("GlobalSecret", "", ""), reason))
-        for key, reason in needed:
+    def _authorize(self, key: ResourceKey, edit: Edit) -> None:
+        """Check the right to the write itself, and to read the secrets that it can disclose or use."""
+        self._allowed(KINDS[key.kind], key, edit)
+        for secret, reason in () if self._own else needed_secrets(edit):
             try:
-                self._allowed(KINDS[key.kind], key)
+                self._allowed(KINDS[secret.kind], secret)
             except Problem as refused:
                 raise Problem(refused.status, refused.title, f"{refused.detail}: {reason}") from None
 
@@ -286,6 +278,8 @@ class _Planner:
             return (*admitted.warnings, without_effect)
         if resource.kind == "MeshProxyPatch":
             return (*admitted.warnings, *proxypatch_values.warnings(resource.spec))
+        if files := tuple(log_file_warnings(resource, self._config.defaults.access_log_dirs)):
+            return (*admitted.warnings, *files)
         return admitted.warnings
 
     def _need_mesh(self, mesh: str) -> None:
@@ -338,7 +332,7 @@ class _Planner:
             if operation.expect.exists or operation.expect.version:
                 raise precondition_failed(key, previous)
             raise not_found(title)
-        self._allowed(kind, key, Edit(previous, None))
+        self._authorize(key, Edit(previous, None))
         if faults := check_delete(previous, self._control_plane):
             raise not_valid(PROCESS, faults)
         if key.kind != "Mesh" and (faults := validate_delete(previous, self._plan.view)):

@@ -62,6 +62,7 @@ def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain
             "RuntimeDirectoryPreserve=restart",
             f"StateDirectory={PROXY}",
             "StateDirectoryMode=0700",
+            f"LogsDirectory={PROXY}",
             "LimitNOFILE=1048576",
             "AmbientCapabilities=CAP_NET_BIND_SERVICE",
             "CapabilityBoundingSet=CAP_NET_BIND_SERVICE",

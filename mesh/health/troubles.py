@@ -44,6 +44,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "apply the proxy's file, or delete the stored resource and restart the proxy",
     ),
+    "log-not-written": (
+        "warning",
+        "start their runners with --access-log-dir, or add the directory to the setting defaults.accessLogDirs",
+    ),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),

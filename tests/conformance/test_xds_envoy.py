@@ -125,7 +125,7 @@ def of_resources(case: str, resources: Iterable[Resource]) -> Iterator[Given]:
 def snapshot(found: Given, issued: Issued) -> Snapshots | None:
     """What a proxy gets; None for a proxy that gets nothing."""
     source = DerivedConfigSource(
-        View.of(found.resources, 1), identities=issued, zone=ZONE, shadow=found.shadow
+        View.of(found.resources, 1), identities=issued, zone=ZONE, shadow=found.shadow, log_dirs=("/",)
     )
     stream = source.connect(found.node, lambda deltas: None)
     assert not source.failures, f"{found.case}: {source.failures}"

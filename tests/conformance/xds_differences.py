@@ -9,6 +9,7 @@ import copy
 from typing import Any
 
 from mesh.naming import NO_DESTINATION_INBOUND
+from xds.envoy.observability.admin import ADMIN_SECRET
 
 Json = dict[str, Any]
 
@@ -31,6 +32,11 @@ def stricter(golden: Json) -> Json:
 def _edit_listener(listener: Json) -> None:
     name = listener.get("name", "")
     for chain in listener["filterChains"]:
+        if name.startswith(_ADMIN) and "transportSocket" in chain:  # ADR 61: keys are only sent as secrets
+            context = chain["transportSocket"]["typedConfig"]["commonTlsContext"]
+            del context["tlsCertificates"]
+            ads = {"ads": {}, "resourceApiVersion": "V3"}
+            context["tlsCertificateSdsSecretConfigs"] = [{"name": ADMIN_SECRET, "sdsConfig": ads}]
         for config in (each.get("typedConfig", {}) for each in chain["filters"]):
             if name.startswith((_ADMIN, _METRICS)) and "routeConfig" in config:
                 _match_exactly(config)

@@ -284,6 +284,7 @@ class World:
     async def _proxy(self, resource: dict[str, Any], networking: Mapping[str, Any]) -> Proxy:
         resource["networking"] = {"address": HOST, **networking}
         name = resource["name"]
+        (self.directory / "logs").mkdir(exist_ok=True)
         options = Options(
             cp_addresses=(self.cp,),
             name=name,
@@ -292,6 +293,7 @@ class World:
             resource=resource,
             skip_verify=True,
             work_dir=self.directory / name,
+            access_log_dir=str(self.directory / "logs"),
             concurrency=1,
             envoy_log_level="warning",
             drain_time_s=self.drain_time_s,

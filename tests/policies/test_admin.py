@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import ssl
+import time
 from typing import Any
 
 import aiohttp
 import pytest
 
+from cp.certificates.x509 import self_signed
 from cp.dp_server.envoy_admin import target_of
 from cp.up.scenario import until
+from dp.ports import free_ports
 from mesh.resource import Resource
-from tests.policies.harness import MESH, Services
+from tests.policies.harness import HOST, MESH, Services
+from xds.types import SECRET
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 
@@ -70,3 +75,39 @@ async def test_without_the_control_planes_certificate_only_readiness_is_told(mes
     with pytest.raises((aiohttp.ClientError, asyncio.TimeoutError)):
         async with mesh.session.get(target.url + "/config_dump", ssl=stranger) as response:
             await response.text()
+
+
+async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
+    """So no patch can copy one to a field that statistics show; the external service still gets its certificate."""
+    server, client = (self_signed("a", ["a.test"], time.time(), is_client=each) for each in (False, True))
+    (mesh.directory / "server.pem").write_bytes(server.certificate + server.key)
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cadata=client.certificate.decode())
+    context.load_cert_chain(mesh.directory / "server.pem")
+    context.verify_mode = ssl.CERT_REQUIRED
+
+    def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"verified\n")
+
+    async with await asyncio.start_server(greet, HOST, 0, ssl=context) as external:
+        await mesh.put("secrets", "Secret", "key", data=base64.b64encode(client.key).decode())
+        pair = {"clientCert": {"inlineString": client.certificate.decode()}, "clientKey": {"secret": "key"}}
+        spec = {
+            "match": {"type": "HostnameGenerator", "port": 443, "protocol": "tcp"},
+            "endpoints": [{"address": HOST, "port": external.sockets[0].getsockname()[1]}],
+            "tls": {"enabled": True, "verification": {"mode": "SkipAll", **pair}},
+        }
+        await mesh.put("meshexternalservices", "MeshExternalService", "bank", spec=spec)
+        inbound, port = free_ports(2)
+        outbound = {"port": port, "backendRef": {"kind": "MeshExternalService", "name": "bank", "port": 443}}
+        tags = {"kuma.io/service": "caller"}
+        inbounds = [{"port": inbound, "servicePort": 9, "tags": tags}]
+        await mesh.proxy("caller", {"inbound": inbounds, "outbound": [outbound]})
+
+        async def verified() -> bool:
+            return await mesh.says(port) == "verified"
+
+        await until("the external service accepts the proxy's certificate", verified)
+    for connection in mesh.worker.connections:
+        for type_url, resources in (connection.stream.snapshot() or {}).items():
+            with_keys = [name for name in resources if b"PRIVATE KEY" in resources[name].body]
+            assert bool(with_keys) == (type_url == SECRET), with_keys

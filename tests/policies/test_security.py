@@ -211,7 +211,7 @@ async def test_meshfaultinjection_of_one_caller(mesh: Services) -> None:
 
 async def test_meshaccesslog_of_one_caller(mesh: Services) -> None:
     """Requests and connections, each in the file of the rule that is for its caller."""
-    paths = [mesh.directory / name for name in ("caller.log", "others.log")]
+    paths = [mesh.directory / "logs" / name for name in ("caller.log", "others.log")]
     plain = {"type": "Plain", "plain": "%PROTOCOL%|%REQ(:PATH)%"}
     of_web, of_others = (
         {"backends": [{"type": "File", "file": {"path": str(path), "format": plain}}]} for path in paths

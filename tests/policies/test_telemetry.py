@@ -19,7 +19,7 @@ AT_WEB = {"targetRef": {"kind": "Dataplane", "name": "web"}}
 
 
 async def test_meshaccesslog_writes_a_line_for_each_request(mesh: Services) -> None:
-    path = mesh.directory / "access.log"
+    path = mesh.directory / "logs" / "access.log"
     text = "%REQ(:METHOD)% %REQ(:PATH)% %RESPONSE_CODE% %KUMA_SOURCE_SERVICE%->%KUMA_DESTINATION_SERVICE%"
     backend = {"type": "File", "file": {"path": str(path), "format": {"type": "Plain", "plain": text}}}
     spec = {**AT_WEB, "to": [{**TO_ALL, "default": {"backends": [backend]}}]}
@@ -34,6 +34,25 @@ async def test_meshaccesslog_writes_a_line_for_each_request(mesh: Services) -> N
     assert (method, url, status) == ("GET", "/logged?a=1", "200")
     source, _, destination = services.partition("->")
     assert source == "web" and "backend" in destination
+
+
+async def test_policies_write_only_to_the_directory_of_the_runner(mesh: Services) -> None:
+    inside, outside = mesh.directory / "logs" / "inside.log", mesh.directory / "outside.log"
+    paths = (outside, mesh.directory / "logs" / ".." / outside.name, mesh.directory / "logs.log", inside)
+    backends = [{"type": "File", "file": {"path": str(path)}} for path in paths]
+    checks = {"tcp": {}, "eventLogPath": str(outside)}
+    async with (
+        mesh.policy("MeshHealthCheck", {**AT_WEB, "to": [{**TO_ALL, "default": checks}]}),
+        mesh.policy("MeshAccessLog", {**AT_WEB, "to": [{**TO_ALL, "default": {"backends": backends}}]}),
+    ):
+
+        async def reported() -> bool:
+            found = (await mesh.call("GET", "/troubles"))["items"]
+            kinds = {each["type"] for each in found if each["code"] == "log-not-written"}
+            return inside.exists() and kinds == {"MeshAccessLog", "MeshHealthCheck"}
+
+        await until("one file is written, and the others are reported", reported)
+        assert list(mesh.directory.glob("*.log")) == []
 
 
 def is_traced(span: dict[str, Any]) -> bool:

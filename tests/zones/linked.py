@@ -92,7 +92,9 @@ class Zones:
         self, zone: str, name: str, mesh: str = "", proxy_type: str = "dataplane", *features: str
     ) -> Any:
         """What a proxy is given, by type and name."""
-        source = DerivedConfigSource(self.zones[zone].cluster.view, zone=zone, restrict_outbound=False)
+        source = DerivedConfigSource(
+            self.zones[zone].cluster.view, zone=zone, restrict_outbound=False, log_dirs=("/",)
+        )
         node = NodeInfo(f"{mesh}.{name}", metadata={"dataplane.proxyType": proxy_type, "features": features})
         found = rendered(source.connect(node, lambda deltas: None).snapshot())
         assert not source.failures, source.failures

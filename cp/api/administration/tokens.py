@@ -16,6 +16,7 @@ from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed
 from cp.auth.proxy_binding import bound_claims, grants
 from cp.auth.proxy_claims import GATEWAY
+from cp.auth.ready_roles import group_errors
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
     TEN_YEARS_S,
@@ -107,6 +108,8 @@ class _Tokens:
             body.fault("name", "cannot be empty")
         if valid_s == 0:
             body.fault("validFor", "cannot be empty or nil")
+        for reason in group_errors(groups or ()):
+            body.fault("groups", reason)
         body.check()
         self._context.access.authorize_user_token(user, User(name, (*(groups or ()), AUTHENTICATED)))
         return await self._issued(USER, user_claims(name, groups or ()), valid_s)
@@ -145,7 +148,9 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
             "dataplane" if dataplane else "tags", f"the token's claims exceed {CLAIMS_BYTES_MAX} bytes"
         )
     body.check()
-    context.access.authorize_token(user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims))
+    context.access.authorize_token(
+        user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), claims["Name"]
+    )
     return claims
 
 

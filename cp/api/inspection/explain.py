@@ -130,6 +130,7 @@ def _question(request: web.Request, context: Context, view: View) -> _Question:
         zone=config.multizone.zone.name,
         shadow=shadow,
         restrict_outbound=config.defaults.restrict_outbound,
+        log_dirs=config.defaults.access_log_dirs,
     )
     past = _past(context.live.history, view)
     return _Question(

@@ -96,5 +96,6 @@ def derived(view: View, node: NodeInfo, config: Config, *, shadow: bool) -> Json
         zone=config.multizone.zone.name,
         shadow=shadow,
         restrict_outbound=config.defaults.restrict_outbound,
+        log_dirs=config.defaults.access_log_dirs,
     )
     return render(source.connect(node, lambda deltas: None).snapshot() or {})

@@ -27,6 +27,7 @@ from cp.settings.schema import Config
 from cp.view.history import History
 from cp.write.denied_traffic import denies_everything
 from mesh.documents.codec import rfc3339
+from mesh.health.log_files import unwritten_logs
 from mesh.health.topology import Topology, topology_of
 from mesh.health.troubles import (
     Trouble,
@@ -124,6 +125,11 @@ class _Handlers:
                 *troubles_of(topology, now_s),
                 *missing_identities(view, topology, on_global=config.mode == "global"),
                 *unenforced_policies(view),
+                *(
+                    unwritten_logs(view, topology, self._zone, config.defaults.access_log_dirs)
+                    if self._zone
+                    else ()
+                ),
                 *ending_authorities(view, now_s),
                 *_of_cluster(config, view),
             ]

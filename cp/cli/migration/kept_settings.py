@@ -23,6 +23,7 @@ ALWAYS = {
     "dpServer.authn.dpProxy.tokenBinding": "none",
     "dpServer.localAddresses": "always",
     "dpServer.limits.proxiesPerToken": 0,
+    "defaults.accessLogDirs": ["/"],
 }
 # Settings that describe the machine, or that the API of Kuma hides.
 _NOT_KEPT = ("environment", "general.workDir")

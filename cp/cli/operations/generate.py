@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from cp.api.administration.tokens import PROXY_TYPES, SCOPES
+from cp.auth import ready_roles
 from cp.auth.proxy_binding import bound_claims, names_something
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
@@ -26,14 +27,20 @@ from cp.auth.tokens import (
     user_claims,
     zone_claims,
 )
+from cp.auth.users import ADMIN_GROUP, User
 from cp.cli.common import add_connection_flags, client_of, guarded
 from cp.cli.errors import CommandError
 from cp.cli.operations.self_signed import save_certificate
 from cp.cli.resources.documents import decode_document, read, variables
+from cp.cli.terminal import is_terminal
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.formats.durations import format_s, parse_lifetime_s
 from mesh.proxies.self_registration import outline
 
+WITHOUT_ROLE = (
+    "Warning: unless access.type is rbac, this token can write and delete every Mesh, Dataplane and policy; "
+    "limit it with --role"
+)
 KEY_FILE_BYTES_MAX = 1 << 16  # an RSA key of 16,384 bits has 13 kB in PEM
 
 
@@ -79,9 +86,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     zone = _token(actions, "zone-token", "a token for a zone, its proxies and control plane", zone_token)
     zone.add_argument("--zone", default="", help="valid only for this zone")
     zone.add_argument("--scope", action="append", default=[], help=f"of {', '.join(SCOPES)} (default: all)")
-    user = _token(actions, "user-token", "a token for a user of the API", user_token)
-    user.add_argument("--name", required=True, help="the name of the user")
-    user.add_argument("--group", action="append", default=[], help="a group of the user; repeat for more")
+    _add_user_token(actions)
     key = actions.add_parser("signing-key", help="a key that signs tokens")
     key.add_argument(
         "--format", choices=("pem", "pem-base64"), default="pem-base64", help="the encoding of the key"
@@ -110,6 +115,15 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     certificate.add_argument("--key-file", default="key.pem", help="- for standard output")
     certificate.add_argument("--cert-file", default="cert.pem", help="- for standard output")
     certificate.set_defaults(handler=guarded(save_certificate))
+
+
+def _add_user_token(actions: Any) -> None:
+    user = _token(actions, "user-token", "a token for a user of the API", user_token)
+    user.add_argument("--name", required=True, help="the name of the user")
+    user.add_argument("--group", action="append", default=[], help="a group of the user; repeat for more")
+    user.add_argument("--role", choices=ready_roles.ROLES, help="limit the user to this role")
+    user.add_argument("-m", "--mesh", default="", help="the mesh of an owner (default: default)")
+    user.add_argument("--service", default="", help="the service of a service-owner")
 
 
 def _token(actions: Any, name: str, text: str, handler: Any) -> argparse.ArgumentParser:
@@ -180,7 +194,20 @@ def zone_token(args: argparse.Namespace) -> int:
 
 def user_token(args: argparse.Namespace) -> int:
     groups = _parts(args.group)
-    return _print_token(args, "user", {"name": args.name, "groups": groups}, user_claims(args.name, groups))
+    if bool(args.service) != (args.role == ready_roles.SERVICE_OWNER):
+        raise CommandError("--service and --role service-owner must be given together")
+    if args.mesh and args.role in (None, ready_roles.READ_ONLY):
+        raise CommandError(
+            "--mesh: only the roles mesh-owner and service-owner are limited to a mesh; set --role"
+        )
+    if args.role:
+        groups.append(ready_roles.group_of(args.role, args.mesh or "default", args.service))
+    for reason in ready_roles.group_errors(groups):
+        raise CommandError(f"--group, --role: {reason}")
+    _print_token(args, "user", {"name": args.name, "groups": groups}, user_claims(args.name, groups))
+    if ADMIN_GROUP not in groups and not ready_roles.is_limited(User(args.name, tuple(groups))):
+        print(f"\n{WITHOUT_ROLE}" if is_terminal(sys.stdout) else WITHOUT_ROLE, file=sys.stderr)
+    return 0
 
 
 def _print_token(

@@ -139,7 +139,8 @@ def options_from(args: argparse.Namespace) -> Options:
         token_file=str(Path(args.dataplane_token_file).absolute()) if args.dataplane_token_file else "",
         join_token_file=str(Path(args.join_token_file).absolute()) if args.join_token_file else "",
         state_dir=Path(args.state_dir).absolute() if args.state_dir else None,
-        work_dir=Path(args.work_dir).absolute() if args.work_dir else default_work_dir(mesh, name),
+        work_dir=_work_dir(args, mesh, name),
+        access_log_dir=_access_log_dir(args, _work_dir(args, mesh, name)),
         envoy_path=args.binary_path,
         envoy_log_level=args.envoy_log_level,
         envoy_component_log_level=args.envoy_component_log_level,
@@ -199,3 +200,24 @@ def handle(args: argparse.Namespace) -> int:
         print(f"Error: {error}; the disk may be full, or --work-dir unusable", file=sys.stderr)
         return Unwritable.exit_code
     return 0
+
+
+def _work_dir(args: argparse.Namespace, mesh: str, name: str) -> Path:
+    return Path(args.work_dir).absolute() if args.work_dir else default_work_dir(mesh, name)
+
+
+def _access_log_dir(args: argparse.Namespace, work_dir: Path) -> str:
+    """Raises BadInput if policies could write to the runner's own files there."""
+    if not args.access_log_dir:
+        return ""
+    directory = Path(os.path.abspath(args.access_log_dir))
+    if not directory.is_dir():
+        raise BadInput(f"--access-log-dir {directory}: is not a directory; create it")
+    for own in filter(
+        None, (work_dir, args.cache_dir, args.state_dir, args.dataplane_token_file, args.dataplane_file)
+    ):
+        if Path(own).resolve().is_relative_to(directory.resolve()):
+            raise BadInput(
+                f"--access-log-dir {directory}: contains {own}; use a directory that has only logs"
+            )
+    return str(directory)

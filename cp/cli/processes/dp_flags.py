@@ -115,6 +115,11 @@ def _add_envoy_flags(parser: argparse.ArgumentParser) -> None:
         help="Envoy (default: the bundled one)",
     )
     add(
+        "--access-log-dir",
+        default=os.environ.get("LOGS_DIRECTORY", "").partition(":")[0],
+        help="the directory in which policies may write logs (default: systemd's LogsDirectory, else none)",
+    )
+    add(
         "--work-dir",
         "--config-dir",
         default=env("DATAPLANE_RUNTIME_WORK_DIR") or env("DATAPLANE_RUNTIME_CONFIG_DIR"),

@@ -216,11 +216,16 @@ def authority_secrets(identity: Resource) -> tuple[str, str]:
     return certificate, key
 
 
-def uses_key_of_replicas(identity: Resource) -> bool:
-    """Whether the key of an identity's authority is in a file or variable, which belongs to no mesh."""
+def sources_on_replicas(identity: Resource) -> list[str]:
+    """The fields of an identity's CA that name a file or variable of the replicas, which belongs to no mesh."""
     bundled = bundled_of(identity)
-    key = bundled.ca.private_key if bundled and bundled.ca else None
-    return key is not None and key.type in ("File", "EnvVar")
+    ca = (bundled and bundled.ca) or Ca()
+    sources = {"privateKey": ca.private_key, "certificate": ca.certificate}
+    return [
+        f"spec.provider.bundled.ca.{field}"
+        for field, source in sources.items()
+        if source is not None and source.type in ("File", "EnvVar")
+    ]
 
 
 def origin_of(trust: Resource) -> str:

@@ -39,6 +39,7 @@ def test_the_log_says_what_is_open(environ: dict[str, str], level: int, said: st
 
 def test_nothing_is_said_of_what_is_closed() -> None:
     closed = {
+        "RAFTMESH_ACCESS_TYPE": "rbac",
         "RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "false",
         "RAFTMESH_MONITORING_ASSIGNMENT_SERVER_INTERFACE": "127.0.0.1",
     }

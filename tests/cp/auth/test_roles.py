@@ -301,17 +301,35 @@ def test_each_pair_of_entries_is_covered_by_one_qualifier(when: list[Json], poli
         return {"kind": ref.kind} | ({"name": ref.name} if ref.name else {})
 
     def covers(qualifier: Json, to: Json | None, source: Json | None) -> bool:
-        wanted = (
-            ("targetRef", qualifier.get("targetRef"), document(policy.spec.target_ref)),
-            ("to", qualifier.get("to", {}).get("targetRef"), to),
-            ("from", qualifier.get("from", {}).get("targetRef"), source),
-        )
-        return all(match is None or ref is None or match == ref for _, match, ref in wanted)
+        sections = {name: qualifier[name]["targetRef"] for name in ("to", "from") if name in qualifier}
+        parts = {name: ref for name, ref in (("to", to), ("from", source)) if ref is not None}
+        is_selected = qualifier.get("targetRef") in (None, document(policy.spec.target_ref))
+        return is_selected and (not sections or all(sections.get(name) == ref for name, ref in parts.items()))
+
+    def granted(to: Json | None, source: Json | None) -> bool:
+        single = [each for each in when if "to" not in each or "from" not in each]
+        halves = (any(covers(each, *half) for each in single) for half in ((to, None), (None, source)))
+        return any(covers(each, to, source) for each in when) or all(halves)
 
     pairs = [
         (to, source)
         for to in [document(each.target_ref) for each in policy.spec.to] or [None]
         for source in [document(each.target_ref) for each in policy.spec.from_] or [None]
     ]
-    naive = all(any(covers(qualifier, *pair) for qualifier in when) for pair in pairs)
+    naive = all(granted(*pair) for pair in pairs)
     assert created(rules({"access": WRITES, "when": when}), policy) == naive
+
+
+def test_a_qualifier_covers_only_the_sections_that_it_names() -> None:
+    backend = service("backend")
+    to, sources = {"to": {"targetRef": backend}}, {"from": {"targetRef": backend}}
+    only_to, only_from = (rules({"access": WRITES, "when": [each]}) for each in (to, sources))
+    spec = {"targetRef": MESH, "rules": [{"default": {"connectionTimeout": "1s"}}]}
+    inbound = decode({"type": "MeshTimeout", "mesh": "default", "name": "t", "spec": spec})
+    assert created(only_to, timeout(MESH, [backend], []))
+    assert not created(only_to, inbound)
+    assert not created(only_to, timeout(MESH, [], [MESH]))
+    assert not created(only_to, timeout(MESH, [backend], [backend]))
+    assert not created(only_from, timeout(MESH, [MESH], []))
+    assert created(rules({"access": WRITES, "when": [to, sources]}), timeout(MESH, [backend], [backend]))
+    assert not created(only_to, timeout(MESH, [backend | {"labels": {"app": "payments"}}], []))

@@ -62,7 +62,7 @@ TRANSPARENT: Json = {"transparentProxying": {"redirectPortInbound": 15006, "redi
 
 
 def node(name: str, *, mesh: str = "default", **metadata: Any) -> NodeInfo:
-    return NodeInfo(id=f"{mesh}.{name}", metadata=metadata)
+    return NodeInfo(id=f"{mesh}.{name}", metadata={"accessLogDir": "/", **metadata})
 
 
 def rendered(snapshot: Snapshot | None) -> Json:

@@ -317,7 +317,7 @@ ADMIN = {
 
 
 def node(name: str, *features: str, **metadata: Any) -> NodeInfo:
-    return NodeInfo(f"default.{name}", metadata={"features": list(features), **metadata})
+    return NodeInfo(f"default.{name}", metadata={"features": list(features), "accessLogDir": "/", **metadata})
 
 
 PROXIES = (

@@ -10,6 +10,7 @@ from mesh import naming
 from xds import proto
 from xds.engine import DerivationFailed, Engine
 from xds.envoy.inputs.client import Client
+from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.envoy.plans.sidecar import sidecar_plan
 from xds.redaction import redacted
 from xds.types import LISTENER, SECRET, Encoded, Snapshot
@@ -30,7 +31,9 @@ def render(snapshot: Snapshot) -> Json:
                 _hide_admin(found[name])
         if type_url == SECRET:
             found = {
-                name: _hidden(value) for name, value in found.items() if not name.startswith(IDENTITY_PREFIX)
+                name: _hidden(value)
+                for name, value in found.items()
+                if not name.startswith((IDENTITY_PREFIX, ADMIN_SECRET))
             }
         if found:
             result[type_url] = found

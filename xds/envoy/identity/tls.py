@@ -171,7 +171,7 @@ def server_socket(certificates: tuple[str, ...], alpn: tuple[str, ...] = ("h2", 
     """The transport socket of a gateway: it presents certificates, and clients need none. alpn: the protocols that it
     offers."""
     context: Draft = {
-        "tls_certificate_sds_secret_configs": [_sds(name) for name in certificates],
+        "tls_certificate_sds_secret_configs": [sds(name) for name in certificates],
         "alpn_protocols": list(alpn),
         "tls_params": {"tls_minimum_protocol_version": "TLSv1_2"},
     }
@@ -190,15 +190,16 @@ def file_socket(certificate: str, key: str) -> Draft:
 def _common(identity: str, ca: str, matchers: list[Draft]) -> Draft:
     sans = [{"san_type": "URI", "matcher": matcher} for matcher in matchers]
     return {
-        "tls_certificate_sds_secret_configs": [_sds(identity)],
+        "tls_certificate_sds_secret_configs": [sds(identity)],
         "combined_validation_context": {
             "default_validation_context": {"match_typed_subject_alt_names": sans} if sans else {},
-            "validation_context_sds_secret_config": _sds(ca),
+            "validation_context_sds_secret_config": sds(ca),
         },
     }
 
 
-def _sds(name: str) -> Draft:
+def sds(name: str) -> Draft:
+    """The reference to a secret. Keys reach Envoy in no other way, so no patch, dump or statistic can contain them."""
     if name != SPIRE_BUNDLE and not name.startswith("spiffe://"):
         return {"name": name, "sds_config": ADS}
     agent = {"envoy_grpc": {"cluster_name": SPIRE_CLUSTER}}

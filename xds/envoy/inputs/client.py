@@ -40,7 +40,7 @@ class Client:
     no other proxy of its host has it. metrics_certificate: files of the certificate and key for the metrics listener.
     probe_proxy: whether the runner answers probes for the application. zone: of the control plane to which it is
     connected. redirect: how its host redirects traffic, if reported. otel: of all signals, if its runner passes
-    telemetry on, and its host has any such variable.
+    telemetry on, and its host has any such variable. log_dirs: in which policies may write logs.
     """
 
     features: frozenset[str] = frozenset()
@@ -62,6 +62,7 @@ class Client:
     restrict_outbound: bool | None = None
     otel: tuple[OtelSettings, ...] = ()
     spire_socket: str = ""
+    log_dirs: tuple[str, ...] = ()
 
     @property
     def unified(self) -> bool:

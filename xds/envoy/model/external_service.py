@@ -12,7 +12,8 @@ from xds.envoy.inputs.policy_config import KindConfigs
 class External:
     """What the cluster of an external service depends on, except its secrets.
 
-    name: of the cluster. service: stored name. latency: whether it is measured.
+    name: of the cluster. service: stored name. latency: whether it is measured. log_dirs: in which health checks
+    may write logs.
     """
 
     name: str
@@ -24,3 +25,4 @@ class External:
     configs: KindConfigs = ()
     client_tags: Pairs = ()
     latency: bool = False
+    log_dirs: tuple[str, ...] = ()

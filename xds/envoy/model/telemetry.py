@@ -13,7 +13,7 @@ class TelemetrySource:
 
     log_socket: on which the runner receives log records for collectors. workload: KRI, "" without one. log_clusters:
     (endpoint of a collector, name of its cluster) for log records. unified: whether the proxy uses the unified naming
-    scheme.
+    scheme. log_dirs: in which it may write logs.
     """
 
     service: str
@@ -24,6 +24,7 @@ class TelemetrySource:
     workload: str = ""
     log_clusters: Pairs = ()
     unified: bool = False
+    log_dirs: tuple[str, ...] = ()
 
     def log_cluster(self, endpoint: str) -> str:
         """The cluster of a collector of log records."""

@@ -9,9 +9,12 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named, serialized, wrapped
 from xds.envoy.identity.admin_tls import CONTROL_PLANE_NAME, AdminTls
-from xds.envoy.identity.tls import SOCKET, TLS
+from xds.envoy.identity.tls import SOCKET, TLS, sds
+from xds.envoy.inputs.identity_provider import certificate_secret
 from xds.envoy.messages import cluster, hcm
 from xds.types import CLUSTER, LISTENER, Encoded
+
+ADMIN_SECRET = "admin_cert:secret"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,18 +64,20 @@ def _manager(name: str, routes: list[Draft]) -> Draft:
 
 
 def _socket(tls: AdminTls) -> Draft:
-    certificate = {
-        "certificate_chain": {"inline_bytes": tls.certificate},
-        "private_key": {"inline_bytes": tls.key},
-    }
     control_plane = {"san_type": "DNS", "matcher": {"exact": CONTROL_PLANE_NAME}}
     validation = {
         "trusted_ca": {"inline_bytes": tls.ca},
         "match_typed_subject_alt_names": [control_plane],
     }
-    context = {"tls_certificates": [certificate], "validation_context": validation}
+    context = {"tls_certificate_sds_secret_configs": [sds(ADMIN_SECRET)], "validation_context": validation}
     fields = {"common_tls_context": context, "require_client_certificate": wrapped(True)}
     return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+
+
+@derivation
+def admin_secret(ctx: Context, tls: AdminTls) -> Encoded:
+    """The certificate and key that the admin listener presents."""
+    return certificate_secret(ADMIN_SECRET, tls.certificate, tls.key)
 
 
 @derivation

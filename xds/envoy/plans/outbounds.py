@@ -67,6 +67,7 @@ def profile_of(
         is_3_0=settings.is_3_0,
         ipv6=client.ipv6,
         system_ca=client.system_ca_path,
+        log_dirs=client.log_dirs,
         kafka=client.kafka_filter,
         latency=client.latency,
         tls_config=policies.tls[0] if facts.inbounds else (),

@@ -43,7 +43,7 @@ from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.dns import dns_item
 from xds.envoy.resources.gateway.plan import gateway_items
 from xds.envoy.resources.zone_proxy import zone_proxy_items
-from xds.types import CLUSTER, LISTENER
+from xds.types import CLUSTER, LISTENER, SECRET
 
 UNKNOWN_SERVICE = "unknown"
 """The name in logs and spans of a proxy without a service tag, for example a zone proxy."""
@@ -149,6 +149,7 @@ def source_of(facts: DataplaneFacts, client: Client, clusters: Pairs) -> Telemet
         naming.kri("wl", facts.mesh, workload, zone=facts.zone) if workload else "",
         clusters,
         client.unified,
+        client.log_dirs,
     )
 
 
@@ -280,6 +281,8 @@ def admin_items(ctx: Context, address: str, own_port: int, client: Client) -> It
             tls=admin_tls(ctx),
         )
         yield Item(LISTENER, name, admin.admin_listener.query(value))
+        if value.tls is not None:
+            yield Item(SECRET, admin.ADMIN_SECRET, admin.admin_secret.query(value.tls))
 
 
 def _telemetry(

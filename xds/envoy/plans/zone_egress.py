@@ -35,7 +35,7 @@ from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.plans.zone_ingress import asked_tags, own_items
 from xds.envoy.policies import BACKEND_KINDS
 from xds.envoy.resources import external_service
-from xds.envoy.resources.backends import Item, shared_cluster_name
+from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
 from xds.envoy.resources.zone_proxy import passed_cluster
 from xds.types import CLUSTER, ENDPOINT, SECRET, Encoded
 
@@ -167,11 +167,12 @@ def _external(
                 protocol=port.protocol,
                 ipv6=client.ipv6,
                 system_ca=client.system_ca_path,
+                log_dirs=client.log_dirs,
                 configs=policy_config.only(
                     policy_config.to_configs(ctx, mesh, matched, facts.kri, port.section), BACKEND_KINDS
                 ),
             )
             yield (
                 Chain(sni, name, port.protocol, security, permissions=permissions),
-                (Item(CLUSTER, name, external_service.external_cluster.query(value)),),
+                external_items(ctx, value),
             )

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from mesh.formats.log_formats import READS_HOST, may_write_log
 from xds.envoy.draft import Draft, Fields, named
 from xds.envoy.inputs.policy_config import KindConfigs, config_of, text_of
 from xds.envoy.messages import hcm
@@ -212,6 +213,8 @@ def _append(
 ) -> None:
     if backend.type == "Tcp" and not source.log_socket:
         return
+    if backend.type == "File" and not may_write_log(backend.file.path, source.log_dirs):
+        return  # mesh/health/log_files.py reports it
     log = logger(backend, default_format, values, source)
     config.setdefault("access_log", []).append(log | {"filter": only} if only is not None else log)
 
@@ -271,10 +274,13 @@ def plain_text(found: Any, default_format: str, values: Values) -> str:
 
 def filled(text: str, values: Values) -> str:
     """A format with Kuma's placeholders replaced."""
-    if "%KUMA_" in text:
-        for placeholder, value in values.items():
-            text = text.replace(placeholder, value)
-    return text
+    if "%KUMA_" not in text:
+        return text
+    result = text
+    for placeholder, value in values.items():
+        result = result.replace(placeholder, value)
+    # The right to such an operator is checked when the format is written, so the values must not complete one.
+    return text if READS_HOST.search(result) and not READS_HOST.search(text) else result
 
 
 def source_attributes(source: TelemetrySource) -> list[Draft]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.formats.log_formats import may_write_log
 from xds.envoy.draft import Draft, duration, named, seconds, wrapped
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.policy_config import KindConfigs, config_of
@@ -39,13 +40,13 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
         balancing["zone_aware_lb_config"] = {"fail_traffic_on_panic": config.fail_traffic_on_panic}
     probe = _probe(config, backend.protocol, backend.client_tags)
     if probe is not None:
-        draft["health_checks"] = [_common(config) | probe]
+        draft["health_checks"] = [_common(config, backend.log_dirs) | probe]
         if isinstance(backend, Backend) and backend.remote:
             # Otherwise Envoy uses removed endpoints while they are healthy, and a disabled zone keeps its traffic.
             draft["ignore_health_on_host_removal"] = True
 
 
-def _common(config: Any) -> Draft:
+def _common(config: Any, log_dirs: tuple[str, ...]) -> Draft:
     draft: Draft = {
         "interval": _duration_or(config.interval, INTERVAL_S),
         "timeout": _duration_or(config.timeout, TIMEOUT_S),
@@ -58,7 +59,7 @@ def _common(config: Any) -> Draft:
     for name in ("interval_jitter_percent", "always_log_health_check_failures"):
         if getattr(config, name) is not None:
             draft[name] = getattr(config, name)
-    if config.event_log_path is not None:
+    if config.event_log_path is not None and may_write_log(config.event_log_path, log_dirs):
         file = {"event_log_path": config.event_log_path}
         draft["event_logger"] = [named("envoy.health_check.event_sinks.file", EVENT_FILE, file)]
     cluster.set_wrapped(draft, "reuse_connection", config.reuse_connection)

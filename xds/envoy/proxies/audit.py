@@ -33,14 +33,19 @@ def held(snapshot: Snapshot) -> Held:
 
 
 def audit(
-    view: Reader, node: NodeInfo, zone: str, have: Held, restrict_outbound: bool | None = None
+    view: Reader,
+    node: NodeInfo,
+    zone: str,
+    have: Held,
+    restrict_outbound: bool | None = None,
+    log_dirs: tuple[str, ...] = (),
 ) -> list[Difference] | None:
     """The differences; None if the Dataplane does not exist any more, or a derivation fails.
 
     In both cases a proxy keeps its configuration, as intended. Secrets that come from an authority are not
-    derived, and not compared. zone, restrict_outbound: as given to the source that derived `have`.
+    derived, and not compared. The other arguments are those of the source that derived `have`.
     """
-    source = DerivedConfigSource(view, zone=zone, restrict_outbound=restrict_outbound)
+    source = DerivedConfigSource(view, zone=zone, restrict_outbound=restrict_outbound, log_dirs=log_dirs)
     fresh = source.connect(node, lambda deltas: None).snapshot()
     if fresh is None or source.failures:
         return None

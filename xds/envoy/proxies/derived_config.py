@@ -88,6 +88,7 @@ class DerivedConfigSource:
         zone: str = "",
         shadow: bool = False,
         restrict_outbound: bool | None = None,
+        log_dirs: tuple[str, ...] = (),
     ) -> None:
         self.engine = Engine(view)
         self._layers = DerivedLayers(self.engine)
@@ -100,6 +101,7 @@ class DerivedConfigSource:
         self._zone = zone
         self._shadow = shadow
         self.restrict_outbound = restrict_outbound
+        self.log_dirs = log_dirs
         self._proxies: dict[Query, ConnectedProxy] = {}
         # Proxies by the key of their Dataplane.
         self._by_dataplane: dict[Key, dict[ConnectedProxy, None]] = {}
@@ -131,7 +133,11 @@ class DerivedConfigSource:
         """
         mesh, _, name = node.id.partition(".")
         client = client_of(
-            node, zone=self._zone, shadow=self._shadow, restrict_outbound=self.restrict_outbound
+            node,
+            zone=self._zone,
+            shadow=self._shadow,
+            restrict_outbound=self.restrict_outbound,
+            log_dirs=self.log_dirs,
         )
         query = plan_of(node)(mesh, name, client)
         proxy = self._proxies.get(query)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from mesh.formats.log_formats import log_dirs_of
 from xds.config_source import NodeInfo
 from xds.envoy.inputs.client import Client, OtelSettings, Redirect
 
@@ -19,10 +20,15 @@ REPORTED_ADMIN_PORT = "dataplane.admin.port"
 
 
 def client_of(
-    node: NodeInfo, *, zone: str = "", shadow: bool = False, restrict_outbound: bool | None = None
+    node: NodeInfo,
+    *,
+    zone: str = "",
+    shadow: bool = False,
+    restrict_outbound: bool | None = None,
+    log_dirs: tuple[str, ...] = (),
 ) -> Client:
     """The facts about a node in a zone. shadow: derive as if shadow policies were in effect. restrict_outbound: the
-    setting `defaults.restrictOutbound`."""
+    setting `defaults.restrictOutbound`. log_dirs: the setting `defaults.accessLogDirs`."""
     metadata = node.metadata
     features = metadata.get("features")
     return Client(
@@ -46,6 +52,7 @@ def client_of(
         probe_proxy=_text(metadata, "dataplane.appProbeProxy.enabled") == "true",
         redirect=_redirect(metadata.get("transparentProxy")),
         restrict_outbound=restrict_outbound,
+        log_dirs=log_dirs_of(metadata, log_dirs),
         otel=_otel(metadata),
         spire_socket=_text(metadata, "spireAgent.socketPath"),
     )

@@ -42,9 +42,16 @@ from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.policies import BACKEND_KINDS
 from xds.envoy.policies.healthcheck import sends_requests
 from xds.envoy.resources import assignments
-from xds.envoy.resources.external_service import EGRESS_SERVICE, egress_ids, external_cluster
+from xds.envoy.resources.external_service import (
+    EGRESS_SERVICE,
+    client_secret,
+    client_secret_name,
+    egress_ids,
+    external_cluster,
+    presents_certificate,
+)
 from xds.envoy.resources.outbound import backend_cluster
-from xds.types import CLUSTER, ENDPOINT
+from xds.types import CLUSTER, ENDPOINT, SECRET
 
 # Gateways accept untrusted clients, so the data buffered per connection is limited.
 GATEWAY_BUFFER_BYTES = 32_768
@@ -69,7 +76,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     requests contain. tags: of the client, only set if a policy uses them for load balancing or health checks.
     gateway: for a builtin gateway, the tags of its listener, which has its own clusters. zone_first: prefer endpoints
     of the own zone even without a policy. kafka: whether Envoy supports the protocol. is_3_0: the rules of Kuma 3.0
-    apply. latency: load reports contain that of requests.
+    apply. latency: load reports contain that of requests. log_dirs: in which policies may write logs.
     """
 
     mesh: str
@@ -91,6 +98,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     kafka: bool = False
     is_3_0: bool = False
     latency: bool = False
+    log_dirs: tuple[str, ...] = ()
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
@@ -201,7 +209,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     external = kind == "MeshExternalService"
     ids = _egress_ids(ctx, profile, facts) if external else None
     if external and ids is None:
-        return _direct_items(profile, facts, port, policies)
+        return _direct_items(ctx, profile, facts, port, policies)
     backend = Backend(
         name=cluster_name(facts, port, profile),
         protocol=port.protocol,
@@ -209,6 +217,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         http2=_http2(profile, port.protocol, external=external),
         buffer_limit_bytes=_buffer_bytes(profile),
         configs=policy_config.only(policies, BACKEND_KINDS),
+        log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, port.protocol),
         remote=kind == "MeshMultiZoneService" or facts.zone not in ("", profile.zone),
@@ -276,7 +285,7 @@ def _zone_egress_ids(mesh: str) -> tuple[str, ...]:
 
 
 def _direct_items(
-    profile: Profile, facts: Destination, port: DestinationPort, policies: KindConfigs
+    ctx: Context, profile: Profile, facts: Destination, port: DestinationPort, policies: KindConfigs
 ) -> tuple[Item, ...]:
     """The resources for an external service without an egress: without identities, the sidecar connects to it
     directly."""
@@ -289,9 +298,19 @@ def _direct_items(
         system_ca=profile.system_ca,
         latency=profile.latency and is_http(port.protocol),
         configs=policy_config.only(policies, BACKEND_KINDS),
+        log_dirs=profile.log_dirs,
         client_tags=_client_tags(profile, policies, port.protocol),
     )
-    return (Item(CLUSTER, external.name, external_cluster.query(external)),)
+    return external_items(ctx, external)
+
+
+def external_items(ctx: Context, external: External) -> tuple[Item, ...]:
+    """The cluster that connects to an external service, and the secret with its client key, if it has one."""
+    mesh, service = external.mesh, external.service
+    cluster = Item(CLUSTER, external.name, external_cluster.query(external))
+    if not presents_certificate(ctx, mesh, service):
+        return (cluster,)
+    return cluster, Item(SECRET, client_secret_name(mesh, service), client_secret.query(mesh, service))
 
 
 # --- services known by tags ------------------------------------------------------------------------
@@ -319,6 +338,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         http2=_http2(profile, protocol),
         buffer_limit_bytes=_buffer_bytes(profile),
         configs=policy_config.only(policies, BACKEND_KINDS),
+        log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, protocol),
         remote=bool(other_zones(ctx, profile.zone)),

@@ -80,6 +80,7 @@ def _items(
             naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh),
         ),
         configs=policy_config.only(policies, BACKEND_KINDS),
+        log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
         latency=profile.latency,
     )

@@ -20,10 +20,11 @@ from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, Fields, named, serialized, socket_address, wrapped
 from xds.envoy.identity.spiffe import spiffe_ids_of
-from xds.envoy.identity.tls import SOCKET, TLS
+from xds.envoy.identity.tls import SOCKET, TLS, sds
 from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, endpoint_rest
 from xds.envoy.inputs.facts import Pairs, destination
+from xds.envoy.inputs.identity_provider import certificate_secret
 from xds.envoy.inputs.other_zones import ingress_endpoints, zone_egresses
 from xds.envoy.inputs.secret_material import secret_value, without_private_keys
 from xds.envoy.messages import cluster, latency
@@ -131,6 +132,36 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
     return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))
 
 
+def client_secret_name(mesh: str, service: str) -> str:
+    """The name of the secret with the client certificate and key for an external service."""
+    return f"external_cert:secret:{mesh}:{service}"
+
+
+@derivation
+def presents_certificate(ctx: Context, mesh: str, service: str) -> bool:
+    """Whether the connections to an external service have a client certificate."""
+    resource = ctx.get("MeshExternalService", mesh, service)
+    tls = resource.spec.tls if resource is not None else None
+    return tls is not None and bool(tls.enabled) and _has_client_key(tls.verification)
+
+
+@derivation
+def client_secret(ctx: Context, mesh: str, service: str) -> Encoded | None:
+    """The client certificate and key for an external service; None if it has none, or a Secret is missing."""
+    resource = ctx.get("MeshExternalService", mesh, service)
+    if resource is None or not presents_certificate(ctx, mesh, service):
+        return None
+    found = resource.spec.tls.verification
+    if _missing_secret(ctx, mesh, found) is not None:
+        return None
+    chain, key = _content(ctx, mesh, found.client_cert), _content(ctx, mesh, found.client_key)
+    return certificate_secret(client_secret_name(mesh, service), without_private_keys(chain), key)
+
+
+def _has_client_key(verification: Any) -> bool:
+    return verification is not None and None not in (verification.client_cert, verification.client_key)
+
+
 def _missing_secret(ctx: Context, mesh: str, verification: Any) -> str | None:
     """The first Secret without content to which the TLS settings of a service refer. Envoy would refuse them."""
     if verification is None:
@@ -193,12 +224,9 @@ def _socket(ctx: Context, external: External, tls: Any, first_address: str) -> D
 
 
 def _verification(ctx: Context, context: Draft, external: External, found: Any, server_name: str) -> None:
-    if found is not None and found.client_cert is not None and found.client_key is not None:
-        context["tls_certificates"] = [
-            {
-                "certificate_chain": certificates(ctx, external.mesh, found.client_cert),
-                "private_key": source(ctx, external.mesh, found.client_key),
-            }
+    if _has_client_key(found):
+        context["tls_certificate_sds_secret_configs"] = [
+            sds(client_secret_name(external.mesh, external.service))
         ]
     mode = found.mode if found is not None else "Secured"
     if mode in ("SkipAll", "SkipCA"):
@@ -221,20 +249,16 @@ def _names(names: Any, server_name: str) -> list[Draft]:
 
 
 def certificates(ctx: Context, mesh: str, data: DataSource) -> Draft:
-    """As `source`, for public data: a private key next to the certificates is removed."""
-    found = source(ctx, mesh, data)
-    if "inline_bytes" in found:
-        return {"inline_bytes": without_private_keys(found["inline_bytes"])}
-    return {"inline_string": without_private_keys(found["inline_string"].encode()).decode()}
+    """An Envoy DataSource with public data: a private key next to the certificates is removed."""
+    pem = without_private_keys(_content(ctx, mesh, data))
+    return {"inline_bytes": pem} if data.secret_name or data.text is None else {"inline_string": pem.decode()}
 
 
-def source(ctx: Context, mesh: str, data: DataSource) -> Draft:
-    """An Envoy DataSource with the bytes to which a policy's data source refers."""
+def _content(ctx: Context, mesh: str, data: DataSource) -> bytes:
+    """The bytes to which a data source refers."""
     if data.secret_name:
-        return {"inline_bytes": secret_value(ctx, mesh, data.secret_name)}
-    if data.text is not None:
-        return {"inline_string": data.text}
-    return {"inline_bytes": _base64(data.inline or "")}
+        return secret_value(ctx, mesh, data.secret_name)
+    return _base64(data.inline or "") if data.text is None else data.text.encode()
 
 
 def _base64(text: str) -> bytes:

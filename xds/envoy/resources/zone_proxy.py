@@ -29,8 +29,8 @@ from xds.envoy.model.external_service import External
 from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.model.zone_proxy import Chain, ZoneListener
 from xds.envoy.policies import BACKEND_KINDS
-from xds.envoy.resources import assignments, external_service
-from xds.envoy.resources.backends import Item
+from xds.envoy.resources import assignments
+from xds.envoy.resources.backends import Item, external_items
 from xds.types import CLUSTER, ENDPOINT, LISTENER, Encoded
 
 DIRECT_RESPONSE = "envoy.extensions.filters.network.direct_response.v3.Config"
@@ -185,10 +185,11 @@ def _egress(
             protocol=port.protocol,
             ipv6=client.ipv6,
             system_ca=client.system_ca_path,
+            log_dirs=client.log_dirs,
             configs=policy_config.only(
                 policy_config.to_configs(ctx, facts.mesh, matched.to, target.kri, port.section),
                 BACKEND_KINDS,
             ),
         )
-        items.append(Item(CLUSTER, name, external_service.external_cluster.query(value)))
+        items += external_items(ctx, value)
     return chains, items

@@ -41,13 +41,14 @@ def test_what_the_user_had_is_kept_and_defaults_are_omitted() -> None:
             "localAddresses": "always",
             "limits": {"proxiesPerToken": 0},
         },
+        "defaults": {"accessLogDirs": ["/"]},
         "multizone": {"zone": {"name": "east"}},
         "xdsServer": {"dataplaneDeregistrationDelay": "30s"},
         "diagnostics": {"interface": "0.0.0.0"},
     }
     said = what_they_allow(kept)
     assert "every client may read and write everything" in said and "connect as any proxy" in said
-    assert kept_settings({}, "3.0.1")["defaults"] == {"compatibility": "3.0"}
+    assert kept_settings({}, "3.0.1")["defaults"]["compatibility"] == "3.0"
 
 
 async def test_the_settings_are_shown_and_saved(make_api: ApiFactory, cli: Cli, tmp_path: Path) -> None:

@@ -191,3 +191,9 @@ def test_envoy_accepts(tmp_path: Path) -> None:
     Sidecar(route("r", prefix("/x")), own, outbound, rules(KIND, backends(file(), OTEL), name="q")).validate(
         tmp_path
     )
+
+
+def test_values_do_not_complete_an_operator_that_reads_the_host() -> None:
+    text = "%%KUMA_DESTINATION_SERVICE%(A)%"
+    assert filled(text, {"%KUMA_DESTINATION_SERVICE%": "REQ"}) == "%REQ(A)%"
+    assert filled(text, {"%KUMA_DESTINATION_SERVICE%": "ENVIRONMENT"}) == text

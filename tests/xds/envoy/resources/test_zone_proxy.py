@@ -211,8 +211,13 @@ def test_checks_can_be_left_out(mode: str, left: set[str]) -> None:
 def test_who_is_not_checked_may_check_us() -> None:
     own = {"clientCert": {"inlineString": "CERT"}, "clientKey": {"inlineString": "KEY"}}
     context = outside(verification={"mode": "SkipAll", **own})["commonTlsContext"]
-    (certificate,) = context["tlsCertificates"]
-    assert certificate["privateKey"] == {"inlineString": "KEY"}
+    (secret,) = context["tlsCertificateSdsSecretConfigs"]
+    found = config("web", external(tls={"enabled": True, "verification": own}))
+    certificate = found[SECRET][secret["name"]]["tlsCertificate"]
+    assert certificate == {
+        "certificateChain": {"inlineBytes": "Q0VSVA=="},
+        "privateKey": {"inlineBytes": "S0VZ"},
+    }
 
 
 def test_names_versions_and_our_certificate() -> None:
@@ -230,7 +235,7 @@ def test_names_versions_and_our_certificate() -> None:
     assert {"sanType": "URI", "matcher": {"prefix": "spiffe://pay/"}} in common["validationContext"][
         "matchTypedSubjectAltNames"
     ]
-    assert common["tlsCertificates"][0]["certificateChain"] == {"inlineBytes": "Q0VSVA=="}
+    assert "tlsCertificates" not in common and len(common["tlsCertificateSdsSecretConfigs"]) == 1
     assert common["tlsParams"]["tlsMinimumProtocolVersion"] == "TLSv1_2"
 
 

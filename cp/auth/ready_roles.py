@@ -1,0 +1,112 @@
+"""The ready roles: read-only, owner of a mesh, and owner of a service (docs/roles.md, ADR 61).
+
+A ready role is a group with a reserved name, so a token, a login or a client certificate carries it, and it needs no
+resource. A user who has one is limited to its rules, whatever `access.type` is.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from cp.auth.roles import Rules
+from cp.auth.users import ADMIN_GROUP, User
+from mesh.kinds.security.accessrole import (
+    AccessKind,
+    DpTokenMatch,
+    Qualifier,
+    RefMatch,
+    RefSection,
+    Rule,
+    TokenTag,
+)
+from mesh.resource import DISPLAY_NAME, SERVICE_TAG, WORKLOAD
+
+PREFIX = "mesh-system:role:"
+READ_ONLY, MESH_OWNER, SERVICE_OWNER = ROLES = ("read-only", "mesh-owner", "service-owner")
+FORMS = f"{PREFIX}{READ_ONLY}, {PREFIX}{MESH_OWNER}:MESH or {PREFIX}{SERVICE_OWNER}:MESH:SERVICE"
+
+_NAME = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,252}"  # in particular, no wildcard
+_GROUP = re.compile(rf"{PREFIX}(?:{READ_ONLY}|{MESH_OWNER}:({_NAME})|{SERVICE_OWNER}:({_NAME}):({_NAME}))")
+_WRITE: tuple[AccessKind, ...] = ("CREATE", "UPDATE", "DELETE")
+_INSPECT: tuple[AccessKind, ...] = ("VIEW_CONFIG_DUMP", "VIEW_STATS", "VIEW_CLUSTERS")
+_SETTINGS = Rule(access=("VIEW_CONTROL_PLANE_METADATA",))
+# Policies for the calls to a service, which configure the proxies of its callers.
+_FOR_CALLERS = (
+    "MeshCircuitBreaker",
+    "MeshHTTPRoute",
+    "MeshLoadBalancingStrategy",
+    "MeshRetry",
+    "MeshTCPRoute",
+    "MeshTimeout",
+)
+# Not MeshTLS and MeshPassthrough, which can lift what the owner of the mesh requires, and not MeshProxyPatch.
+_FOR_OWN_PROXIES = (
+    *_FOR_CALLERS,
+    "MeshAccessLog",
+    "MeshFaultInjection",
+    "MeshHealthCheck",
+    "MeshMetric",
+    "MeshRateLimit",
+    "MeshTrace",
+    "MeshTrafficPermission",
+)
+
+
+def group_of(role: str, mesh: str, service: str) -> str:
+    """The group that carries a role. The mesh and the service count only for the roles that have them."""
+    return PREFIX + ":".join((role, mesh, service)[: ROLES.index(role) + 1])
+
+
+def is_limited(user: User) -> bool:
+    """Whether the user has only the rights of ready roles. Members of the administrators' group never are limited."""
+    return ADMIN_GROUP not in user.groups and any(group.startswith(PREFIX) for group in user.groups)
+
+
+def rules_of(user: User) -> Rules:
+    """The rules of the user's ready roles. A group that has the prefix but names no role grants nothing."""
+    matches = filter(None, map(_GROUP.fullmatch, user.groups))
+    return tuple(rule for found in matches for rule in _rules(found[1] or found[2] or "", found[3] or ""))
+
+
+def group_errors(groups: Sequence[str]) -> Iterator[str]:
+    """Why these groups of one token or login would not mean what they say."""
+    roles = [group for group in groups if group.startswith(PREFIX)]
+    for group in roles:
+        if not _GROUP.fullmatch(group):
+            yield f"{group[:100]!r} is not a role; use {FORMS}"
+    if roles and (others := [group for group in groups if group not in roles]):
+        yield f"{others[0][:100]!r} cannot be combined with a role, to which its user is limited; remove one of them"
+
+
+def _rules(mesh: str, service: str) -> Rules:
+    common = (_SETTINGS, Rule(access=_INSPECT, mesh=mesh))
+    if not mesh:
+        return common
+    if not service:
+        in_mesh = Rule(access=(*_WRITE, "GENERATE_DATAPLANE_TOKEN"), mesh=mesh)
+        return (*common, in_mesh, Rule(access=_WRITE, types=("Mesh",), names=(mesh,)))
+    return (*common, *_of_service(mesh, service))
+
+
+def _of_service(mesh: str, service: str) -> Rules:
+    proxies = (
+        RefMatch(kind="MeshService", name=service),
+        RefMatch(kind="MeshServiceSubset", name=service),
+        RefMatch(kind="MeshSubset", tags={SERVICE_TAG: service}),
+        RefMatch(kind="Dataplane", labels={WORKLOAD: service}),
+        RefMatch(kind="Dataplane", labels={SERVICE_TAG: service}),
+    )
+    destinations = (
+        RefMatch(kind="MeshService", name=service, namespace=""),
+        RefMatch(kind="MeshService", labels={DISPLAY_NAME: service}),
+    )
+    own = tuple(Qualifier(target_ref=each) for each in proxies)
+    calls = tuple(Qualifier(to=RefSection(target_ref=each)) for each in destinations)
+    tags = (TokenTag(name=SERVICE_TAG, value=service), TokenTag(name="version", value="*"))
+    tokens = tuple(Qualifier(dp_token=DpTokenMatch(tags=each)) for each in (tags[:1], tags))
+    return (
+        Rule(access=_WRITE, types=_FOR_OWN_PROXIES, mesh=mesh, when=own),
+        Rule(access=_WRITE, types=_FOR_CALLERS, mesh=mesh, when=calls),
+        Rule(access=("GENERATE_DATAPLANE_TOKEN",), mesh=mesh, when=tokens),
+    )
