@@ -52,6 +52,7 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
     language: "events" between clusters of raftmesh, "kds" with Kuma. sent, received: events or resources since connect.
     lag_events, lag_s: what the peer has not acknowledged yet, and since when.
     withheld, refused: totals; problems: the first hundred of both.
+    token_expires_s: of the zone's newest token, in Unix seconds; 0 without one. token_renews: the zone renews it.
     """
 
     zone: str
@@ -73,6 +74,8 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
     refused: int = 0
     problems: tuple[Problem, ...] = ()
     held: tuple[Held, ...] = ()
+    token_expires_s: int = field(default=0, name="tokenExpires")
+    token_renews: bool = False
 
 
 class Holder(Struct, frozen=True, rename="camel"):

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import ipaddress
+from dataclasses import replace
 from functools import lru_cache
 
 import msgspec
 from msgspec import Struct, field
 
+from mesh.kinds.proxies.zoneproxy import ZoneIngress
 from mesh.reader import Reader
+from mesh.resource import Resource
 
 PERMISSIONS = "zone-link-permissions."  # + the zone's name
 # + the zone's name. Earlier releases wrote this instead: the zone needs no token, from any address.
 WITHOUT_TOKEN = "zone-link-without-token."
+# The GlobalSecrets that a zone needs.
+_OF_ZONE_TOKENS = ("zone-token-signing-key-", "zone-token-revocations")
+_REVOCATIONS = "dataplane-token-revocations-"
 
 
 class Permissions(Struct, frozen=True, rename="camel"):
@@ -22,7 +28,7 @@ class Permissions(Struct, frozen=True, rename="camel"):
     meshes: of which it may receive and send resources; () for all.
     producer_policies: its policies with the role `producer` are passed on to other zones.
     signing_keys: over Kuma's protocol, it gets the private keys that sign dataplane tokens; None if the operator has
-    not decided.
+    not decided (see `ZoneAdmission.gets_signing_keys`).
     separate_calls: its calls may arrive over several connections, as behind a load balancer that distributes calls.
     """
 
@@ -46,6 +52,21 @@ class Permissions(Struct, frozen=True, rename="camel"):
     def allows_mesh(self, mesh: str) -> bool:
         """Whether the zone may receive and send resources of a mesh."""
         return not self.meshes or mesh in self.meshes
+
+    def part_of(self, resource: Resource) -> Resource | None:
+        """As much of a resource as the zone may receive with its list of meshes; None for nothing."""
+        if not self.meshes:
+            return resource
+        if resource.mesh or resource.kind == "Mesh":
+            mesh = resource.mesh or resource.name.partition(" ")[0]  # also `NAME (in part)`
+            return resource if mesh in self.meshes else None
+        if resource.kind == "GlobalSecret":
+            is_of_mesh = any(resource.name == _REVOCATIONS + mesh for mesh in self.meshes)
+            return resource if is_of_mesh or resource.name.startswith(_OF_ZONE_TOKENS) else None
+        if isinstance(resource.spec, ZoneIngress):
+            services = tuple(each for each in resource.spec.available_services if each.mesh in self.meshes)
+            return replace(resource, spec=msgspec.structs.replace(resource.spec, available_services=services))
+        return resource
 
 
 _DEFAULTS = Permissions()

@@ -63,6 +63,11 @@ def takeover_of(reader: Reader, zone: str) -> Takeover | None:
     return CONFIRMED if reader.get("ZoneInsight", "", zone) is not None else None
 
 
+def is_of_earlier_release(reader: Reader, zone: str) -> bool:
+    """Whether a zone was served before there were takeovers, when every zone got the private keys for tokens."""
+    return reader.get("Config", "", TAKEOVER + zone) is None and takeover_of(reader, zone) == CONFIRMED
+
+
 def why_refused(reader: Reader, zone: str) -> str:
     """Why the zone waits for the operator, with the remedy; "" if it does not."""
     takeover = takeover_of(reader, zone)

@@ -179,6 +179,8 @@ COMPONENTS: dict[str, Spec] = {
             ),
             "held": array(obj({"kind": TEXT, "deleted": NUMBER, "present": NUMBER, "names": array(TEXT)})),
             "allowedDeletions": {"type": "object", "additionalProperties": NUMBER},
+            "tokenExpires": NUMBER,
+            "tokenRenews": FLAG,
             "permissions": ref("ZonePermissions"),
             "address": TEXT,
             "awaitsTakeover": TEXT,

@@ -4,6 +4,10 @@ RS256 JSON web tokens with Kuma's claims. A signing key is a secret, `<prefix>-<
 highest serial signs, and every existing key verifies. To rotate a key, add one, and remove the old one
 once the tokens that it signed have expired. Another secret lists the revoked tokens (cp/auth/revocations.py).
 
+A zone under Global signs with a key of its own, `<prefix>-local-<serial>`, so its tokens are valid nowhere else. Their
+key id, `local-<serial>-<serial of Global's key>`, ties them to the newest key of Global: when that key is removed, the
+tokens that zones issued or renewed in its time end, too.
+
 Pure functions of a view and a time; parsed keys are cached by content.
 """
 
@@ -11,9 +15,10 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import re
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 
@@ -35,6 +40,8 @@ TEN_YEARS_S = 10 * 365 * 24 * 3600
 TOKEN_CHARS_MAX = 16_384
 CLAIMS_BYTES_MAX = 8_192  # so that a token fits into TOKEN_CHARS_MAX, with any key
 LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logging in
+LOCAL = "local"
+_LOCAL_KEY_ID = re.compile(LOCAL + r"-([0-9]{1,20})-([0-9]{1,20})")
 
 
 class InvalidToken(Exception):
@@ -62,7 +69,12 @@ class Keys:
     @property
     def public_prefix(self) -> str:
         """The name prefix of the public keys that a zone gets from Global."""
-        return self.prefix.replace("-signing-key", "-signing-public-key")
+        return self.prefix.replace("-signing-key", "-signing-public-key", 1)
+
+    @property
+    def local(self) -> Keys:
+        """The keys that a zone under Global has for itself."""
+        return replace(self, prefix=f"{self.prefix}-{LOCAL}")
 
     @property
     def revocation_lists(self) -> tuple[ResourceKey, ...]:
@@ -71,8 +83,28 @@ class Keys:
         return (own, ResourceKey("GlobalSecret", "", self.revocations)) if self.mesh else (own,)
 
     def exist(self, reader: Reader) -> bool:
-        """Whether there is at least one key."""
-        return any(True for _ in self.serials(reader))
+        """Whether there is a key that can sign."""
+        return self.newest(reader) is not None
+
+    def newest(self, reader: Reader) -> tuple[str, bytes] | None:
+        """(key id, PEM) of the key that signs."""
+        local, shared = max(self.local.serials(reader), default=None), self.shared_serials(reader)
+        if local is not None and shared:
+            return f"{LOCAL}-{local[0]}-{max(shared)}", local[1]
+        found = max(self.serials(reader), default=None)
+        return None if found is None else (str(found[0]), found[1])
+
+    def verifying(self, reader: Reader, kid: str) -> list[bytes]:
+        """The PEM of the keys with an id. A zone that was started alone has keys with the same ids as its Global."""
+        if local := _LOCAL_KEY_ID.fullmatch(kid):
+            if int(local[2]) not in self.shared_serials(reader):
+                return []
+            return [pem for serial, pem in self.local.serials(reader) if serial == int(local[1])]
+        return [pem for serial, pem in (*self.serials(reader), *self.of_global(reader)) if str(serial) == kid]
+
+    def shared_serials(self, reader: Reader) -> set[int]:
+        """The serials of the private and public keys that are not local."""
+        return {serial for serial, _ in (*self.serials(reader), *self.of_global(reader))}
 
     def serials(self, reader: Reader) -> Iterator[tuple[int, bytes]]:
         """(serial, PEM) of each existing key."""
@@ -153,15 +185,15 @@ def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, val
 
 def signed_with_newest(reader: Reader, keys: Keys, claims: dict[str, Any]) -> str:
     """A token with exactly these claims. Raises NoSigningKey."""
-    found = max(keys.serials(reader), default=None)
+    found = keys.newest(reader)
     if found is None:
         where = f" in mesh {keys.mesh!r}" if keys.mesh else ""
         raise NoSigningKey(f"there is no signing key {keys.prefix}-N{where}")
-    serial, pem = found
+    kid, pem = found
     try:
-        return _signed(pem, str(serial), claims)
+        return _signed(pem, kid, claims)
     except ValueError as error:
-        raise NoSigningKey(f"the signing key {keys.prefix}-{serial} is not usable: {error}") from error
+        raise NoSigningKey(f"the signing key {keys.prefix}-{kid} is not usable: {error}") from error
 
 
 def sign(pem: bytes, kid: str, claims: Mapping[str, Any], now_s: int, valid_s: float) -> str:
@@ -249,9 +281,7 @@ def verify(
         configured = dict(public_keys or {}).get(kid)
         pems = [configured] if configured is not None else []
         if configured is None and use_secrets:
-            # A zone that was started alone has keys of its own, with the same ids as those of its Global.
-            found = (*keys.serials(reader), *keys.of_global(reader))
-            pems = [pem for serial, pem in found if str(serial) == kid]
+            pems = keys.verifying(reader, kid)
         if not pems:
             raise InvalidToken(f"there is no signing key with the key id {kid[:40]!r}")
         claims = _signed_claims(token, pems)

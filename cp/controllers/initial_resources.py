@@ -44,6 +44,8 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
             yield from external_roots(reader, mesh)
         if mesh and config.mode == "zone":
             yield from identity_authorities(reader, mesh, config.multizone.zone.name)
+        if is_federated(config, reader):
+            yield from _local_key(config, reader, mesh)
 
     return absent
 
@@ -121,6 +123,20 @@ def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
 def _signing_key(keys: tokens.Keys, reader: Reader) -> Iterator[Need]:
     if not keys.exist(reader):
         yield Need(f"signing key {keys.prefix}", keys.mesh, partial(_new_key, keys))
+
+
+def _local_key(config: Config, reader: Reader, mesh: str) -> Iterator[Need]:
+    """The key with which a zone under Global signs the tokens of a mesh, or for "" of its ingresses and egresses."""
+    authn = config.dp_server.authn
+    keys = tokens.of_dataplanes(mesh) if mesh else tokens.ZONE
+    issues = (authn.dp_proxy.dp_token if mesh else authn.zone_proxy.zone_token).enable_issuer
+    has_mesh = not mesh or reader.get("Mesh", "", mesh) is not None
+    if issues and has_mesh and keys.shared_serials(reader) and not keys.local.exist(reader):
+        yield Need(f"signing key {keys.local.prefix}", mesh, partial(_new_local_key, keys.local))
+
+
+def _new_local_key(keys: tokens.Keys, reader: Reader, now_s: float) -> list[dict[str, Any]]:
+    return [tokens.key_document(keys, tokens.new_key()) | {"labels": {ORIGIN: "zone"}}]
 
 
 def _new_key(keys: tokens.Keys, reader: Reader, now_s: float) -> list[dict[str, Any]]:

@@ -56,6 +56,6 @@ def is_federated(config: Config, reader: Reader) -> bool:
 
 
 def signs_dataplane_tokens(config: Config, reader: Reader) -> bool:
-    """Whether meshes have signing keys of this control plane. A federated zone gets them from Global, so that the
-    tokens of both are valid."""
+    """Whether meshes have signing keys of this control plane. A federated zone verifies with those of Global,
+    and signs with a local one (cp/auth/tokens.py)."""
     return config.dp_server.authn.dp_proxy.dp_token.enable_issuer and not is_federated(config, reader)

@@ -18,13 +18,18 @@ import re
 import time
 from collections.abc import Callable, Mapping
 
+from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, token_in
 from cp.proxy_lifecycle.registration import wall_time
 from cp.settings.schema import Config
 from cp.view.live import LiveView
+from cp.zones.link_target import expiry_of
+from kds.events.renewal import NOT_RENEWABLE, Renewed
+from kds.link_status import POSITION
 from kds.permissions import permissions_of
 from kds.port import CallRefused
+from kds.takeover import is_of_earlier_release
 from xds.config_source import AdmittedHeaders
 
 log = logging.getLogger(__name__)
@@ -48,6 +53,7 @@ class ZoneAdmission:
     def __init__(self, config: Config, live: LiveView, clock: Callable[[], float] = time.time) -> None:
         auth = config.multizone.global_.kds.auth
         self._is_required = auth.type != "none"
+        self._is_issuer = auth.zone_token.enable_issuer
         self._tokens = stream_verifier(auth.zone_token, "multizone.global.kds.auth.zoneToken")
         self._live = live
         self._clock = clock
@@ -80,6 +86,30 @@ class ZoneAdmission:
                 f"`raftmesh zone allow {zone} --from CIDR`",
             )
         return self._is_required and bool(token)
+
+    def renew(self, token: str) -> tuple[Renewed, int]:
+        """The token to use instead of an admitted one, and its expiry in Unix seconds. Raises CallRefused."""
+        now_s = self._clock()
+        try:
+            found = renew(self._live.view, ZONE, token, now_s, self._tokens, is_issuer=self._is_issuer)
+        except InvalidToken as error:
+            raise CallRefused("UNAUTHENTICATED", f"invalid zone token: {error}") from error
+        except NotRenewable as error:
+            raise CallRefused(NOT_RENEWABLE, str(error)) from error
+        return Renewed(found.token, found.due_s - now_s), expiry_of(found.token)
+
+    def gets_signing_keys(self, zone: str) -> bool:
+        """Whether a zone that speaks Kuma's protocol gets the private keys for dataplane tokens.
+
+        Any client can speak it. So unless the operator has decided, the zone must be known to run Kuma: it needs no
+        token or got the keys from an earlier release, and has never used the protocol of raftmesh.
+        """
+        view = self._live.view
+        permissions = permissions_of(view, zone)
+        if permissions.signing_keys is not None:
+            return permissions.signing_keys
+        is_kuma = permissions.without_token or not self._is_required or is_of_earlier_release(view, zone)
+        return is_kuma and view.get("Config", "", POSITION + zone) is None
 
     def _check(self, zone: str, token: str, is_open: bool) -> None:
         try:

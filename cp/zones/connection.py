@@ -39,6 +39,7 @@ class ZoneConnection:
     """subscription: once the connection holds the name of its zone. opened: the time when each call opened, by method.
 
     is_separate: it has further calls of a zone whose name another connection holds, and is allowed to.
+    token_expires_s, token_renews: see LinkStatus.
     alive_at, health_at: the last report of its health, by the event loop's clock and as text.
     sending, receiving, copies: of the two sync calls, once they are open. link: of a zone that runs raftmesh, instead.
     """
@@ -49,6 +50,8 @@ class ZoneConnection:
     subscription: KdsSubscription | None = None
     claimed: asyncio.Event = field(default_factory=asyncio.Event)
     is_separate: bool = False
+    token_expires_s: int = 0
+    token_renews: bool = False
     alive_at: float = field(default_factory=lambda: asyncio.get_running_loop().time())
     health_at: str = ""
     sending: AnsweringSession | None = None
@@ -78,6 +81,10 @@ class ZoneConnection:
 
     def status(self, replica: str, now: float, held: tuple[Held, ...] = ()) -> LinkStatus:
         """The state of the link. now: of the event loop's clock. held: what was held on its previous connection."""
+        found = self._status(replica, now, held)
+        return replace(found, token_expires_s=self.token_expires_s, token_renews=self.token_renews)
+
+    def _status(self, replica: str, now: float, held: tuple[Held, ...]) -> LinkStatus:
         subscription = self.subscription or KdsSubscription()
         if self.link is not None:
             return replace(

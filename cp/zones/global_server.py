@@ -22,6 +22,7 @@ from cp.zones.connection import EVENTS
 from cp.zones.removal import remove_deleted_zones
 from cp.zones.reports import Reporter
 from cp.zones.supervision import supervise
+from kds.events import renewal
 from kds.events import server as events
 from kds.events.link import Link
 from kds.kuma.global_server import GlobalServer
@@ -91,7 +92,7 @@ class ZoneServer:
         self._server.judged(peer, is_admitted)
 
     def _register(self, server: grpc.aio.Server) -> None:
-        """Add the event stream for zones that run raftmesh."""
+        """Add the event stream, and the renewal of tokens, for zones that run raftmesh."""
 
         @contextlib.asynccontextmanager
         async def admit(context: Any) -> AsyncIterator[Link]:
@@ -101,7 +102,11 @@ class ZoneServer:
             ):
                 yield link
 
+        async def renew(context: Any) -> renewal.Renewed:
+            return self.reporter.side.renew_token(self._grpc.admitted(renewal.RENEW, context))
+
         events.register(server, admit, self._grpc.report)
+        renewal.register(server, renew, self._grpc.report)
 
     async def stop(self) -> None:
         """End the streams, so that zones connect to another replica."""

@@ -16,6 +16,7 @@ import contextlib
 import logging
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from functools import partial
 
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import ZONE, token_in
@@ -27,9 +28,11 @@ from cp.view.live import LiveView
 from cp.zones.admission import Refusals, ZoneAdmission
 from cp.zones.claims import Claims, is_holder
 from cp.zones.connection import EVENTS, ZoneConnection
+from cp.zones.link_target import expiry_of
 from cp.zones.subscriptions import holder
 from kds.copy_writer import CopyWriter, Destination
 from kds.events.link import Cluster, Link
+from kds.events.renewal import NOT_RENEWABLE, Renewed
 from kds.kuma import messages
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.answering_call import answer
@@ -146,6 +149,17 @@ class GlobalSide:
         self._progress(call.zone)
         return self._health_interval_s
 
+    def renew_token(self, call: ZoneCall) -> Renewed:
+        """The token that a zone is to use from now on. Raises CallRefused."""
+        if not call.has_token:
+            raise CallRefused(NOT_RENEWABLE, "this zone needs no token")
+        renewed, expires_s = self._admission.renew(token_in(call.headers))
+        for connection in self.of(call.zone):
+            if connection.peer == call.connection or self._may_be_separate(call):
+                connection.token_expires_s, connection.token_renews = expires_s, True
+        self._progress(call.zone)
+        return renewed
+
     def readmit(self, call: ZoneCall, connection: ZoneConnection) -> None:
         """End the connection if this call would no longer be admitted."""
         try:
@@ -253,6 +267,8 @@ class GlobalSide:
         )
         connection.claimed.clear()
         connection.subscription = subscription
+        if call.has_token and not connection.token_renews:
+            connection.token_expires_s = expiry_of(token_in(call.headers))
         try:
             self._takeovers.require(call.zone)
             await self._claims.take(call.zone, subscription, Holder(call.client, call.key_hash))
@@ -289,9 +305,8 @@ class GlobalSide:
             raise CallRefused("INVALID_ARGUMENT", str(error)) from None
         await self._takeovers.wait(zone)
         await self._claim(connection, call, introduced)
-        session = AnsweringSession(
-            "global", FROM_GLOBAL, ToZone, self._encoder, zone, self._message_bytes_max
-        )
+        rule = partial(ToZone, signing_keys=self._admission.gets_signing_keys(zone))
+        session = AnsweringSession("global", FROM_GLOBAL, rule, self._encoder, zone, self._message_bytes_max)
         connection.sending = session
         read = _after([first], call)
         await answer(session, self._live, read, call.write, lambda: self._progress(zone))

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
+from cp.auth.tokens import of_dataplanes
 from kds.received_copies import CopyChange
 from kds.rules.outgoing import CLUSTER_ID
 from mesh.admission import labels
@@ -84,7 +85,9 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
     missing, differing, replacing = [], [], []
     for document in own:
         kind, mesh, name = _key(document)
-        if kind not in KINDS_TO_COPY:
+        if kind not in KINDS_TO_COPY or (
+            kind == "Secret" and name.startswith(of_dataplanes(mesh).local.prefix)
+        ):
             continue
         if (
             kind == "Secret"

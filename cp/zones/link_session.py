@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import json
 import uuid
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from kds.events import client as events
 from kds.events.frames import ProtocolError
 from kds.events.link import Cluster, Link
 from kds.events.receiver import Superseded
+from kds.events.renewal import Renewed, ask
 from kds.events.session import Silent
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.encoding import Encoder
@@ -67,6 +69,7 @@ class LinkSession:
         self._instance = instance
         self._address = ""
         self._since = ""
+        self._calls: ZoneCalls | None = None
         self._events: Link | None = None
         self._kuma: KumaLink | None = None
         self._subscription: KdsSubscription | None = None
@@ -84,7 +87,7 @@ class LinkSession:
             name=self._zone,
             instance=self._instance,
             version=BASED_ON_KUMA,
-            token=target.token,
+            token=target.newest_token,
             cluster=(await self._store.status()).cluster_id,
             key=target.key,
             meshes=len(self._live.view.list("Mesh")),
@@ -93,11 +96,16 @@ class LinkSession:
         self._address = address.url
         channel = await open_channel(address, f"raftmesh/{version()} kds")
         try:
-            calls = ZoneCalls(channel, identity)
+            calls = self._calls = ZoneCalls(channel, identity)
             await run_connection(calls, self._inspect, lambda: self._exchange(channel, calls, target))
         finally:
             self._since = ""
             await channel.close(None)
+
+    async def renew(self, token: str) -> Renewed:
+        """Ask Global for the successor of a token, while `is_connected`. Raises CallRefused."""
+        assert self._calls is not None
+        return await ask(self._calls.channel, dataclasses.replace(self._calls.zone, token=token).metadata)
 
     async def _exchange(self, channel: grpc.aio.Channel, calls: ZoneCalls, target: LinkTarget) -> None:
         status = await self._store.status()

@@ -1,27 +1,51 @@
-"""Where this zone finds Global, and with which token: from the settings, or from the record of a join."""
+"""Where this zone finds Global, and with which token: from the settings, or from the record of a join.
+
+A renewed token is kept in the log, so every replica has it, also after a restart. It counts only while the configured
+token is the one that it descends from: a replaced file takes precedence.
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import hashlib
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from cp.auth.token_watch import UNIX_S_MAX
+from cp.auth.tokens import unverified_claims
 from cp.settings.federation import TOKEN, addresses_of, joined
 from cp.settings.schema import Config
 from kds.channel import CannotConnect, GlobalAddress
 from mesh.reader import Reader
 
 CLUSTER_KEY = "zone-link-cluster-key"  # GlobalSecret, see LinkTarget
+RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the configured token>:<renewed token>`
 
 
 @dataclass(frozen=True, slots=True)
 class LinkTarget:
     """token: "" if Global needs none. cluster: the id of the Global that was joined, "" if unknown.
-    key: the secret by which Global recognizes the replicas of this zone."""
+    key: the secret by which Global recognizes the replicas of this zone. renewed: the successor of `token`, or ""."""
 
     addresses: tuple[GlobalAddress, ...]
     token: str = field(default="", repr=False)
     cluster: str = ""
     key: str = field(default="", repr=False)
+    renewed: str = field(default="", repr=False)
+
+    @property
+    def newest_token(self) -> str:
+        """The token to connect with."""
+        return self.renewed or self.token
+
+    def stored_form(self, renewed: str) -> str:
+        """The value of RENEWED_TOKEN for a successor of the configured token."""
+        return f"{hashlib.sha256(self.token.encode()).hexdigest()}:{renewed}"
+
+
+def expiry_of(token: str) -> int:
+    """When a token claims to expire, in Unix seconds; 0 if it does not."""
+    expires = unverified_claims(token).get("exp")
+    return int(expires) if isinstance(expires, int | float) and 0 < expires < UNIX_S_MAX else 0
 
 
 def link_target(config: Config, reader: Reader) -> LinkTarget | None:
@@ -29,9 +53,17 @@ def link_target(config: Config, reader: Reader) -> LinkTarget | None:
 
     Raises CannotConnect if a file cannot be read.
     """
+    found = _configured(config, reader)
+    if found is None:
+        return None
+    stored, prefix = _secret(reader, RENEWED_TOKEN), found.stored_form("")
+    renewed = stored.removeprefix(prefix) if stored.startswith(prefix) else ""
+    return replace(found, key=_secret(reader, CLUSTER_KEY), renewed=renewed)
+
+
+def _configured(config: Config, reader: Reader) -> LinkTarget | None:
     zone = config.multizone.zone
     size = zone.kds.max_msg_size
-    key = _secret(reader, CLUSTER_KEY)
     if zone.global_address:
         ca = _read(zone.kds.root_ca_file, "multizone.zone.kds.rootCaFile") if zone.kds.root_ca_file else b""
         token = zone.kds.auth.token_inline
@@ -41,9 +73,7 @@ def link_target(config: Config, reader: Reader) -> LinkTarget | None:
             )
         urls = addresses_of(zone.global_address)
         return LinkTarget(
-            tuple(GlobalAddress(url, ca, zone.kds.tls_skip_verify, size) for url in urls),
-            token.strip(),
-            key=key,
+            tuple(GlobalAddress(url, ca, zone.kds.tls_skip_verify, size) for url in urls), token.strip()
         )
     link = joined(reader)
     if link is None:
@@ -52,7 +82,6 @@ def link_target(config: Config, reader: Reader) -> LinkTarget | None:
         tuple(GlobalAddress(url, link.ca.encode(), link.skip_verify, size) for url in link.addresses),
         _secret(reader, TOKEN),
         link.cluster,
-        key,
     )
 
 

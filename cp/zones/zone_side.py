@@ -14,7 +14,9 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import logging
+import math
 import random
 import secrets
 from collections.abc import Hashable
@@ -34,12 +36,14 @@ from cp.view.live import LiveView
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.link_session import LinkSession
-from cp.zones.link_target import CLUSTER_KEY, LinkTarget, link_target
+from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, LinkTarget, expiry_of, link_target
 from cp.zones.proxy_inspection import ProxyInspection
 from cp.zones.subscriptions import closed, opened, updated
 from kds.channel import CannotConnect, GlobalAddress
+from kds.events.renewal import NOT_RENEWABLE
 from kds.kuma.encoding import Encoder
 from kds.link_status import ALLOWED, STATUS, LinkStatus, allowed_deletions, link_of, record
+from kds.port import CallRefused
 from kds.rules.known_global import IDENTITY
 from mesh.backoff import Backoff
 from mesh.documents.codec import to_document
@@ -58,6 +62,8 @@ GOOD_S = 60.0
 # Kuma notices a dead connection after 30 s.
 UNCLOSED_S = 35.0
 REPORT_S = 10.0
+# Between two attempts to renew the token, after one that failed.
+RENEWAL_RETRY_S_MAX = 300.0
 
 
 class ZoneSide:
@@ -76,6 +82,7 @@ class ZoneSide:
         self._inspection = ProxyInspection(live)
         self._session: LinkSession | None = None
         self._last_error = ""
+        self._token_expires_s, self._token_renews = 0, False
         self._unclosed = False
         self._stopping = False
         self._wakeup = Wakeup()
@@ -117,7 +124,8 @@ class ZoneSide:
         before = link_of(self._live.view, self._zone)
         self._unclosed = before is not None and before.connected and before.language == "kds"
         self._last_error = ""
-        jobs = [asyncio.ensure_future(self._connect()), asyncio.ensure_future(self._report())]
+        self._token_renews = before is not None and before.token_renews
+        jobs = [asyncio.ensure_future(job) for job in (self._connect(), self._renew(), self._report())]
         try:
             while self._wanted() == wanted and await leads(self._store):
                 for job in jobs:
@@ -194,6 +202,46 @@ class ZoneSide:
             log.warning("not connected to Global: %s", reason)
         self._last_error = reason
 
+    # --- the token ------------------------------------------------------------------------
+
+    async def _renew(self) -> None:
+        """Renew the token when Global says that it is due. Global is asked again for each new token or connection."""
+        clock, backoff = asyncio.get_running_loop().time, Backoff(RETRY_S_MIN, RENEWAL_RETRY_S_MAX)
+        asked: tuple[str, LinkSession] | None = None
+        due = 0.0
+        while True:
+            with contextlib.suppress(CannotConnect):  # which the next connection reports
+                target = await asyncio.to_thread(link_target, self._config, self._live.view)
+                token, session = target.newest_token if target is not None else "", self._session
+                self._token_expires_s = expiry_of(token)
+                is_due = asked != (token, session) or clock() >= due
+                if target is not None and token and session is not None and session.is_connected and is_due:
+                    asked, due = (token, session), clock() + await self._ask(session, target, backoff)
+            await asyncio.sleep(LEADER_S)
+
+    async def _ask(self, session: LinkSession, target: LinkTarget, backoff: Backoff) -> float:
+        """Ask for a renewal once. Returns the seconds until the next time."""
+        try:
+            renewed = await session.renew(target.newest_token)
+        except CallRefused as refused:
+            self._token_renews = False
+            if refused.code == NOT_RENEWABLE:
+                log.info(
+                    "Global does not renew this zone's token (%s); replace it before it expires",
+                    refused.detail,
+                )
+                return math.inf
+            log.warning("the token of this zone was not renewed: %s", refused.detail)
+            return backoff.failed()
+        backoff.succeeded()
+        self._token_renews = True
+        if renewed.token == target.newest_token:
+            return renewed.due_in_s
+        await self._keep_secret(
+            RENEWED_TOKEN, target.stored_form(renewed.token), "the zone's token was renewed"
+        )
+        return 0.0  # if it could not be written
+
     # --- the record of the link -----------------------------------------------------------
 
     async def _report(self) -> None:
@@ -213,8 +261,11 @@ class ZoneSide:
             await asyncio.sleep(LEADER_S)
 
     def _status(self, before: LinkStatus) -> LinkStatus:
+        before = replace(before, token_expires_s=self._token_expires_s, token_renews=self._token_renews)
         if self._session is not None and self._session.is_connected:
-            return self._session.status()
+            return replace(
+                self._session.status(), token_expires_s=self._token_expires_s, token_renews=self._token_renews
+            )
         since = before.since if not before.connected and before.since else wall_time()
         return replace(
             before, connected=False, since=since, last_error=self._last_error, lag_events=0, lag_s=0.0

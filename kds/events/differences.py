@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import islice
 
 from kds.events import digests
@@ -38,6 +38,10 @@ class Differences:
         """The sender does not have the resources with these key hashes."""
         if self._own is not None:
             self._absent.update(key for each in hashes if (key := self._own.find(each)) is not None)
+
+    def forget_deleted(self, exists: Callable[[ResourceKey], bool]) -> None:
+        """Do not decide about resources that are gone already, such as private keys that public ones have replaced."""
+        self._absent = set(filter(exists, self._absent))
 
     def next(self) -> list[Frame] | None:
         """The next answer; [] if there is more to do, None if nothing was asked."""

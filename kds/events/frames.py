@@ -32,6 +32,8 @@ import msgspec
 from kds.events.limits import HELLO_BYTES_MAX, MESSAGE_BYTES_MAX, PART_BYTES
 
 PROTOCOL = 1
+# Raised when kds/rules send other copies than before, so that receivers compare once. 1: public keys for tokens.
+RULES = 1
 _MORE, _COUNTED = 1, 2
 
 
@@ -53,7 +55,10 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Hello(Frame, frozen=True):
-    """The sender of this frame. zone: the name of the link's zone. kinds: those that it can store."""
+    """The sender of this frame. zone: the name of the link's zone. kinds: those that it can store.
+
+    rules: see RULES.
+    """
 
     protocol: int
     cluster: str
@@ -63,6 +68,7 @@ class Hello(Frame, frozen=True):
     window_bytes: int = 0
     kinds: tuple[str, ...] = ()
     features: tuple[str, ...] = ()
+    rules: int = 0
 
 
 class Resume(Frame, frozen=True):

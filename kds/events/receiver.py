@@ -258,6 +258,7 @@ class Receiver:
         again = False
         if differences is not None:
             allowed = allowed_deletions(view, self._zone)
+            differences.forget_deleted(batch.has)
             delete, held = differences.decide(view, {each.kind for each in self.held}, allowed)
             batch.apply(Change(*key) for key in delete)
             # With a mesh go the copies that Global still has in it, from a zone that holds the deletion.

@@ -52,7 +52,9 @@ class Session:
     ) -> None:
         self._live, self._zone, self._is_global = live, zone, is_global
         kinds = tuple(KINDS)
-        self._hello = Hello(PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds)
+        self._hello = Hello(
+            PROTOCOL, cluster, zone, release, replica, WINDOW_BYTES, kinds, rules=frames.RULES
+        )
         self._greeted = False
         self._decoder = Decoder()
         self._heard_at = self._sent_at = self._looked_at = now
@@ -151,7 +153,7 @@ class Session:
         from_peer = FromZone(self._zone) if self._is_global else FromKnownGlobal()
         own = self._hello
         self.sender = self.sender_type(self._live, to_peer, own.cluster, to_global=not self._is_global)
-        releases = (own.release, hello.release)
+        releases = (own.release, f"{hello.release}/{hello.rules}" if hello.rules else hello.release)
         self.receiver = self.receiver_type(
             from_peer, self._zone, hello.cluster, releases, to_global=self._is_global
         )

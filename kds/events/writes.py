@@ -8,6 +8,7 @@ from kds.events.frames import Change
 from kds.events.limits import WRITE_BYTES_MAX, WRITES_MAX
 from kds.rules.incoming import IncomingRules
 from kds.rules.receiver import Refused
+from kds.rules.token_keys import replaced_by
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode_value, encode_value
 from mesh.errors import BadRequest
@@ -89,7 +90,14 @@ class Batch:
         self._changed[key] = new
         self.writes.append(Put(Key(*key), value))
         self._bytes += len(value)
+        if (private := replaced_by(new, self._get)) is not None:
+            self._changed[private] = None
+            self.writes.append(Delete(Key(*private)))
         return None
+
+    def has(self, key: ResourceKey) -> bool:
+        """Whether a resource exists after the writes so far."""
+        return self._get(key) is not None
 
     def _begin_mtls_rollout(self, stored: Resource, mesh: Resource) -> None:
         """Running proxies of this zone switch mTLS in steps."""

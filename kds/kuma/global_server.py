@@ -45,7 +45,7 @@ CALLS_MAX = 32
 # gRPC refuses messages above this multiple of the limit itself, without a word to this process.
 HARD_LIMIT = 4
 # The zone is not at fault.
-_UNREPORTED = ("UNAVAILABLE", "CANCELLED")
+_UNREPORTED = ("UNAVAILABLE", "CANCELLED", "UNIMPLEMENTED")
 # A connection without calls, as of a client that never authenticates itself.
 IDLE_S_MAX = 30.0
 # When many zones come back at once, their calls queue. gRPC would cancel those that wait for 30 s: their zones would

@@ -17,6 +17,7 @@ from typing import Any, Protocol
 
 import msgspec
 
+from kds.permissions import permissions_of
 from kds.rules import producers, token_keys
 from kds.rules.receiver import HASH_SUFFIX, PRODUCER_POLICIES, Abilities, Outgoing, Receiver, Withheld
 from kds.rules.rewriting import rewritten
@@ -57,9 +58,13 @@ class OutgoingRules(Protocol):
 
 
 class ToZone:
-    """The copies that Global sends to one zone."""
+    """The copies that Global sends to one zone.
 
-    def __init__(self, receiver: Receiver) -> None:
+    signing_keys: whether it gets the private keys for dataplane tokens if it runs Kuma. One of raftmesh never does.
+    """
+
+    def __init__(self, receiver: Receiver, signing_keys: bool = True) -> None:
+        self._signing_keys = signing_keys
         self.receiver = receiver
         self._abilities = receiver.abilities
         self.sources = Sources(self._abilities)
@@ -70,6 +75,18 @@ class ToZone:
         """See the module."""
         if not self._travels(resource, reader):
             return None
+        permitted = permissions_of(reader, self.receiver.name).part_of(resource)
+        if permitted is None:
+            return None
+        resource = permitted
+        if (
+            resource.kind == "Secret"
+            and self.receiver.is_kuma
+            and not self._signing_keys
+            and token_keys.is_private(resource)
+        ):
+            remedy = f"run `raftmesh zone allow {self.receiver.name} --signing-keys`"
+            return Withheld(resource.key, f"a zone of Kuma needs this private key to admit proxies; {remedy}")
         kinds = self.receiver.kinds
         if kinds is not None and resource.kind not in kinds:
             return Withheld(resource.key, f"the zone does not ask for the kind {resource.kind}")
@@ -89,6 +106,10 @@ class ToZone:
         """See the module. Enabling or disabling a zone affects all that it shares."""
         yield from self.sources.affected(before, after, changes)
         yield from producers.affected(before, after, changes)
+        name = self.receiver.name
+        if permissions_of(before, name).meshes != permissions_of(after, name).meshes:
+            for kind in KINDS.keys() - UNSHARED_KINDS:
+                yield from (source.key for source in self.sources.all(kind, after))
         for key in changes.keys:
             if key.kind == "Zone" and _is_enabled(before, key.name) != _is_enabled(after, key.name):
                 for kind in _SHARED_KINDS:
@@ -161,7 +182,7 @@ class ToGlobal:
 @lru_cache(maxsize=_CACHED_COPIES)
 def _copy_for_zone(resource: Resource, abilities: Abilities, hashes_names: bool) -> Resource | Withheld:
     kind = KINDS[resource.kind]
-    if resource.kind == "GlobalSecret" and resource.name.startswith(token_keys.PRIVATE):
+    if token_keys.is_private(resource) and not (resource.kind == "Secret" and abilities.is_kuma):
         public = token_keys.public_key(resource)
         return public if isinstance(public, Withheld) else replace(public, labels=_labelled(public, "global"))
     copy = rewritten(resource, abilities)

@@ -1,44 +1,67 @@
-"""Keys that sign tokens of zones: other clusters only get the public part, with which they verify."""
+"""Keys that sign tokens: other clusters only get the public part, with which they verify.
+
+The exception is a zone of Kuma, which verifies dataplane tokens only with the private key (kds/permissions.py).
+"""
 
 from __future__ import annotations
 
 import base64
+from collections.abc import Callable
 from dataclasses import replace
 from functools import lru_cache
 
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kds.rules.receiver import Withheld
 from mesh.kinds.security.secrets import SecretSpec
-from mesh.resource import DISPLAY_NAME, Resource
+from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
+from mesh.signing_secrets import TOKEN_KEY
 
-PRIVATE = "zone-token-signing-key-"
-PUBLIC = "zone-token-signing-public-key-"
+_PRIVATE_PART, _PUBLIC_PART = "-token-signing-key", "-token-signing-public-key"
+
+
+def is_private(resource: Resource) -> bool:
+    """Whether a resource is a private key that signs tokens of any type, also under a name of an older Kuma."""
+    if resource.kind == "Secret":
+        return resource.name.startswith(TOKEN_KEY)
+    return resource.kind == "GlobalSecret" and _PRIVATE_PART in resource.name
+
+
+def replaced_by(public: Resource, get: Callable[[ResourceKey], Resource | None]) -> ResourceKey | None:
+    """The stored private key for dataplane tokens of which a received copy is the public part, if there is one."""
+    if public.kind != "Secret" or _PUBLIC_PART not in public.name:
+        return None
+    private = get(public.key._replace(name=public.name.replace(_PUBLIC_PART, _PRIVATE_PART, 1)))
+    if private is None or not is_private(private) or _public_pem(private.spec.value()) != public.spec.value():
+        return None
+    return private.key
 
 
 def public_key(secret: Resource) -> Resource | Withheld:
-    """The GlobalSecret with the public part of a private key."""
+    """The secret with the public part of a private key."""
     pem = _public_pem(secret.spec.value())
     if pem is None:
         return Withheld(secret.key, "holds no RSA key in PEM format; replace it by a new signing key")
     return replace(
         secret,
-        name=PUBLIC + secret.name.removeprefix(PRIVATE),
+        name=secret.name.replace(_PRIVATE_PART, _PUBLIC_PART, 1),
         labels={DISPLAY_NAME: secret.name, **secret.labels},
         spec=SecretSpec(data=base64.b64encode(pem).decode()),
     )
 
 
-@lru_cache(maxsize=64)
+@lru_cache(maxsize=1024)
 def _public_pem(pem: bytes) -> bytes | None:
+    """Validating a private key takes 50 ms, and is needless: it is never used here."""
     try:
         if b"PRIVATE KEY" in pem:
-            key = serialization.load_pem_private_key(pem, password=None)
+            key = serialization.load_pem_private_key(pem, password=None, unsafe_skip_rsa_key_validation=True)
             public = key.public_key()
         else:
             public = serialization.load_pem_public_key(pem)
-    except (ValueError, TypeError):
+    except (ValueError, TypeError, UnsupportedAlgorithm):
         return None
     if not isinstance(public, rsa.RSAPublicKey):
         return None

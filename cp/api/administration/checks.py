@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import math
 import shutil
 import time
 from collections.abc import Iterable, Iterator
@@ -30,10 +31,11 @@ from cp.settings.schema import Config
 from cp.settings.shared import flat, shared_settings
 from cp.version import version
 from cp.write.denied_traffic import denies_everything, warning
-from kds.link_status import holder_of
+from kds.link_status import HOLDER, holder_of, links
 from kds.permissions import WITHOUT_TOKEN
 from kds.rules.producers import held_back
-from kds.takeover import why_refused
+from kds.rules.token_keys import is_private
+from kds.takeover import is_of_earlier_release, why_refused
 from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
 from mesh.view import View
@@ -216,10 +218,29 @@ def _admission_of_zones(config: Config, reader: Reader) -> Iterator[Check]:
             yield Check("zones", "warning", text)
 
 
+def _keys_of_zones(reader: Reader) -> Iterator[Check]:
+    """Private keys that a zone of Kuma lacks, and those that an earlier release has sent to zones of raftmesh."""
+    sent_until_ms = 0.0
+    for link in links(reader):
+        if reason := next((each.reason for each in link.problems if "--signing-keys" in each.reason), ""):
+            yield Check("zones", "warning", f"zone {link.zone} lacks a signing key: {reason}")
+        if link.language == "events" and is_of_earlier_release(reader, link.zone):
+            first = reader.get("Config", "", HOLDER + link.zone)  # since its first connection to this release
+            sent_until_ms = max(sent_until_ms, first.created_ms if first is not None else math.inf)
+    keys = [each for each in reader.list("Secret") if is_private(each) and each.modified_ms < sent_until_ms]
+    if meshes := sorted({each.mesh for each in keys}):
+        text = (
+            f"an earlier release sent the private keys for dataplane tokens of the meshes {', '.join(meshes[:20])} to "
+            "all zones, each of which could sign tokens for the others; rotate these keys (docs/zones.md)"
+        )
+        yield Check("zones", "warning", text)
+
+
 def link_checks(config: Config, reader: Reader) -> Iterator[Check]:
     """Whether the links between zones and Global need attention."""
     if config.mode == "global":
         yield from _admission_of_zones(config, reader)
+        yield from _keys_of_zones(reader)
     for link in known_links(config, reader):
         if refused := why_refused(reader, link.zone):
             yield Check("zones", "error", refused)

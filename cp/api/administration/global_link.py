@@ -27,6 +27,7 @@ from cp.settings.federation import LINK, TOKEN, GlobalLink, addresses_of, joined
 from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.zones.joining import kept_on_leaving, named_as_by_global
+from cp.zones.link_target import RENEWED_TOKEN
 from kds.channel import CannotConnect, GlobalAddress
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import check_link
@@ -81,7 +82,10 @@ class _GlobalLink:
     async def leave(self, request: web.Request) -> web.Response:
         self._only_without_setting()
         view = await view_for(request, self._context)
-        keys = (ResourceKey("Config", "", LINK), ResourceKey("GlobalSecret", "", TOKEN))
+        keys = (
+            ResourceKey("Config", "", LINK),
+            *(ResourceKey("GlobalSecret", "", name) for name in (TOKEN, RENEWED_TOKEN)),
+        )
         if operations := [DeleteOp(key) for key in keys if view.get(*key) is not None]:
             await self._write(request, operations)
 

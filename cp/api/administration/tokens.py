@@ -91,6 +91,10 @@ class _Tokens:
         body.check()
         if not (for_proxies or set(scope) == {CP_SCOPE}) or not (for_zones or CP_SCOPE not in scope):
             raise DISABLED
+        if CP_SCOPE in scope and is_federated(config, self._context.live.view):
+            raise Problem(
+                400, TITLE, "scope: only Global issues tokens for the scope cp; send this request there"
+            )
         if set(scope) != {CP_SCOPE}:
             self._context.access.authorize_token(user, "GENERATE_ZONE_TOKEN")
         if CP_SCOPE in scope:
@@ -169,9 +173,14 @@ async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], val
 
 
 async def _wait_for_key(context: Context, keys: Keys) -> None:
-    """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key."""
+    """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key,
+    but a zone generates its local one after it has received the mesh."""
     live, clock = informed(context), asyncio.get_running_loop().time
-    if keys.mesh or (keys == ZONE and is_federated(context.config, live.view)):
+    if keys != USER and is_federated(context.config, live.view):
+        if not keys.shared_serials(live.view):
+            return
+        keys = keys.local
+    elif keys.mesh:
         return
     deadline = clock() + INDEX_WAIT_S
     while not keys.exist(live.view) and clock() < deadline:

@@ -159,6 +159,9 @@ def details(link: Document, now: datetime) -> Iterator[str]:
     if link["address"]:  # only Global knows it, and the permissions
         yield f"address:     {link['address']}"
         yield from zone_permissions.lines(link["permissions"])
+    if link["tokenExpires"]:
+        renewal = "the zone renews it" if link["tokenRenews"] else "replace it before that"
+        yield f"token:       expires {datetime.fromtimestamp(link['tokenExpires'], UTC):%Y-%m-%d %H:%M} UTC; {renewal}"
     if link["language"] == "events":
         positions = f"position {link['sentPosition']}, acknowledged {link['acknowledgedPosition']}"
         yield f"sent:        {link['sent']} events, {positions}"
@@ -247,7 +250,7 @@ def take_over(args: argparse.Namespace) -> int:
     print(
         f"Warning: {args.zone} will delete every mesh that this Global lacks, with everything in it, and the policies "
         f"and keys of its previous Global. The meshes here ({meshes}) replace those of the same name, with their mTLS "
-        "settings.",
+        "settings. A zone of Kuma that has a token also needs `raftmesh zone allow ZONE --signing-keys`.",
         file=sys.stderr,
     )
     if not confirmed(args):

@@ -30,6 +30,7 @@ from cp.cli.resources.rollback import add_confirmation_flag, confirmed
 from cp.zones.joining import KINDS_TO_COPY, Comparison, compare, faults_of_global
 from mesh.formats.durations import parse_s
 from mesh.registry import KINDS
+from mesh.signing_secrets import TOKEN_KEY
 
 TOKEN_VALID_FOR = "87600h"
 CERTIFICATE_BYTES_MAX = 1 << 20
@@ -179,6 +180,8 @@ def _lines(made: Comparison) -> Iterator[str]:
         yield f"copied to Global: {_named(each['type'], each.get('mesh', ''), each['name'])}"
     for differing in made.differing:
         yield f"differs on Global: {_named(*differing[:3])}: {differing.effect}"
+    if any(each["name"].startswith(TOKEN_KEY) for each in made.missing):
+        yield "tokens of this zone become valid in all zones; rotate their signing keys on Global afterwards"
     if not made.missing and not made.differing:
         yield "Global has everything that the proxies of this zone need"
 

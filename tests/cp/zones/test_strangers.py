@@ -13,13 +13,14 @@ from chaos.stored_resources import transaction_of
 from cp.dp_server import listener, strangers
 from cp.zones import claims, global_side
 from cp.zones.connection import EVENTS, STREAM_FIELDS
+from kds.events.renewal import RENEW
 from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded
 from kds.permissions import WITHOUT_TOKEN
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.zones.kuma_client import Zone, allow, connected, until
 
-METHODS = (messages.HEALTH_CHECK, *STREAM_FIELDS)
+METHODS = (messages.HEALTH_CHECK, RENEW, *STREAM_FIELDS)
 EAST = (("client-id", "east"),)
 
 
