@@ -30,6 +30,8 @@ class Permissions(Struct, frozen=True, rename="camel"):
     signing_keys: over Kuma's protocol, it gets the private keys that sign dataplane tokens; None if the operator has
     not decided (see `ZoneAdmission.gets_signing_keys`).
     separate_calls: its calls may arrive over several connections, as behind a load balancer that distributes calls.
+    own_secrets: Secrets, GlobalSecrets and Configs that it has from the time when it ran alone, as KIND/MESH/NAME. They
+    are not sent: Kuma does not replace them, and on PostgreSQL it ends the connection instead.
     """
 
     without_token: bool = False
@@ -38,6 +40,7 @@ class Permissions(Struct, frozen=True, rename="camel"):
     producer_policies: bool = False
     signing_keys: bool | None = None
     separate_calls: bool = False
+    own_secrets: frozenset[str] = frozenset()
 
     def allows_address(self, address: str) -> bool:
         """Whether the zone may connect from an IP address; "" stands for an unknown one."""
@@ -54,7 +57,9 @@ class Permissions(Struct, frozen=True, rename="camel"):
         return not self.meshes or mesh in self.meshes
 
     def part_of(self, resource: Resource) -> Resource | None:
-        """As much of a resource as the zone may receive with its list of meshes; None for nothing."""
+        """As much of a resource as the zone is to receive; None for nothing."""
+        if self.own_secrets and "/".join(resource.key) in self.own_secrets:
+            return None
         if not self.meshes:
             return resource
         if resource.mesh or resource.kind == "Mesh":

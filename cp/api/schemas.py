@@ -195,6 +195,7 @@ COMPONENTS: dict[str, Spec] = {
             "producerPolicies": FLAG,
             "signingKeys": {"type": ["boolean", "null"]},
             "separateCalls": FLAG,
+            "ownSecrets": array(TEXT),
         },
     ),
     "GlobalLink": obj(

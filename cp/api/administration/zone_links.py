@@ -49,6 +49,7 @@ from mesh.view import View
 
 TITLE = "Could not change the link"
 LISTED_MAX = 256
+OWN_SECRETS_MAX = 5_000
 MESH_CHARS_MAX = 253
 
 
@@ -168,6 +169,10 @@ def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
     faults += [FieldError("from", fault) for network in after.networks if (fault := _network_fault(network))]
     if not all(0 < len(mesh) <= MESH_CHARS_MAX and mesh.isprintable() for mesh in after.meshes):
         faults.append(FieldError("meshes", "must be names of meshes"))
+    if len(after.own_secrets) > OWN_SECRETS_MAX or any(each.count("/") != 2 for each in after.own_secrets):
+        faults.append(
+            FieldError("ownSecrets", f"must be at most {OWN_SECRETS_MAX} names of the form KIND/MESH/NAME")
+        )
     if after.without_token and not after.networks:
         reason = (
             "is required for a zone without a token: the networks that it connects from, such as 10.1.0.0/24"

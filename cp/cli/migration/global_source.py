@@ -3,6 +3,8 @@
 A global control plane on Kubernetes names its resources `<name>.<namespace>` in its API. The zones know them without
 the namespace of the system, and compute the names of their copies from the labels. So the names are changed to what
 the zones know, and the labels stay, `k8s.kuma.io/namespace` included.
+
+A zone that runs alone is its own Global: its meshes, secrets and keys are taken over in the same way.
 """
 
 from __future__ import annotations
@@ -11,14 +13,18 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from cp.auth.tokens import ZONE as ZONE_TOKENS
 from cp.cli.client import Client
 from cp.cli.common import all_items
 from cp.cli.errors import CommandError
 from cp.cli.migration.kuma import Document, Inventory, at, take_inventory
+from cp.cli.migration.selection import key_of
+from cp.zones.joining import KINDS_TO_COPY
+from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.kubernetes import SYSTEM_NAMESPACE
 from mesh.kinds.base import Kds
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE
+from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE
 
 
 class ZoneThere(NamedTuple):
@@ -35,18 +41,21 @@ class ZoneThere(NamedTuple):
 class GlobalInventory:
     """own: what is written on Global. copies: what each zone has sent. cluster_id: shared with the zones, "" if
     unknown. requires_tokens: only zones with a token may connect. namespace: of the system on Kubernetes, where the
-    API is read-only; "" elsewhere."""
+    API is read-only; "" elsewhere. is_alone: the source is a zone without a Global; `own` is what it needs.
+    own_secrets: those that such a zone keeps (kds/permissions.py)."""
 
     own: Inventory
     cluster_id: str = ""
     copies: dict[str, list[Document]] = field(default_factory=dict)
     zones: dict[str, ZoneThere] = field(default_factory=dict)
     namespace: str = ""
+    is_alone: bool = False
+    own_secrets: tuple[str, ...] = ()
 
     @property
     def requires_tokens(self) -> bool:
         auth = at(self.own.config, "multizone", "global", "kds", "auth")
-        return auth.get("type", "none") not in ("", "none")
+        return auth.get("type", "none") not in ("", "none") and not self.is_alone
 
     def add(self, document: Document) -> None:
         """Add a resource of Global or of a zone."""
@@ -60,25 +69,56 @@ class GlobalInventory:
 def read_global(
     client: Client, report: Callable[[str], None], *, translates: bool = False
 ) -> GlobalInventory:
-    """Read everything by the API. Raises CommandError if it is not a global control plane.
+    """Read everything by the API. Raises CommandError if it is a zone that has a Global.
 
     translates: add what replaces policies of removed kinds. The zones get it, and it takes precedence there.
     """
     own = take_inventory(client, report, also=_sent_by_zones, translates=translates)
-    if own.config and own.mode != "global":
+    is_alone = bool(own.config) and own.mode != "global"
+    # A zone that was given the address of this Global too early is refused, and still has nothing of any Global.
+    if (
+        is_alone
+        and own.federated
+        and any(at(each, "labels").get(ORIGIN) == "global" for each in own.documents)
+    ):
         raise CommandError(
-            "--global: the source is a zone; omit --global to copy its resources into another zone"
+            "--address: the source is a zone that has a Global; give the address of that Global"
         )
     own.mode, own.is_taken_over = "global", True  # an administrator says so if the configuration is denied
     namespace = _system_namespace(own)
     if namespace:
         own.documents = [_as_zones_know_it(document, namespace) for document in own.documents]
+    if is_alone:
+        secrets = [key_of(each) for each in own.documents if each["type"] in ("Secret", "GlobalSecret")]
+        # Of a key for zone tokens, Global sends the public part under another name, and the zone needs that.
+        kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKENS.prefix))
+        kept += (f"Config//{CLUSTER_ID}",)
+        own.documents = [_of_global(each) for each in own.documents if _is_needed(each)]
+        own.documents.append({"type": "Zone", "name": own.zone, "enabled": True})
+        zones = {
+            own.zone: ZoneThere(
+                own.zone, version=own.version, is_kuma=at(own.config, "store").get("type") != "raft"
+            )
+        }
+        return GlobalInventory(own, zones=zones, namespace=namespace, is_alone=True, own_secrets=kept)
     found = GlobalInventory(own, own.cluster_id, namespace=namespace)
     documents, own.documents = own.documents, []
     for document in documents:
         found.add(document)
     found.zones = {zone.name: zone for zone in _zones(client)}
     return found
+
+
+def _is_needed(document: Document) -> bool:
+    """Whether Global must have a resource of a zone that ran alone. Its policies, services and proxies stay its own."""
+    if document["type"] == "GlobalSecret":
+        return str(document["name"]).startswith(("zone-token-", "dataplane-token-"))
+    return document["type"] in KINDS_TO_COPY
+
+
+def _of_global(document: Document) -> Document:
+    labels = document.get("labels") or {}
+    return document | {"labels": {name: labels[name] for name in labels if name not in (ORIGIN, ZONE, ENV)}}
 
 
 def _sent_by_zones(kind: str) -> bool:

@@ -34,6 +34,7 @@ def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
     if mode != found.mode:
         raise CommandError(
             f"--address: the source is a {found.mode} control plane, this is a {mode} one; both must have the same mode"
+            + ("; add --global to connect a zone that runs alone to this Global" if mode == "global" else "")
         )
     return config
 

@@ -50,6 +50,8 @@ def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
     """Show what differs, and write what is confirmed to the source. Returns the exit status."""
     with Progress() as progress:
         found = read_global(source, progress.show)
+        if found.is_alone:
+            raise CommandError("--back: the source must be a global control plane")
         if args.manifests:
             add_manifests(found, args.manifests)
         changes = list(changes_of(found, _own(target, found, progress)))

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cp.cli.client import Client
-from cp.cli.common import client_of
+from cp.cli.common import all_items, client_of
 from cp.cli.contexts import ControlPlane, address_of
 from cp.cli.errors import CommandError
 from cp.cli.migration import return_to_kuma
@@ -51,7 +51,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         "--global",
         dest="take_over",
         action="store_true",
-        help="take over a global control plane and its zones",
+        help="take over a global control plane and its zones, or a zone that runs alone",
     )
     parser.add_argument(
         "--manifests",
@@ -128,13 +128,13 @@ def handle(args: argparse.Namespace) -> int:
         if args.manifests:
             add_manifests(found, args.manifests)
         settings = settings_of(target, found.own)
+        if found.is_alone and _other_zones(found, target):  # their zone tokens must stay valid
+            found.own.documents = [each for each in found.own.documents if each["type"] != "GlobalSecret"]
         made = plan(target, found.own, progress.show)
         takeover = _planned(found, made, target, settings)
-    print(f"plan: from {found.own.product} (global) at {addresses[0]}")
-    for line in chain(plan_lines(found.own, made, verbose=args.verbose), _more_lines(takeover)):
-        print_coloured(line)
-    for line in settings_lines(kept_settings(found.own.config, found.own.version), settings, args.settings):
-        print(line)
+    if found.is_alone:
+        _require_no_conflict(takeover, target)
+    _print_plan(args, takeover, settings, addresses[0])
     if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
         raise CommandError(
             f"--token: the source denies access to {' and '.join(denied)}, without which the zones would lose their "
@@ -157,11 +157,25 @@ def handle(args: argparse.Namespace) -> int:
         print(
             f"next: admit zone {zone}, which has no token: raftmesh zone allow {zone} --without-token --from CIDR"
         )
-    for line in next_lines(takeover.moves, takeover.address):
+    for line in next_lines(takeover.moves, takeover.address, is_alone=found.is_alone):
         print(line)
     if args.follow:
         _follow(source, target, headers)
     return status
+
+
+def _print_plan(args: argparse.Namespace, takeover: Takeover, settings: dict[str, Any], address: str) -> None:
+    found, own = takeover.found, takeover.found.own
+    print(
+        f"plan: from {own.product} ({'a zone without a Global' if found.is_alone else 'global'}) at {address}"
+    )
+    for line in chain(plan_lines(own, takeover.made, verbose=args.verbose), _more_lines(takeover)):
+        print_coloured(line)
+    if not found.is_alone:  # which keeps its settings
+        for line in settings_lines(kept_settings(own.config, own.version), settings, args.settings):
+            print(line)
+    elif args.settings or args.follow:
+        raise CommandError("--settings, --follow: the source must be a global control plane")
 
 
 def _planned(
@@ -170,6 +184,9 @@ def _planned(
     index = target.call("GET", "/").body
     is_same = not found.cluster_id or index.get("clusterId") == found.cluster_id
     deletions = list(superfluous(target, found.own))
+    if found.is_alone:  # it needs Global's hostname generators, and other zones may use the rest
+        is_first = not _other_zones(found, target)
+        deletions = [key for key in deletions if is_first and key.kind != "HostnameGenerator"]
     made.only_here = [
         key for key in made.only_here if key not in deletions and key.mesh not in _meshes(deletions)
     ]
@@ -181,6 +198,22 @@ def _planned(
         "" if is_same else found.cluster_id,
         zone_address(target, settings),
     )
+
+
+def _other_zones(found: GlobalInventory, target: Client) -> list[str]:
+    """The zones that this control plane has served, besides those of the source."""
+    links = all_items(target, "/zone-links")
+    return [each["zone"] for each in links if each["zone"] not in found.zones and not each["awaitsTakeover"]]
+
+
+def _require_no_conflict(takeover: Takeover, target: Client) -> None:
+    """Raises CommandError if a zone that ran alone would replace the meshes or keys that other zones use."""
+    changed = [item.key for item in takeover.made.of("update")]
+    if changed and (zones := _other_zones(takeover.found, target)):
+        raise CommandError(
+            f"{changed[0].kind} {changed[0].name} differs here, and the zones {', '.join(zones)} use it; copying it "
+            "would replace their mesh or its keys. Move the services of the source to a mesh of another name first"
+        )
 
 
 def _meshes(keys: Sequence[ResourceKey]) -> set[str]:
@@ -235,8 +268,11 @@ def _write(
     copied = copy_zones(target, takeover.copies, headers, progress.show)
     for move in takeover.moves:
         path = f"/zone-links/{move.zone}"
-        if move.needs_signing_keys:
-            target.call("PUT", f"{path}/permissions", body={"signingKeys": True}, headers=headers)
+        permissions: dict[str, Any] = {"signingKeys": True} if move.needs_signing_keys else {}
+        if takeover.found.own_secrets and move.there.is_kuma:
+            permissions["ownSecrets"] = takeover.found.own_secrets
+        if permissions:
+            target.call("PUT", f"{path}/permissions", body=permissions, headers=headers)
         target.call("PUT", f"{path}/takeover", body={}, headers=headers)
     last = write(target, Migration([i for i in items if is_user_key(i.operation)]), headers, progress.show)
     written, transactions = first.written + last.written, first.transactions + last.transactions

@@ -71,8 +71,8 @@ def zone_lines(moves: Iterable[Move]) -> Iterator[str]:
         yield from table(["ZONE", "VERSION", "AT THE SOURCE", "HERE"], rows).splitlines()
 
 
-def next_lines(moves: Sequence[Move], address: str) -> Iterator[str]:
-    """What to do next. address: of this control plane for zones."""
+def next_lines(moves: Sequence[Move], address: str, *, is_alone: bool = False) -> Iterator[str]:
+    """What to do next. address: of this control plane for zones. is_alone: the source is the zone itself."""
     waiting = [move for move in moves if not move.connected_here]
     if not moves:
         yield "the source has no zones"
@@ -85,7 +85,8 @@ def next_lines(moves: Sequence[Move], address: str) -> Iterator[str]:
     yield f"    KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS={address}"
     if address.startswith("grpcs:"):
         yield "    KUMA_MULTIZONE_ZONE_KDS_ROOT_CA_FILE: the CA of this Global's certificate, if the zone verifies it"
-    yield "then run this command again; the source must run until the last zone has moved"
+    if not is_alone:
+        yield "then run this command again; the source must run until the last zone has moved"
 
 
 def zone_address(target: Client, settings: Mapping[str, Any]) -> str:

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from chaos.stored_resources import transaction_of
+from chaos.minimal_settings import NO_KEYS
+from chaos.stored_resources import resource, transaction_of
 from cp.auth import tokens
 from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, unverified_claims
 from cp.zones import zone_side
@@ -24,6 +25,7 @@ from tests.cp.conftest import Api, ApiFactory
 from tests.cp.zones.kuma_client import Zone, allow, connected, until
 
 KEYS = of_dataplanes("default")
+ISSUERS = {name: "true" for name in NO_KEYS if "API_SERVER" not in name}
 
 
 @pytest.fixture
@@ -31,7 +33,7 @@ async def api(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
     monkeypatch.setattr(zone_side, "LEADER_S", 0.05)
     monkeypatch.setattr(zone_side, "RETRY_S_MIN", 0.1)
     api = await make_api(
-        RAFTMESH_MODE="global", RAFTMESH_MULTIZONE_GLOBAL_KDS_ZONE_INSIGHT_FLUSH_INTERVAL="1s"
+        **ISSUERS, RAFTMESH_MODE="global", RAFTMESH_MULTIZONE_GLOBAL_KDS_ZONE_INSIGHT_FLUSH_INTERVAL="1s"
     )
     await api.mesh()
     await until(lambda: ZONE.exist(view(api)))
@@ -40,6 +42,10 @@ async def api(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
 
 def view(api: Api) -> View:
     return api.worker.live.view
+
+
+def of_global(*documents: dict[str, Any]) -> Txn:
+    return transaction_of(*(resource(each, is_global=True) for each in documents))
 
 
 def zone_token(api: Api, name: str, age_s: int = 0) -> str:
@@ -58,6 +64,7 @@ async def start_zone(
         RAFTMESH_MULTIZONE_ZONE_NAME=name,
         RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=f"grpc://127.0.0.1:{port}",
         **token,
+        **ISSUERS,
     )
     await until(lambda: view(zone).get("Mesh", "", "default"))
     return zone
@@ -103,8 +110,8 @@ async def test_tokens_of_a_zone_are_valid_only_there_and_those_of_global_everywh
     api: Api, make_api: ApiFactory
 ) -> None:
     north, west = [await start_zone(api, make_api, name) for name in ("north", "west")]
-    of_global, of_north, _ = [await dataplane_token(each) for each in (api, north, west)]
-    assert [is_valid(each, of_global) for each in (north, west)] == [True, True]
+    from_global, of_north, _ = [await dataplane_token(each) for each in (api, north, west)]
+    assert [is_valid(each, from_global) for each in (north, west)] == [True, True]
     assert [is_valid(each, of_north) for each in (north, west, api)] == [True, False, False]
     assert not private_keys(view(north)) & private_keys(view(api))
     of_ingress = (await north.call("POST", "/tokens/zone", {"scope": ["ingress"]})).text
@@ -112,7 +119,7 @@ async def test_tokens_of_a_zone_are_valid_only_there_and_those_of_global_everywh
     assert (await north.call("POST", "/tokens/zone", {"zone": "west", "scope": ["cp"]})).status == 400
     assert not await advice(api, "rotate these keys")
 
-    await api.store.submit(transaction_of(tokens.key_document(KEYS, tokens.new_key(), 2)))
+    await api.store.submit(of_global(tokens.key_document(KEYS, tokens.new_key(), 2)))
     await until(lambda: KEYS.shared_serials(view(north)) == {1, 2})
     newer = await dataplane_token(north)
     await api.delete(f"/meshes/default/secrets/{KEYS.prefix}-1")
@@ -125,7 +132,7 @@ async def test_after_the_upgrade_a_zone_gives_up_the_private_keys_and_its_tokens
 ) -> None:
     """More keys than may be deleted without a question."""
     pem = next(KEYS.serials(view(api)))[1]
-    await api.store.submit(transaction_of(*(tokens.key_document(KEYS, pem, n) for n in range(2, 14))))
+    await api.store.submit(of_global(*(tokens.key_document(KEYS, pem, n) for n in range(2, 14))))
     copy = outgoing._copy_for_zone
     with monkeypatch.context() as earlier:
         earlier.setattr(frames, "RULES", 0)
@@ -173,7 +180,7 @@ async def test_a_zone_gets_nothing_of_other_meshes(api: Api, make_api: ApiFactor
     ingress = {"networking": {"address": "10.0.0.1", "port": 10001}, "availableServices": services}
     data = base64.b64encode(b"x").decode()
     await api.store.submit(
-        transaction_of(
+        of_global(
             {"type": "ZoneIngress", "name": "ingress", "labels": labels, **ingress},
             {"type": "GlobalSecret", "name": "dataplane-token-revocations-other", "data": data},
             {"type": "GlobalSecret", "name": "other-password", "data": data},
@@ -193,6 +200,7 @@ async def test_a_zone_gets_nothing_of_other_meshes(api: Api, make_api: ApiFactor
             assert not mentions_other(held.view)
     await api.put("/zone-links/east/permissions", {"meshes": []})
     await until(lambda: of_dataplanes("other").shared_serials(view(zone)))
+    await until(lambda: view(zone).get("GlobalSecret", "", "other-password"))
     await api.put("/zone-links/east/permissions", {"meshes": ["default"]})
     await until(lambda: not mentions_other(view(zone)))
 

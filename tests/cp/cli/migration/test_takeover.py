@@ -12,6 +12,7 @@ from cp.write.writer import Origin
 from kds.link_status import STATUS, LinkStatus, record
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import HASH_SUFFIX, Receiver
+from kds.rules.sent import all_copies
 from kds.takeover import CONFIRMED, takeover_of
 from mesh.documents.codec import decode
 from mesh.reader import NoResources
@@ -162,20 +163,11 @@ async def test_the_plan_names_what_the_zones_would_get_or_lose(target: Api, serv
     assert "zones will delete 1 resources when they move" in ran.out
 
 
-async def test_a_zone_is_no_global(target: Api, serve: Serve, cli: Cli) -> None:
-    ran = await cli("migrate", "kuma", "--global", "--address", await serve(Mesh=[MESH]), api=target)
-    assert (ran.status, "omit --global" in ran.err) == (1, True)
-
-
-@pytest.mark.parametrize(
-    ("body", "field"),
-    [({}, "kind"), ({"kind": "Mesh"}, "kind"), ({"kind": "MeshService", "resources": [1]}, "resources")],
-)
-async def test_copies_of_a_zone_must_be_resources_that_zones_send(
-    target: Api, body: dict[str, Any], field: str
-) -> None:
-    answer = await target.put("/zone-links/east/copies", body)
-    assert (answer.status, answer.json["invalid_parameters"][0]["field"]) == (400, field)
+async def test_a_zone_that_has_a_global_is_not_taken_over(target: Api, serve: Serve, cli: Cli) -> None:
+    config = {"mode": "zone", "multizone": {"zone": {"name": "east", "globalAddress": "grpcs://kuma:5685"}}}
+    source = await serve(more={"/config": config}, Mesh=[MESH | {"labels": {"kuma.io/origin": "global"}}])
+    ran = await cli("migrate", "kuma", "--global", "--address", source, api=target)
+    assert (ran.status, "give the address of that Global" in ran.err) == (1, True)
 
 
 async def test_an_invalid_copy_is_refused_and_the_others_are_stored(target: Api) -> None:
@@ -252,3 +244,29 @@ async def test_manifests_have_what_the_api_denies(
     ]
     policy = (await target.get("/meshes/default/meshtimeouts/t1")).json
     assert policy["kri"] == "kri_mt_default__kuma-system_t1_"
+
+
+async def test_a_zone_that_ran_alone_brings_its_meshes_but_replaces_none_in_use(
+    target: Api, serve: Serve, cli: Cli
+) -> None:
+    async def migrate(zone: str, data: str) -> Any:
+        of_zone = {"labels": {"kuma.io/origin": "zone"}}
+        secret = {"type": "Secret", "mesh": "default", "name": "ca", "data": data} | of_zone
+        policy = timeout(4) | {"mesh": "default"} | of_zone
+        config = {"mode": "zone", "multizone": {"zone": {"name": zone}}}
+        index = {"product": "Kuma", "version": "2.14.3", "clusterId": CLUSTER}
+        source = await serve(
+            index, more={"/config": config}, Mesh=[MESH | of_zone], Secret=[secret], MeshTimeout=[policy]
+        )
+        return await cli("migrate", "kuma", "--global", "--address", source, "--yes", api=target)
+
+    done = await migrate("east", "YQ==")
+    assert done.status == 0, done.out + done.err
+    view = target.worker.live.view
+    assert takeover_of(view, "east") == CONFIRMED and not view.list("MeshTimeout")
+    assert view.get("Secret", "default", "ca").origin != "zone"
+    sent = {name: all_copies(ToZone(Receiver(name=name)), "Secret", view).copies for name in ("east", "new")}
+    assert (len(sent["east"]), len(sent["new"])) == (0, 1), "Kuma cannot store a copy of its own Secret"
+    second = await migrate("west", "Yg==")
+    assert second.status == 1 and "the zones east use it" in second.err
+    assert takeover_of(target.worker.live.view, "west") is None

@@ -100,6 +100,7 @@ async def test_a_zone_without_a_token_needs_its_networks(on_global: Api, cli: Cl
         "producerPolicies": True,
         "signingKeys": False,
         "separateCalls": True,
+        "ownSecrets": [],
     }
 
 

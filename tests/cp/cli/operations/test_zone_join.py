@@ -63,6 +63,8 @@ async def test_a_zone_joins_with_its_keys(make_api: ApiFactory, on_global: Api, 
     """An interrupted command continues: the second one finds everything done."""
     zone = await make_api(**KEYS, KUMA_MULTIZONE_ZONE_NAME="east")
     await zone.mesh("shop")
+    key = "/meshes/shop/secrets/dataplane-token-signing-key-shop-1"
+    own = (await zone.get(key)).json["data"]
     port = on_global.worker.ports["multizone.global.kds.grpcPort"]
     command = (
         "zone",
@@ -75,8 +77,7 @@ async def test_a_zone_joins_with_its_keys(make_api: ApiFactory, on_global: Api, 
     ran = await cli(*command, api=zone)
     assert ran.status == 0, ran.err
     assert "east is connected" in ran.out
-    key = "/meshes/shop/secrets/dataplane-token-signing-key-shop-1"
-    assert (await on_global.get(key)).json["data"] == (await zone.get(key)).json["data"]
+    assert (await on_global.get(key)).json["data"] == own and "rotate their signing keys" in ran.out
     again = await cli(*command, "-o", "json", api=zone)
     assert json.loads(again.out) | {"cluster": ""} == {
         "zone": "east",
