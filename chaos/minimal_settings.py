@@ -5,8 +5,11 @@ For the broken servers of the judges, for tests and for benchmarks.
 
 from __future__ import annotations
 
+# Clients on this machine need no token.
+LOCALHOST_IS_ADMIN = {"RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "true"}
 # Only on loopback, on free ports.
 LOOPBACK = {
+    **LOCALHOST_IS_ADMIN,
     "RAFTMESH_API_SERVER_HTTP_PORT": "0",
     "RAFTMESH_API_SERVER_HTTP_INTERFACE": "127.0.0.1",
     "RAFTMESH_API_SERVER_HTTPS_ENABLED": "false",

@@ -150,7 +150,7 @@ services:
       peers: {aliases: [raft-5]}
 
   # Does once what an operator would do: registers the observers, and creates a token for each proxy. It
-  # shares the network of cp-1, because requests from the machine of a replica have administrator rights.
+  # shares the network and the data directory of cp-1, where the command line finds the local token.
   operator:
     <<: *image
     user: root
@@ -169,7 +169,7 @@ services:
           raftmesh generate dataplane-token --name $$name --valid-for 24h >/tokens/$$name
         done
         chown -R raftmesh /tokens
-    volumes: ["tokens:/tokens"]
+    volumes: ["tokens:/tokens", "data-1:/var/lib/raftmesh:ro"]
 
   backend-1:
     <<: *image

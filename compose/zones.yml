@@ -110,7 +110,7 @@ services:
     networks: [between]
 
   # Does once what an operator would do: creates the mesh, and tokens for the zones and all proxies. It shares the
-  # network of global-1, because requests from the machine of a replica have administrator rights.
+  # network and the data directory of global-1, where the command line finds the local token.
   operator:
     <<: *image
     user: root
@@ -162,7 +162,7 @@ services:
         done
         chown -R raftmesh /tokens
         chmod 600 /tokens/*
-    volumes: ["tokens:/tokens"]
+    volumes: ["tokens:/tokens", "global-1:/var/lib/raftmesh:ro"]
 
   # --- zone-1 ---
 

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import gc
 import os
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import settings
 
+from chaos.minimal_settings import LOCALHOST_IS_ADMIN
 from dp.ports import PART
 
 # readline exports it to the workers of xdist, and tables would be cut to that width.
@@ -34,3 +36,12 @@ def _short_garbage_collections() -> None:
     """
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(scope="module")
+def localhost_is_admin() -> Iterator[None]:
+    """Replicas that the module starts as processes ask clients on this machine for no token."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in LOCALHOST_IS_ADMIN.items():
+            patch.setenv(name, value)
+        yield

@@ -160,6 +160,7 @@ def _running(home: Path, name: str, program: str, settings: Mapping[str, str]) -
     ports = dict(zip(_PORTS, free_ports(len(_PORTS)), strict=True))
     (raft,) = free_ports(1)
     own = {
+        "RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "true",
         "KUMA_GENERAL_WORK_DIR": str(home),
         "RAFTMESH_RAFT_DATA_DIR": str(home / "data"),
         "RAFTMESH_RAFT_LISTEN": f"{HOST}:{raft}",

@@ -143,7 +143,7 @@ class Containers:
                 await asyncio.sleep(POLL_S)
 
     async def _sign_in(self, name: str) -> None:
-        """Get a token as docs/compose.md explains: requests from a replica's container have administrator rights."""
+        """Get a token as docs/compose.md explains: in a replica's container, the command line is the administrator."""
         command = ["raftmesh", "generate", "user-token", "--name", "chaos", "--group", "mesh-system:admin"]
         with contextlib.suppress(EngineError):  # the signing key does not exist yet
             token = await self.engine.run(await self.container(name), [*command, "--valid-for", "24h"])

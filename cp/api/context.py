@@ -17,6 +17,7 @@ from cp.auth.token_watch import TokenWatch
 from cp.encryption.store import EncryptedStore
 from cp.external.authorities import ExternalAuthorities
 from cp.limits import WATCHES_MAX
+from cp.login.local_admin import LocalAdmin
 from cp.metrics import Metrics
 from cp.proxy_lifecycle.connections import Connections
 from cp.settings.schema import Config
@@ -46,6 +47,7 @@ class Context:
     messages: Messages = field(default_factory=Messages)
     watches: Quota = field(default_factory=lambda: Quota(WATCHES_MAX, "watches"))
     connections: Connections = field(default_factory=Connections)
+    local_admin: LocalAdmin = field(default_factory=LocalAdmin)
     hostname: str = field(default_factory=socket.gethostname)
     instance_id: str = ""
     workers: Workers | None = None  # of all replicas; None if this is the only one

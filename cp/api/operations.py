@@ -251,6 +251,26 @@ OPERATIONS: dict[str, Spec] = {
         },
         body=obj({"deviceCode": TEXT}),
     ),
+    "GET /login/local": _op(
+        "tokens",
+        "The path of the local token, for clients on the replica's machine, and proof that the server knows it",
+        json(obj({"path": TEXT, "proof": TEXT})),
+        parameters=[query("nonce", TEXT, "32 random hexadecimal digits")],
+    ),
+    "POST /login/links": _op(
+        "tokens",
+        "A link that signs a browser in as this request's user",
+        json(obj({"path": TEXT, "expiresInSeconds": NUMBER})),
+        parameters=[
+            query("reusable", FLAG, "valid repeatedly for 12 hours, instead of once within 2 minutes")
+        ],
+    ),
+    "POST /login/session": _op(
+        "tokens",
+        "The token for the code of a sign-in link",
+        json(obj({"token": TEXT})),
+        body=obj({"code": TEXT}),
+    ),
     "POST /logout": _op(
         "tokens", "Revoke this request's token of a login", json(obj({"warnings": array(TEXT)}))
     ),

@@ -42,8 +42,8 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
     if authn.oidc.issuer:
         yield Grant("people in apiServer.authn.oidc.mappings", f"log in at {authn.oidc.issuer}")
     if authn.localhost_is_admin:
-        remedy = "set apiServer.authn.localhostIsAdmin to false if a reverse proxy runs there"
-        yield Grant("clients on the replica's machine", f"do everything ({remedy})")
+        what = "do everything on the HTTP port (apiServer.authn.localhostIsAdmin is true)"
+        yield Grant("every user, proxy and tunnel on the replica's machine", what, is_risky=True)
     for name, authentication in (("dpProxy", dp_authn.dp_proxy), ("zoneProxy", dp_authn.zone_proxy)):
         if authentication.type == "none":
             what = f"connect as any proxy (dpServer.authn.{name}.type is none)"

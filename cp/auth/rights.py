@@ -20,6 +20,7 @@ class Right(Enum):
 
     NOTHING = "nothing: every client may use these"
     JOIN_TOKEN = "a join token, in the body"
+    SIGN_IN_CODE = "the code of a sign-in link (`raftmesh gui`), in the body"
     LOGIN = "a login at the provider in `apiServer.authn.oidc`; without this setting the paths answer 404"
     READ = "a user"
     READ_RESOURCES = "a user; for secrets `adminResources`, or a role that may write them"
@@ -47,8 +48,10 @@ _TABLE = {
         GET /ready
         GET /gui
         GET /gui/{path}
+        GET /login/local
     """,
     Right.JOIN_TOKEN: "POST /cluster/join",
+    Right.SIGN_IN_CODE: "POST /login/session",
     Right.LOGIN: """
         POST /login/device
         POST /login/token
@@ -125,6 +128,7 @@ _TABLE = {
         GET /openapi.json
         GET /docs
         GET /who-am-i
+        POST /login/links
         POST /logout
         GET /cluster
         GET /cluster/progress
@@ -219,7 +223,7 @@ def page() -> Iterator[str]:
     yield "# Who may use which path"
     yield ""
     yield "Generated from the table in `cp/auth/rights.py`, by which the server authorises each request. *A user* is a"
-    yield "client that sends a token or a client certificate, or that runs on the replica's own machine"
+    yield "client that sends a user token, a client certificate, or the local token of the replica"
     yield "([api.md](api.md)). With `apiServer.authn.openToNetwork: true`, every client counts as a user. Names such as"
     yield "`adminResources` are lists of users and groups in `access.static`."
     for right, lines in _TABLE.items():

@@ -9,23 +9,27 @@ from __future__ import annotations
 
 import logging
 import ssl
+import sys
 import uuid
 from collections.abc import Mapping
-from typing import Any
-from urllib.parse import urlencode
+from functools import cache
+from typing import Any, NamedTuple
+from urllib.parse import urlencode, urlsplit
 
 import orjson
 
 from cp.cli.contexts import ControlPlane
 from cp.cli.errors import CommandError, Unreachable, from_problem
-from cp.cli.transport import Request, RequestFailed, send
+from cp.cli.transport import Request, RequestFailed, local_access, send
 from cp.http.api_response import Answer, AnswerTooLarge
 from cp.http.headers import MIN_INDEX_HEADER, REQUEST_ID_HEADER
+from mesh.formats.urls import is_confidential
 
 log = logging.getLogger(__name__)
 
 # This replica could not serve the request, but another one may.
 TRY_ANOTHER = (502, 503, 504)
+_DEFAULT_HEADERS = {"User-Agent": "raftmesh", "Accept": "*/*"}
 
 
 def tls_context(control_plane: ControlPlane) -> ssl.SSLContext | None:
@@ -46,6 +50,48 @@ def tls_context(control_plane: ControlPlane) -> ssl.SSLContext | None:
     return context
 
 
+class Target(NamedTuple):
+    """Where one request goes. url: the base URL. headers: with the credential. problem: why there is no local token."""
+
+    url: str
+    headers: Mapping[str, str]
+    problem: str = ""
+
+    def error(self, status: int, body: Any) -> CommandError:
+        """The error for a response; if access was denied for lack of the local token, with the remedy."""
+        error = from_problem(status, body)
+        if self.problem and status in (401, 403):
+            error.args = (f"{error if status == 403 else 'Authentication required'}: {self.problem}",)
+        return error
+
+
+def target_of(
+    control_plane: ControlPlane, address: str, tls: ssl.SSLContext | None, timeout_s: float
+) -> Target:
+    """The context's credential for one of its addresses; without one, the local token of a replica on this machine.
+
+    Call this before each request: meanwhile, another program may have taken the port. Raises RequestFailed.
+    """
+    headers = {name.title(): value for name, value in control_plane.headers.items()}
+    if control_plane.token:
+        headers["Authorization"] = f"Bearer {control_plane.token}"
+    if "Authorization" in headers and not is_confidential(address):
+        _warn_of_plain_text(urlsplit(address).hostname or "")
+    if "Authorization" in headers or control_plane.client_cert_file or "@" in urlsplit(address).netloc:
+        return Target(address, headers)
+    url, token, problem = local_access(address, tls, timeout_s)
+    return Target(url, headers | ({"Authorization": f"Bearer {token}"} if token else {}), problem)
+
+
+@cache  # once for each host
+def _warn_of_plain_text(host: str) -> None:
+    remedy = "use https (port 5682) with --ca-cert-file"
+    print(
+        f"Warning: the token is sent to {host} in plain text, which the network can read; {remedy}",
+        file=sys.stderr,
+    )
+
+
 class Client:
     """The requests of one command. `call` raises CommandError for everything but success."""
 
@@ -56,12 +102,23 @@ class Client:
         self._timeout_s = timeout_s
         self._addresses = list(control_plane.addresses)  # the one that answered last comes first
         self._index = 0
+        self._target = Target(self._addresses[0], {})  # of the last response
         self._tls: ssl.SSLContext | None = None
 
     @property
     def addresses(self) -> tuple[str, ...]:
         """Base URLs of the API, as configured."""
         return self._control_plane.addresses
+
+    @property
+    def last_url(self) -> str:
+        """The base URL of the last response."""
+        return self._target.url
+
+    @property
+    def has_token(self) -> bool:
+        """Whether the last request had a token."""
+        return self._target.headers.get("Authorization", "").startswith("Bearer ")
 
     def call(
         self,
@@ -78,7 +135,7 @@ class Client:
         answer = self._call(method, path, body, asked, headers or {})
         if answer.status < 300 or answer.status == 304 or (missing_ok and answer.status == 404):
             return answer
-        raise from_problem(answer.status, answer.body)
+        raise self._target.error(answer.status, answer.body)
 
     def _call(
         self, method: str, path: str, body: Any, params: Mapping[str, str], headers: Mapping[str, str]
@@ -91,9 +148,11 @@ class Client:
         unavailable: Answer | None = None
         for address in tuple(self._addresses):
             try:
-                answer = send(
-                    Request(method, address + path + query, sent, content), self._tls, self._timeout_s
+                target = target_of(self._control_plane, address, self._tls, self._timeout_s)
+                request = Request(
+                    method, target.url + path + query, {**_DEFAULT_HEADERS, **target.headers, **sent}, content
                 )
+                answer, self._target = send(request, self._tls, self._timeout_s), target
             except AnswerTooLarge as error:
                 raise CommandError(f"{error}; use --size and --offset") from None
             except RequestFailed as error:
@@ -111,10 +170,8 @@ class Client:
         raise Unreachable("cannot reach the control plane: " + "; ".join(failures))
 
     def _headers(self, method: str, given: Mapping[str, str], *, has_body: bool) -> dict[str, str]:
-        """The headers of a request. Of those with the same name, in any case, the last one counts."""
-        own = {"User-Agent": "raftmesh", "Accept": "*/*", **self._control_plane.headers}
-        if self._control_plane.token:
-            own["Authorization"] = f"Bearer {self._control_plane.token}"
+        """The headers of a request, which replace those of the context with the same name, in any case."""
+        own = {}
         if has_body:
             own["Content-Type"] = "application/json"
         if method != "GET":

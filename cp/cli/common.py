@@ -7,6 +7,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs, urlsplit
@@ -27,13 +28,19 @@ OUTPUTS = ("table", "yaml", "json")
 LOG_LEVELS = ("off", "info", "debug")
 
 
-def add_connection_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the flags that select a control plane: --config-file, --context, --cp-address and others."""
+def add_connection_flags(parser: argparse.ArgumentParser, *, ca_flag: str = "--ca-cert-file") -> None:
+    """Add the flags that select a control plane: --config-file, --context, --cp-address and others.
+
+    ca_flag: another name, for commands whose --ca-cert-file is about a second control plane.
+    """
     add = parser.add_argument
     add("--config-file", default="", help="the file with the contexts (default: ~/.raftmesh/config)")
     add("--no-config", action="store_true", help="ignore the contexts and use the default address")
     add("--context", default="", help="the context to use instead of the current one")
     add("--cp-address", action="append", default=[], metavar="URL", help="an API address; repeat for more")
+    add(
+        ca_flag, dest="cp_ca_cert_file", default="", metavar="FILE", help="the CA of the API (PEM), for https"
+    )
     add("--api-timeout", default="1m", help="timeout of one request, e.g. 30s (default: 1m)")
     add("--log-level", choices=LOG_LEVELS, default="off", help="what this command logs to standard error")
 
@@ -55,11 +62,19 @@ def client_of(args: argparse.Namespace, *, at: str = "", control_plane: ControlP
 
 
 def control_plane_of(args: argparse.Namespace) -> ControlPlane:
+    """The control plane that flags, environment and context name. Raises CommandError."""
     if addresses := _addresses(args):
         token = os.environ.get("RAFTMESH_CP_TOKEN", "")
-        return ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
-    file = context_file_of(args)
-    return file.current(args.context) if file else ControlPlane()
+        found = ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
+    else:
+        file = context_file_of(args)
+        found = file.current(args.context) if file else ControlPlane()
+    if args.cp_ca_cert_file:
+        if not any(address.startswith("https:") for address in found.addresses):
+            remedy = "use an address such as https://HOST:5682"
+            raise CommandError(f"the CA has no effect on {found.addresses[0]}, which has no TLS; {remedy}")
+        return replace(found, ca_cert_file=args.cp_ca_cert_file, skip_verify=False)
+    return replace(found, ca_cert_file=found.ca_cert_file or os.environ.get("RAFTMESH_CP_CA_CERT_FILE", ""))
 
 
 def context_file_of(args: argparse.Namespace) -> ContextFile | None:

@@ -13,10 +13,12 @@ from collections.abc import AsyncIterator, Mapping
 
 import orjson
 
-from cp.cli.client import TRY_ANOTHER, tls_context
+from cp.cli.client import TRY_ANOTHER, Target, target_of, tls_context
 from cp.cli.contexts import ControlPlane
-from cp.cli.errors import CommandError, Unreachable, from_problem
+from cp.cli.errors import CommandError, Unreachable
+from cp.cli.transport import RequestFailed
 from cp.http.api_client import FAILURES, ApiClient, Event, decoded, events, why
+from cp.http.api_response import CONNECT_S
 from mesh.backoff import Backoff
 
 SILENCE_S = 60.0  # idle streams carry bookmarks more often than that
@@ -41,21 +43,19 @@ class Follower:
     async def messages(self) -> AsyncIterator[Event]:
         """Yield snapshots and commits, endlessly. Raises CommandError."""
         backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
-        async with ApiClient(
-            token=self._control_plane.token,
-            headers=self._control_plane.headers,
-            tls=tls_context(self._control_plane),
-            timeout_s=None,
-            read_timeout_s=SILENCE_S,
-        ) as api:
+        tls = tls_context(self._control_plane)
+        async with ApiClient(tls=tls, timeout_s=None, read_timeout_s=SILENCE_S) as api:
             while True:
                 failures: list[str] = []
                 for address in self._control_plane.addresses:
                     began_at = self._params.get("since")
                     try:
-                        async for message in self._stream(api, address):
+                        target = await asyncio.to_thread(
+                            target_of, self._control_plane, address, tls, CONNECT_S
+                        )
+                        async for message in self._stream(api, target):
                             yield message
-                    except (StreamLost, *FAILURES) as error:
+                    except (StreamLost, RequestFailed, *FAILURES) as error:
                         failures.append(f"{address}: {why(error)}")
                     if self._params.get("since") != began_at:
                         backoff.succeeded()
@@ -69,14 +69,16 @@ class Follower:
         print(f"Warning: the stream was interrupted, reconnecting: {reasons}", file=sys.stderr)
         await asyncio.sleep(pause_s)
 
-    async def _stream(self, api: ApiClient, address: str) -> AsyncIterator[Event]:
-        async with api.open("GET", address + self._path, params=self._params) as response:
+    async def _stream(self, api: ApiClient, target: Target) -> AsyncIterator[Event]:
+        async with api.open(
+            "GET", target.url + self._path, params=self._params, headers=target.headers
+        ) as response:
             if response.status in _TRY_ANOTHER:
                 raise StreamLost(f"status {response.status}")
             if response.status == 410:
                 raise CommandError(COMPACTED.format(self._params.get("since", "")))
             if response.status != 200:
-                raise from_problem(response.status, await decoded(response))
+                raise target.error(response.status, await decoded(response))
             self._connected = True
             async for event in events(response):
                 if event.name == "compacted":

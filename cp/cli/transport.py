@@ -15,7 +15,8 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnec
 from typing import Any, NamedTuple
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from cp.http.api_response import CONNECT_S, READ_BYTES, Answer, check_size, decoded_body
+from cp.http.api_response import CONNECT_S, READ_BYTES, Answer, certificate_problem, check_size, decoded_body
+from cp.login.local_token import LocalAccess, find_token
 
 REDIRECTS_MAX = 10
 _REDIRECTS = (301, 302, 303, 307, 308)
@@ -58,11 +59,21 @@ def send(request: Request, tls: ssl.SSLContext | None, timeout_s: float) -> Answ
     raise RequestFailed(f"more than {REDIRECTS_MAX} redirects")
 
 
+def local_access(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> LocalAccess:
+    """The local token for a base URL, if there is one. timeout_s: 0 for no limit. Raises RequestFailed."""
+    try:
+        return find_token(url, tls, min(CONNECT_S, timeout_s or CONNECT_S), timeout_s or None)
+    except (OSError, HTTPException, ValueError) as error:
+        raise RequestFailed(_reason(error)) from None
+
+
 def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, IncompleteRead):
         return "the response is incomplete"
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return certificate_problem(error)
     if isinstance(error, OSError):
         return error.strerror or str(error)
     return "the response is not valid HTTP" if isinstance(error, HTTPException) else str(error)

@@ -16,7 +16,7 @@ from typing import Any
 import aiohttp
 import orjson
 
-from cp.http.api_response import CONNECT_S, READ_BYTES, Answer, check_size, decoded_body
+from cp.http.api_response import CONNECT_S, READ_BYTES, Answer, certificate_problem, check_size, decoded_body
 
 EVENT_BYTES_MAX = 64 << 20  # one commit is one line
 
@@ -140,7 +140,9 @@ def why(error: Exception) -> str:
     """The reason why a request failed, in the words of the system, e.g. "Connection refused"."""
     if isinstance(error, TimeoutError):
         return "timed out"
+    if isinstance(cause := getattr(error, "certificate_error", None), ssl.SSLCertVerificationError):
+        return certificate_problem(cause)
     if isinstance(error, aiohttp.ClientConnectorError) and not isinstance(error, aiohttp.ClientSSLError):
-        number, cause = error.os_error.errno or 0, error.os_error
-        return os.strerror(number) if number > 0 else cause.strerror or str(cause)
+        number = error.os_error.errno or 0
+        return os.strerror(number) if number > 0 else error.os_error.strerror or str(error.os_error)
     return str(error) or type(error).__name__

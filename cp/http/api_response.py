@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -13,6 +14,9 @@ from cp.http.headers import INDEX_HEADER
 ANSWER_BYTES_MAX = 256 << 20
 READ_BYTES = 1 << 16
 CONNECT_S = 5.0  # short, so that an address that drops packets leaves time for the others
+
+# The results of OpenSSL's verification (X509_V_ERR_…).
+_WRONG_TIME, _WRONG_NAME = (9, 10), (62, 64)
 
 
 class AnswerTooLarge(Exception):
@@ -46,3 +50,17 @@ def decoded_body(content: bytearray) -> Any:
         return orjson.loads(content)
     except orjson.JSONDecodeError:
         return content.decode(errors="replace")
+
+
+def certificate_problem(error: ssl.SSLCertVerificationError) -> str:
+    """Why a server's certificate was not accepted, and what to do."""
+    if error.verify_code in _WRONG_NAME:
+        remedy = "use an address that the certificate names; `raftmesh doctor` on the replica lists them"
+    elif error.verify_code in _WRONG_TIME:
+        remedy = "renew the certificate, or correct the clock of this machine"
+    else:
+        remedy = (
+            "name its CA with --ca-cert-file or RAFTMESH_CP_CA_CERT_FILE: the cluster's ca.pem, "
+            "or tls/server.pem in the data directory of a single replica"
+        )
+    return f"cannot verify the server's certificate ({error.verify_message.rstrip('.')}); {remedy}"

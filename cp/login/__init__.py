@@ -1,1 +1,1 @@
-"""Logins of people by OpenID Connect: the provider says who somebody is, the settings in which groups."""
+"""How people get a token: from an OpenID Connect provider, from a file on a replica's machine, or by a sign-in link."""

@@ -20,8 +20,8 @@ import msgspec
 from cp.auth.users import User
 from cp.http.api_client import FAILURES, why
 from cp.login.identity import LoginRefused, is_complete, mapped_user, verified_claims
-from cp.settings.login import is_confidential
 from cp.settings.schema import Oidc
+from mesh.formats.urls import is_confidential
 
 T = TypeVar("T")
 

@@ -75,7 +75,12 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
 
     def new_worker() -> Worker:
         worker = Worker(
-            settings.config, store, number=number, shared_ports=settings.config.workers > 1, saves_calls=True
+            settings.config,
+            store,
+            number=number,
+            shared_ports=settings.config.workers > 1,
+            saves_calls=True,
+            local_token=settings.local_token,
         )
         if number == 0:
             worker.metrics.registry.register(ProcessRestarts(settings.restarts))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 
+from cp.login.local_token import new_token
 from cp.process.garbage_collection import configure_worker_gc
 from cp.process.locked import run_workers
 from cp.process.store import store_config, unusable_store
@@ -37,6 +38,6 @@ async def run_embedded(config: Config) -> None:
 async def serve(stop: asyncio.Event, store: EmbeddedStore, config: Config) -> None:
     """Run the worker until `stop`. Raises the error of the store if it fails."""
     store.failed.add_done_callback(lambda _: stop.set())
-    await run_workers(stop, lambda: Worker(config, store, saves_calls=True))
+    await run_workers(stop, lambda: Worker(config, store, saves_calls=True, local_token=new_token()))
     if store.failed.done():
         await store.failed

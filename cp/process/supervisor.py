@@ -31,6 +31,7 @@ import msgspec
 
 from cp.background_tasks import BackgroundTasks, Ended
 from cp.limits import HEALTHY_AFTER_S, STOP_TIMEOUT_S
+from cp.login.local_token import new_token
 from cp.settings.ports import StoreUnusable, Unusable
 from cp.settings.schema import Config
 
@@ -41,10 +42,12 @@ CHILD = (sys.executable, "-P", "-m", "cp.process.child")
 
 
 class ChildSettings(msgspec.Struct, frozen=True):
-    """The input of a child: all settings, and the directory with the sockets of the replica's processes."""
+    """The input of a child: all settings, the directory with the sockets of the replica's processes, and the
+    local token that its workers share."""
 
     config: Config
     run_dir: str
+    local_token: str = msgspec.field(default_factory=new_token)
 
     @property
     def store_socket(self) -> str:

@@ -37,6 +37,7 @@ from cp.encryption.store import EncryptedStore
 from cp.external.authorities import ExternalAuthorities
 from cp.http.slow_clients import Site, timed
 from cp.limits import STOP_TIMEOUT_S
+from cp.login.local_admin import LocalAdmin
 from cp.metrics import Metrics
 from cp.monitoring.server import MonitoringAssignments
 from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
@@ -84,8 +85,10 @@ class Worker:
         identities: IdentityProvider | None = None,
         generate: bool = True,
         saves_calls: bool = False,
+        local_token: str = "",
     ) -> None:
-        """saves_calls: in `raft.dataDir`; only if that is the directory of this store."""
+        """saves_calls, local_token: write the calls, and this token, to `raft.dataDir`; only if that is the directory
+        of this store."""
         self.config = config
         workers = store if isinstance(store, Workers) else None
         self.traffic = Traffic(config, lambda: self.live.view, workers, number, saves=saves_calls)
@@ -110,6 +113,7 @@ class Worker:
             tokens=TokenWatch(self.live),
             external=self._external,
             connections=self.connections,
+            local_admin=LocalAdmin(config.raft.data_dir if local_token else "", local_token),
             workers=workers,
         )
         self.metrics.registry.register(ReplicaFiles(config))
@@ -219,6 +223,7 @@ class Worker:
 
     async def _serve_api(self, unix_socket: str) -> None:
         api = self.config.api_server
+        self.context.local_admin.publish()
         runner = web.AppRunner(
             self._telemetry.traced(create_app(self.context)),
             access_log=None,

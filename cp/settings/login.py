@@ -2,26 +2,13 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Iterator
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from cp.settings.schema import ApiAuthn, Oidc
+from mesh.formats.urls import is_confidential
 
 _PATH = "apiServer.authn.oidc"
-
-
-def is_confidential(url: str) -> bool:
-    """Whether the network cannot read what is sent to a URL: it uses TLS, or leads to this machine."""
-    try:
-        parts = urlsplit(url)
-        host = parts.hostname or ""
-        if parts.scheme == "http":
-            return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
-    return parts.scheme == "https" and bool(host)
 
 
 def login_errors(authn: ApiAuthn) -> Iterator[str]:

@@ -229,10 +229,11 @@ class Oidc(Section, frozen=True):
 class ApiAuthn(Section, frozen=True):
     """open_to_network: all clients that can reach the API may read and write without a token, as in Kuma.
     host_names: further names of this control plane, for requests without a token (docs/adr/0027). type: how clients
-    authenticate. localhost_is_admin: requests from this machine without a token have all rights."""
+    authenticate. localhost_is_admin: requests to the HTTP port from a loopback address have all rights without a token,
+    as in Kuma; unsafe, since every local user and every relay on the machine can send them (docs/adr/0060)."""
 
     type: Literal["tokens", "adminClientCerts"] = "tokens"
-    localhost_is_admin: bool = True
+    localhost_is_admin: bool = False
     open_to_network: bool = False
     host_names: tuple[str, ...] = ()
     tokens: TokenAuth = TokenAuth()

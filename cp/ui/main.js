@@ -7,7 +7,7 @@
  *     parts/       tables, cards, lists of changes and troubles   inspection/  policy values and Envoy's state
  *     edit/        the YAML editor and plans                      views/       one module for each address
  */
-import { session } from "./core/api.js";
+import { session, signInByLink } from "./core/api.js";
 import { cached, dropUnused } from "./core/data.js";
 import { h, patch } from "./core/dom.js";
 import { watch } from "./core/live.js";
@@ -39,6 +39,9 @@ function content(mesh) {
   }
 }
 
+// A link that is pasted into an open tab changes only the fragment.
+addEventListener("hashchange", () => route.params["sign-in"] && location.reload());
+await signInByLink();
 await watch();
 onRedraw(() => {
   patch(document.getElementById("page"), page());

@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping, Sequence
+from http.client import HTTPException
 from typing import Any
+
+import aiohttp
 
 from cp.http.api_client import FAILURES, ApiClient
 from cp.http.api_response import Answer
 from cp.http.headers import REQUEST_ID_HEADER
+from cp.login.local_token import find_token
 
 TIMEOUT_S = 10.0
 RETRY_S = 0.05
@@ -24,10 +28,11 @@ class ApiError(Exception):
 
 
 class Api:
-    """One client for all replicas; `replica` in each call is a base URL. All raise ApiError."""
+    """One client for all replicas, with their local tokens; `replica` is a base URL. All raise ApiError."""
 
     def __init__(self) -> None:
         self._client = ApiClient(timeout_s=TIMEOUT_S)
+        self._credentials: dict[str, dict[str, str]] = {}  # headers, by replica
 
     async def __aenter__(self) -> Api:
         await self._client.__aenter__()
@@ -36,32 +41,53 @@ class Api:
     async def __aexit__(self, *_: object) -> None:
         await self._client.close()
 
-    async def _ask(self, method: str, url: str, document: Mapping[str, Any] | None = None) -> Answer:
-        answer = await self._client.ask(method, url, body=document)
+    async def _ask(
+        self,
+        method: str,
+        replica: str,
+        path: str,
+        document: Mapping[str, Any] | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> Answer:
+        async def send() -> Answer:
+            sent = {**self._credentials.get(replica, {}), **(headers or {})}
+            return await self._client.ask(method, replica + path, body=document, headers=sent)
+
+        answer = await send()
+        if answer.status == 401:  # the first request since the replica started
+            try:
+                access = await asyncio.to_thread(find_token, replica, None, TIMEOUT_S, TIMEOUT_S)
+            except (OSError, HTTPException) as error:
+                raise aiohttp.ClientConnectionError(str(error)) from error
+            if access.token:
+                self._credentials[replica] = {"Authorization": f"Bearer {access.token}"}
+                answer = await send()
         if answer.status >= 300:
             raise ApiError(answer.status, answer.body)
         return answer
 
     async def put(self, replica: str, path: str, document: Mapping[str, Any]) -> int:
         """Write through `replica`. Returns the log index of the write."""
-        return (await self._ask("PUT", replica + path, document)).index
+        return (await self._ask("PUT", replica, path, document)).index
 
     async def get(self, replica: str, path: str) -> Any:
-        return (await self._ask("GET", replica + path)).body
+        return (await self._ask("GET", replica, path)).body
 
     async def delete(self, replica: str, path: str) -> None:
-        await self._ask("DELETE", replica + path)
+        await self._ask("DELETE", replica, path)
 
     async def post(self, replica: str, path: str, document: Mapping[str, Any]) -> Any:
-        return (await self._ask("POST", replica + path, document)).body
+        return (await self._ask("POST", replica, path, document)).body
 
     async def transact(self, replica: str, operations: Sequence[Mapping[str, Any]], request_id: str) -> None:
         """Write several resources in one transaction, which is applied once however often it is sent."""
-        headers = {REQUEST_ID_HEADER: request_id}
-        url, body = f"{replica}/transactions", {"operations": operations}
-        answer = await self._client.ask("POST", url, body=body, headers=headers)
-        if answer.status >= 300:
-            raise ApiError(answer.status, answer.body)
+        await self._ask(
+            "POST", replica, "/transactions", {"operations": operations}, {REQUEST_ID_HEADER: request_id}
+        )
+
+    async def sign_in_link(self, replica: str) -> str:
+        """A URL that opens the page signed in, until the replica stops, and for at most 12 hours."""
+        return replica + str((await self.post(replica, "/login/links?reusable=true", {}))["path"])
 
     async def dataplane_token(self, replica: str, mesh: str, name: str, **fields: Any) -> str:
         """A token for one proxy. fields: of the request, such as `dataplane` in place of the name.

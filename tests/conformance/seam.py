@@ -33,6 +33,7 @@ from raftstore.types import DeleteScope, Scope, Txn, Write
 from xds.envoy.identity.admin_tls import ADMIN_CA
 
 ENVIRON = {
+    "RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "true",
     "RAFTMESH_API_SERVER_HTTP_PORT": "0",
     "RAFTMESH_API_SERVER_HTTP_INTERFACE": "127.0.0.1",
     "RAFTMESH_API_SERVER_HTTPS_ENABLED": "false",

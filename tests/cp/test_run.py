@@ -64,7 +64,11 @@ class Replica:
 def settings(directory: Path, name: str, ports: list[int], **raft: Any) -> dict[str, Any]:
     api, dp, diagnostics, listen = ports
     return {
-        "apiServer": {"http": {"interface": "127.0.0.1", "port": api}, "https": {"enabled": False}},
+        "apiServer": {
+            "http": {"interface": "127.0.0.1", "port": api},
+            "https": {"enabled": False},
+            "authn": {"localhostIsAdmin": True},
+        },
         "dpServer": {"interface": "127.0.0.1", "port": dp},
         "diagnostics": {"interface": "127.0.0.1", "serverPort": diagnostics},
         "monitoringAssignmentServer": {"enabled": False},

@@ -110,6 +110,7 @@ async def running_shop(directory: Path) -> AsyncIterator[Shop]:
     mesh.url = f"http://127.0.0.1:{to_web}/"
     async with contextlib.AsyncExitStack() as stack:
         environment = stack.enter_context(pytest.MonkeyPatch.context())
+        environment.setenv("RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN", "true")
         environment.setenv("RAFTMESH_TRAFFIC_LATENCY", "true")
         environment.setenv("RAFTMESH_DEFAULTS_ACCESS_LOG_DIRS", "/")  # for a file that Envoy cannot open
         environment.setenv("RAFTMESH_MULTIZONE_ZONE_NAME", "east")

@@ -18,6 +18,11 @@ from cp.up.scenario import until
 from dp.ports import free_ports
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _without_tokens(localhost_is_admin: None) -> None:
+    """Many of these tests use plain HTTP clients."""
+
+
 @pytest.fixture
 async def api() -> AsyncIterator[Api]:
     async with Api() as client:

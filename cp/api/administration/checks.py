@@ -20,7 +20,8 @@ from cryptography import x509
 
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
-from cp.auth.open_access import grants, summary
+from cp.auth.open_access import grants, is_loopback, summary
+from cp.certificates.own_names import own_names
 from cp.certificates.server_tls import existing_files
 from cp.certificates.x509 import host_names
 from cp.encryption.rotation import member_ids
@@ -87,8 +88,30 @@ def checks_of_settings(config: Config, reader: Reader) -> Iterator[Check]:
     found = list(grants(config, reader))
     text = summary(found).removeprefix("open access: ")
     yield Check("open access", "warning" if any(each.is_risky for each in found) else "ok", text)
+    yield from _loopback_admin(config, reader)
     yield from _certificates(config)
     yield _disk(config.raft.data_dir)
+
+
+def _loopback_admin(config: Config, reader: Reader) -> Iterator[Check]:
+    """The remedy for `localhostIsAdmin`, and the proxies on this machine, whose connections come from loopback."""
+    if not (config.api_server.authn.localhost_is_admin and config.api_server.http.enabled):
+        return
+    own = set(own_names())
+    proxies = [each for kind in ("ZoneIngress", "ZoneEgress", "Dataplane") for each in reader.list(kind)]
+    here = [
+        f"{each.kind} {each.name}"
+        for each in proxies
+        if (address := getattr(each.spec.networking, "address", "")) in own or is_loopback(address)
+    ]
+    text = "apiServer.authn.localhostIsAdmin is true"
+    if here:
+        names = ", ".join(here[:3]) + (f" and {len(here) - 3} more" if len(here) > 3 else "")
+        text = (
+            f"URGENT: {text}, and this machine runs {names}: a client of a proxy can become the administrator"
+        )
+    remedy = "set it to false: raftmesh finds the local token by itself; for other clients see docs/tokens.md"
+    yield Check("open access", "warning", f"{text}; {remedy}")
 
 
 # --- certificates ---------------------------------------------------------------------------

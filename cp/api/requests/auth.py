@@ -1,7 +1,7 @@
-"""Authentication of requests: by a user token, a client certificate, or a local connection.
+"""Authentication of requests: by a user token, the replica's local token, or a client certificate.
 
-A local request is the administrator's (`apiServer.authn.localhostIsAdmin`), unless something indicates that it
-was forwarded for another client (cp/api/requests/local_requests.py). Unauthenticated clients may use only a few
+A source address is no credential, unless `apiServer.authn.localhostIsAdmin` is set (cp/api/requests/local_requests.py).
+Unauthenticated clients may use only a few
 public paths (cp/auth/rights.py), unless `apiServer.authn.openToNetwork` is set.
 """
 
@@ -18,15 +18,16 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.cors import Cors
-from cp.api.requests.local_requests import foreign_page, not_local, within_replica
+from cp.api.requests.local_requests import ends_on_this_machine, foreign_page, not_local, within_replica
 from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import InvalidToken
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
+from cp.login.local_admin import is_local
 from cp.problems import Problem
 
 USER = web.RequestKey("user", User)
-_OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.LOGIN)
+_OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)
 
 
 class Gate:
@@ -45,19 +46,20 @@ class Gate:
             return
         user = user_of(request, self._context)
         if user is ANONYMOUS and not self._context.config.api_server.authn.open_to_network:
-            raise _no_user(request)
+            raise _no_user(request, self._context)
         if token_of(request) is None and (reason := foreign_page(request, self._names, self._cors.allows)):
             raise Problem(403, "Access Denied", f"the request needs a token: {reason}")
         self._context.access.authorize_path(user, right)
 
 
-def _no_user(request: web.Request) -> Problem:
-    reason = not_local(request) or "apiServer.authn.localhostIsAdmin is false"
-    remedy = "send Authorization: Bearer TOKEN (see raftmesh login, or raftmesh generate user-token)"
-    headers = {"WWW-Authenticate": "Bearer"}
-    return Problem(
-        401, "Authentication required", f"the request needs a token: {reason}; {remedy}", headers=headers
-    )
+def _no_user(request: web.Request, context: Context) -> Problem:
+    detail = "the request needs a token"
+    if context.config.api_server.authn.localhost_is_admin:
+        detail += f": {not_local(request)}"
+    detail += "; send Authorization: Bearer TOKEN (see raftmesh login, or raftmesh generate user-token)"
+    if context.local_admin.path and ends_on_this_machine(request):
+        detail += f"; on the replica's machine, the administrator's token is in {context.local_admin.path}"
+    return Problem(401, "Authentication required", detail, headers={"WWW-Authenticate": "Bearer"})
 
 
 def user_of(request: web.Request, context: Context) -> User:
@@ -78,7 +80,7 @@ def token_of(request: web.Request) -> str | None:
 def _authenticate(request: web.Request, context: Context) -> User:
     token = token_of(request)
     if token is not None:
-        return _of_token(token, context)
+        return _of_local_token(token, request, context) if is_local(token) else _of_token(token, context)
     certificate = _client_certificate(request, context)
     if certificate:
         return user_of_certificate(certificate)
@@ -92,7 +94,7 @@ async def while_authenticated(request: web.Request, context: Context) -> AsyncIt
     """Interrupt the block with Problem (401) as soon as the request's token expires or is revoked. For streams."""
     token, task = token_of(request), asyncio.current_task()
     assert task is not None
-    if token is None:
+    if token is None or is_local(token):  # the latter cannot be revoked while the replica runs
         yield
         return
     refusals: list[Problem] = []
@@ -115,6 +117,13 @@ async def while_authenticated(request: web.Request, context: Context) -> AsyncIt
         raise refusals[0] from None
     finally:
         context.tokens.remove(watched)
+
+
+def _of_local_token(token: str, request: web.Request, context: Context) -> User:
+    is_same_machine = ends_on_this_machine(request) is not None
+    if refusal := context.local_admin.refusal(token, time.time(), is_same_machine=is_same_machine):
+        raise Problem(401, "Invalid authentication data", refusal, headers={"WWW-Authenticate": "Bearer"})
+    return ADMIN
 
 
 def _of_token(token: str, context: Context) -> User:

@@ -2,8 +2,9 @@
 
 A browser sends what any page tells it to, with the rights of its machine or of its client certificate. So:
 
-* a request is local if it arrives over loopback, is addressed to a loopback name, and no header indicates that a
-  proxy forwarded it (`not_local`);
+* for `apiServer.authn.localhostIsAdmin`, a request is local if it arrives at the HTTP port over loopback, is addressed
+  to a loopback name, and no header indicates that a proxy forwarded it (`not_local`). A TCP relay adds no header,
+  which is why that setting is off by default;
 * pages of other sites cannot use rights that are not in the request itself (`foreign_page`). A page whose name
   resolves to this machine (DNS rebinding) differs from our own only by the Host header, so that must be known.
 """
@@ -16,6 +17,8 @@ from functools import lru_cache
 from urllib.parse import urlsplit
 
 from aiohttp import HttpVersion11, web
+
+from cp.login.local_token import SocketAddress, is_same_machine
 
 # Headers with which proxies, load balancers and tunnels mark forwarded requests.
 FORWARDED = (
@@ -51,6 +54,8 @@ def not_local(request: web.Request) -> str:
             return "the connection is closed"
         if not _is_loopback(peer[0].partition("%")[0]):
             return f"the connection comes from {peer[0]}"
+    if request.secure:  # a zone ingress relays TLS connections
+        return "apiServer.authn.localhostIsAdmin does not apply to the HTTPS port"
     for name in request.headers:
         if name.lower() in _FORWARDED or name.lower().startswith("x-forwarded"):
             return f"the header {name} shows that a proxy forwarded it"
@@ -61,6 +66,20 @@ def not_local(request: web.Request) -> str:
     if not _is_loopback(_host(request)):
         return f"it is addressed to {request.host[:80]!r}, which is not a loopback name"
     return ""
+
+
+def ends_on_this_machine(request: web.Request) -> tuple[SocketAddress, SocketAddress] | None:
+    """The addresses of the client and the server, if both are of this machine."""
+    if request.transport is None:
+        return None
+    client, opened = request.transport.get_extra_info("peername"), request.transport.get_extra_info("socket")
+    if not isinstance(client, tuple) or opened is None:
+        return None
+    try:
+        server = opened.getsockname()
+    except OSError:  # the connection is closed
+        return None
+    return (client, server) if is_same_machine(client, server) else None
 
 
 def within_replica(request: web.Request) -> bool:

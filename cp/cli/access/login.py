@@ -15,8 +15,8 @@ from cp.cli.client import Client
 from cp.cli.common import add_connection_flags, client_of, context_file_of, control_plane_of, guarded
 from cp.cli.contexts import ControlPlane
 from cp.cli.errors import CommandError, Unreachable
-from cp.settings.login import is_confidential
 from mesh.formats.durations import format_s
+from mesh.formats.urls import is_confidential
 
 T = TypeVar("T")
 
@@ -100,7 +100,7 @@ def _check(args: argparse.Namespace, control_plane: ControlPlane) -> None:
     if args.print_token:
         return
     file = context_file_of(args)
-    if file is None or control_plane not in file.control_planes():
+    if file is None or file.current(args.context) not in file.control_planes():
         raise CommandError(
             "there is no context to save the token in; add one with `raftmesh config control-planes add`, "
             "or use --print-token and set RAFTMESH_CP_TOKEN"

@@ -122,7 +122,7 @@ def _unanswered(where: str, name: str, error: CommandError, status: Status = "er
     remedy = ""
     if isinstance(error, Unreachable):
         remedy = "; start the replica, or correct its address in the context"
-    elif error.status in (401, 403):
+    elif error.status in (401, 403) and "local token" not in str(error):
         remedy = "; run this on the machine of a replica, or with the token of an administrator"
     return Finding(where, name, status, f"{error}{remedy}")
 

@@ -14,7 +14,7 @@ GROUPS = {
     "Read and change resources": ("get", "plan", "apply", "delete", "lint", "export"),
     "See the mesh, and find faults": ("doctor", "top", "inspect", "explain", "suggest"),
     "History": ("history", "diff", "watch", "rollback"),
-    "Security": ("login", "logout", "generate", "revoke", "mesh", "encryption"),
+    "Security": ("gui", "login", "logout", "generate", "revoke", "mesh", "encryption"),
     "Cluster and zones": ("cluster", "cert", "backup", "restore", "log", "zone", "migrate"),
     "This command": ("config", "completion", "version"),
 }

@@ -53,6 +53,7 @@ zone join https://global:5682 --ca-cert-file global-ca.pem  # connect a running 
 migrate kuma --address http://kuma:5681 --token "$TOKEN"  # print the plan; --yes carries it out
 generate dataplane-token --name web-1 --valid-for 720h  # for one proxy
 generate user-token --name jane --group ops --valid-for 24h  # for the API
+gui  # the web page, signed in
 login  # at the OpenID Connect provider of the current context
 logout --context prod  # end the login of one context
 revoke token -f leaked.token  # one token, of any type

@@ -51,7 +51,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     add("--verbose", action="store_true", help="list every resource, unchanged ones included")
     add_confirmation_flag(parser)
     add_reason_flag(parser)
-    add_connection_flags(parser)
+    add_connection_flags(parser, ca_flag="--cp-ca-cert-file")
     parser.set_defaults(handler=guarded(handle))
 
 

@@ -19,11 +19,12 @@ from typing import BinaryIO
 import msgspec
 
 from cp.certificates.kept_certificate import restore_certificate
-from cp.cli.client import TRY_ANOTHER, tls_context
+from cp.cli.client import TRY_ANOTHER, target_of, tls_context
 from cp.cli.common import add_connection_flags, control_plane_of, guarded
 from cp.cli.contexts import ControlPlane
-from cp.cli.errors import CommandError, from_problem
+from cp.cli.errors import CommandError
 from cp.cli.terminal import is_terminal
+from cp.cli.transport import RequestFailed
 from cp.encryption.envelope import KeyProblem
 from cp.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.http.api_client import FAILURES, ApiClient, decoded, why
@@ -123,27 +124,25 @@ def _content(header: Header) -> str:
 async def _download(control_plane: ControlPlane, take: Callable[[bytes], None]) -> None:
     """Download from the first replica that answers. Raises CommandError, and what `take` raises."""
     failures: list[str] = []
-    async with ApiClient(
-        token=control_plane.token,
-        headers=control_plane.headers,
-        tls=tls_context(control_plane),
-        timeout_s=None,
-        read_timeout_s=READ_TIMEOUT_S,
-    ) as api:
+    tls = tls_context(control_plane)
+    async with ApiClient(tls=tls, timeout_s=None, read_timeout_s=READ_TIMEOUT_S) as api:
         for address in control_plane.addresses:
             begun = False
             try:
-                async with api.open("GET", address + "/cluster/backup") as response:
+                target = await asyncio.to_thread(target_of, control_plane, address, tls, READ_TIMEOUT_S)
+                async with api.open(
+                    "GET", target.url + "/cluster/backup", headers=target.headers
+                ) as response:
                     if response.status == 200:
                         begun = True
                         async for data in response.content.iter_chunked(READ_BYTES):
                             take(data)
                         return
-                    error = from_problem(response.status, await decoded(response))
+                    error = target.error(response.status, await decoded(response))
                 if response.status not in TRY_ANOTHER:
                     raise error
                 failures.append(f"{address}: {error}")
-            except FAILURES as broken:
+            except (RequestFailed, *FAILURES) as broken:
                 if begun:
                     raise Corrupt(f"{address}: {why(broken)}") from broken
                 failures.append(f"{address}: {why(broken)}")

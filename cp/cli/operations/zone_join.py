@@ -76,7 +76,7 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
     add("--timeout", default="1m", help="how long to wait for the connection (default: 1m)")
     add("-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output")
     add_confirmation_flag(parser)
-    add_connection_flags(parser)
+    add_connection_flags(parser, ca_flag="--cp-ca-cert-file")
     parser.set_defaults(handler=guarded(join))
     parser = actions.add_parser("leave", help="disconnect this zone from Global; it keeps all its resources")
     add_connection_flags(parser)

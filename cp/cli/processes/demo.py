@@ -48,7 +48,7 @@ async def run_until_stopped(mesh: LocalMesh) -> int:
     async with Api() as api:
         await _start(mesh, api)
         await first_response(mesh)
-        print(hints(mesh), flush=True)
+        print(hints(mesh, await api.sign_in_link(mesh.replicas[1].api)), flush=True)
         await show_traffic(mesh, mesh.replicas)
     return 0
 
@@ -130,8 +130,8 @@ def raftmesh() -> str:
     return os.path.relpath(Path(sys.executable).parent / "raftmesh")
 
 
-def hints(mesh: LocalMesh) -> str:
-    """Commands to try, ready to paste."""
+def hints(mesh: LocalMesh, link: str) -> str:
+    """Commands to try, ready to paste. link: to the page of the second replica."""
     first, second = mesh.replicas[0], mesh.replicas[1]
     route = mesh.directory / "route.yaml"
     route.write_text(
@@ -141,10 +141,10 @@ def hints(mesh: LocalMesh) -> str:
         "        - {kind: MeshServiceSubset, name: backend, tags: {version: v2}, weight: 100}\n"
     )
     return (
-        f"\nSee the mesh at {second.api}/gui\n"
+        f"\nSee the mesh at {link}\n"
         "\nTry, in another terminal:\n"
         f"  {raftmesh()} apply --cp-address {second.api} -f {route}      # all traffic to backend v2\n"
-        f"  curl {first.api}/cluster                                 # members and leader\n"
+        f"  {raftmesh()} cluster members --cp-address {second.api}      # members and leader\n"
         f"  kill -9 {first.process.pid}                              # traffic continues; it is restarted\n"
         f"  curl {mesh.url}                                          # a request through both proxies\n"
         "Press Ctrl-C to stop.\n"

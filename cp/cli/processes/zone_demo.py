@@ -38,7 +38,7 @@ async def run_until_stopped(mesh: LocalZones) -> int:
     async with Api() as api:
         await _start(mesh, api)
         await first_response(mesh)
-        print(hints(mesh), flush=True)
+        print(hints(mesh, await api.sign_in_link(mesh.zones[0].cluster.replicas[0].api)), flush=True)
         replicas = [replica for zone in mesh.zones for replica in zone.cluster.replicas]
         await show_traffic(mesh, [*mesh.global_.replicas, *replicas])
     return 0
@@ -71,12 +71,14 @@ async def _start(mesh: LocalZones, api: Api) -> None:
         )
 
 
-def hints(mesh: LocalZones) -> str:
-    """Commands to try, ready to paste."""
+def hints(mesh: LocalZones, link: str) -> str:
+    """Commands to try, ready to paste. link: to the page of the first zone."""
     first, zone = mesh.global_.replicas[0], mesh.zones[-1]
     pids = " ".join(str(replica.process.pid) for replica in mesh.global_.replicas)
     return (
+        f"\nSee {mesh.zones[0].name} at {link}\n"
         "\nTry, in another terminal:\n"
+        f"  {raftmesh()} gui --cp-address {first.api}      # the page of Global\n"
         f"  {raftmesh()} zone status --cp-address {first.api}      # the links, as Global sees them\n"
         f"  {raftmesh()} zone status --cp-address {zone.cluster.replicas[0].api}      # and as {zone.name} does\n"
         f"  kill -9 {pids}      # Global is away: traffic continues; it is restarted\n"

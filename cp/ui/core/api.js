@@ -1,5 +1,5 @@
 /** Requests to the HTTP API, with the user's token. The token is kept for this tab only, and never put in a URL. */
-import { queryString } from "./route.js";
+import { queryString, route, setParams } from "./route.js";
 
 const TOKEN = "raftmesh-token";
 const TIMEOUT_MS = 60_000; // the first plan for thousands of proxies takes many seconds
@@ -8,8 +8,8 @@ const TIMEOUT_MS = 60_000; // the first plan for thousands of proxies takes many
 export const config = JSON.parse(document.getElementById("kuma-config").textContent);
 export const apiUrl = config.apiUrl.replace(/\/$/, "");
 
-/** refusal: why the API asks for a token; empty while it accepts the user. */
-export const session = { token: sessionStorage.getItem(TOKEN), refusal: "" };
+/** refusal: why the API asks for a token; empty while it accepts the user. linkError: why a sign-in link failed. */
+export const session = { token: sessionStorage.getItem(TOKEN), refusal: "", linkError: "" };
 
 /** A failed request. status: 0 without a response. body: the API's error document. */
 export class ApiError extends Error {
@@ -25,6 +25,20 @@ export function useToken(token) {
   if (token) sessionStorage.setItem(TOKEN, token);
   else sessionStorage.removeItem(TOKEN);
   location.reload();
+}
+
+/** Exchange the code of a sign-in link (`raftmesh gui`) for a token, and remove it from the address. */
+export async function signInByLink() {
+  const code = route.params["sign-in"];
+  if (!code) return;
+  setParams({ "sign-in": null });
+  try {
+    const options = { method: "POST", body: JSON.stringify({ code }), headers: { "Content-Type": "application/json" } };
+    session.token = (await call("/login/session", {}, options)).token;
+    sessionStorage.setItem(TOKEN, session.token);
+  } catch (error) {
+    session.linkError = error.message;
+  }
 }
 
 /** A path of the API from its segments, which may come from the address. */

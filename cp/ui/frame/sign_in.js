@@ -26,12 +26,14 @@ export function signInForm() {
     { onsubmit },
     brand(),
     h("h1", "Sign in"),
+    session.linkError && notice("error", session.linkError),
     session.token && notice("error", session.refusal),
     !isSecureContext && notice("warning", "This connection has no TLS: others on the network can read the token."),
     document.body.dataset.login === "oidc" && provider(local("login")),
     h("label", "User token", h("input", field)),
     h("div.actions", h("button.button.primary", "Sign in"), button(() => useToken(null), "Continue without a token")),
     h("p.muted", "An administrator creates one with ", h("code", "raftmesh generate user-token"), "."),
+    h("p.muted", "Or run ", h("code", "raftmesh gui"), ", which opens this page signed in."),
   );
   return h("main.sign-in", form);
 }

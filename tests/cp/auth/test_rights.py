@@ -20,7 +20,7 @@ from mesh.admission.defaults import default_access
 from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import ENVIRON, Api, ApiFactory
 
-OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.LOGIN)
+OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)
 READS = (Right.READ, Right.READ_RESOURCES)
 ROWS = [(method, path, right) for (method, path), right in RIGHTS.items()]
 PEM = tokens.new_key()

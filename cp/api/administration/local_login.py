@@ -1,0 +1,78 @@
+"""`GET /login/local`: where the local token is. `POST /login/links` and `/login/session`: sign-in links (ADR 60)."""
+
+from __future__ import annotations
+
+import re
+import time
+
+from aiohttp import web
+
+from cp.api.administration.gui import path_of as gui_path
+from cp.api.context import Context
+from cp.api.requests.auth import token_of
+from cp.api.requests.local_requests import ends_on_this_machine
+from cp.http.answers import json_answer
+from cp.http.request_body import read_json
+from cp.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
+from cp.login.local_token import NONCE_BYTES, PATH, proof
+from cp.problems import Problem, bad_request
+
+TITLE = "Could not sign in"
+LINK_S = 120
+BODY_BYTES_MAX = 32 << 10
+_NONCE = re.compile(f"[0-9a-f]{{{2 * NONCE_BYTES}}}")
+
+
+def routes(context: Context) -> list[web.RouteDef]:
+    login = _LocalLogin(context)
+    return [
+        web.get(PATH, login.locate),
+        web.post("/login/links", login.link),
+        web.post("/login/session", login.session),
+    ]
+
+
+class _LocalLogin:
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._local = context.local_admin
+
+    async def locate(self, request: web.Request) -> web.Response:
+        ends, nonce = ends_on_this_machine(request), request.query.get("nonce", "")
+        if ends is None or self._local.path is None:
+            raise Problem(404, TITLE, "there is no local token for this client; use a user token")
+        if not _NONCE.fullmatch(nonce):
+            raise bad_request(f"nonce: must be {2 * NONCE_BYTES} hexadecimal digits in lower case", TITLE)
+        return json_answer({"path": str(self._local.path), "proof": proof(self._local.token, nonce, *ends)})
+
+    async def link(self, request: web.Request) -> web.Response:
+        """The browser gets the request's own user token, or a session in place of the local token."""
+        if not self._context.config.api_server.gui.enabled:
+            raise bad_request("the GUI is disabled; set apiServer.gui.enabled to true", TITLE)
+        token, reusable = token_of(request), request.query.get("reusable", "false")
+        if reusable not in ("true", "false"):
+            raise bad_request("reusable: must be true or false", TITLE)
+        if not token or token.startswith(SESSION_PREFIX):  # a session must not prolong itself
+            raise bad_request("a sign-in link needs a user token or the local token", TITLE)
+        valid_s = SESSION_S if reusable == "true" else LINK_S
+        code = self._local.new_code(
+            "" if is_local(token) else token, int(time.time()) + valid_s, is_reusable=reusable == "true"
+        )
+        path = f"{gui_path(self._context)}#/?sign-in={code}"
+        return json_answer({"path": path, "expiresInSeconds": valid_s}, with_keys=True)
+
+    async def session(self, request: web.Request) -> web.Response:
+        match await read_json(request, BODY_BYTES_MAX):
+            case {"code": str(code)}:
+                pass
+            case _:
+                raise bad_request("code: must be the code of a sign-in link", TITLE)
+        try:
+            return json_answer({"token": self._local.redeem(code, time.time())}, with_keys=True)
+        except InvalidLink as error:
+            raise Problem(403, TITLE, f"{error}; run `raftmesh gui` for a new link") from None
+        except OSError as error:
+            detail = (
+                f"cannot record the use of the link: {error.strerror or error}; sign in with a user token"
+            )
+            raise Problem(503, TITLE, detail) from error

@@ -1,0 +1,120 @@
+"""The local token: the administrator's credential on a replica's machine, and how a client finds it (ADR 60).
+
+A replica creates a random token at each start, and writes it to a file that only its user can read. A client asks the
+server with which it is connected for the path of that file. The response proves that the server knows the file's
+content, and that it is the other end of this very connection. So a client sends the token only to a server that has
+it already: not to a relay, and not to a program that took the port of a stopped replica.
+
+Only the standard library is imported, since every command uses this module (ADR 56).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import ipaddress
+import json
+import os
+import ssl
+import stat
+from collections.abc import Sequence
+from http.client import HTTPConnection, HTTPSConnection
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+FILE_NAME = "admin.token"
+PREFIX = "raftmesh-local-"
+PATH = "/login/local"
+NONCE_BYTES = 16
+_BYTES_MAX = 4096  # of the file, and of the response
+
+SocketAddress = Sequence[Any]  # host and port, as `getsockname` returns them
+
+
+class LocalAccess(NamedTuple):
+    """url: the base URL to which the token may be sent. token: "" if there is none. problem: why the token of a
+    replica on this machine cannot be used, with the remedy."""
+
+    url: str
+    token: str = ""
+    problem: str = ""
+
+
+def new_token() -> str:
+    return PREFIX + os.urandom(32).hex()
+
+
+def is_same_machine(client: SocketAddress, server: SocketAddress) -> bool:
+    """Whether both ends of a connection are on one machine. That is no credential: the client may be a relay."""
+    return _ip(client).is_loopback or _ip(client) == _ip(server)
+
+
+def proof(token: str, nonce: str, client: SocketAddress, server: SocketAddress) -> str:
+    """Evidence that the server of the connection between these addresses knows the token."""
+    message = f"{nonce} {_ip(client)} {client[1]} {_ip(server)} {server[1]}"
+    return hmac.new(token.encode(), message.encode(), "sha256").hexdigest()
+
+
+def _ip(address: SocketAddress) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    found = ipaddress.ip_address(address[0].partition("%")[0])
+    return getattr(found, "ipv4_mapped", None) or found  # from a socket for both versions
+
+
+def find_token(
+    url: str, tls: ssl.SSLContext | None, connect_s: float, timeout_s: float | None
+) -> LocalAccess:
+    """The local token of the replica at a base URL, if it runs on this machine and this user may read its file.
+
+    timeout_s: of each read. Raises OSError, HTTPException and ValueError if the server cannot be asked.
+    """
+    parts, nonce = urlsplit(url), os.urandom(NONCE_BYTES).hex()
+    connection = (
+        HTTPSConnection(parts.hostname or "", parts.port or 443, timeout=connect_s, context=tls)
+        if parts.scheme == "https"
+        else HTTPConnection(parts.hostname or "", parts.port or 80, timeout=connect_s)
+    )
+    with contextlib.closing(connection):
+        connection.connect()
+        client, server = connection.sock.getsockname(), connection.sock.getpeername()
+        if not is_same_machine(client, server):
+            return LocalAccess(url)
+        connection.sock.settimeout(timeout_s)
+        connection.request("GET", f"{parts.path}{PATH}?nonce={nonce}", headers={"User-Agent": "raftmesh"})
+        with connection.getresponse() as response:
+            offer = _offer(response.read(_BYTES_MAX)) if response.status == 200 else None
+    if offer is None:
+        return LocalAccess(url)
+    path, given = offer
+    try:
+        token = _read(path)
+    except PermissionError:
+        remedy = "run this command as the user of the replica, for example with sudo, or use a user token"
+        return LocalAccess(url, problem=f"this user may not read the local token in {path}; {remedy}")
+    except OSError:
+        token = ""
+    if not token or not hmac.compare_digest(proof(token, nonce, client, server).encode(), given.encode()):
+        remedy = "if the replica is in a container or behind a tunnel, run this command beside it, or use a user token"
+        return LocalAccess(url, problem=f"{path} does not hold the local token of this server; {remedy}")
+    if parts.scheme == "https" and (tls is None or tls.check_hostname):
+        return LocalAccess(url, token)
+    # A name such as localhost has several addresses, and another program may listen on one of the others.
+    host = f"[{server[0]}]" if ":" in server[0] else server[0]
+    return LocalAccess(parts._replace(netloc=f"{host}:{server[1]}").geturl(), token)
+
+
+def _offer(body: bytes) -> tuple[str, str] | None:
+    """The path and the proof in a response; None unless it names a file that can be a token file."""
+    with contextlib.suppress(ValueError, RecursionError):
+        match json.loads(body):
+            case {"path": str(path), "proof": str(given)} if (path + given).isprintable():
+                return (path, given) if path.startswith("/") and path.endswith(f"/{FILE_NAME}") else None
+    return None
+
+
+def _read(path: str) -> str:
+    """The token in a file; "" if it holds none. Raises OSError."""
+    if not stat.S_ISREG(os.lstat(path).st_mode):
+        return ""
+    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb", buffering=0) as file:
+        text = (file.read(_BYTES_MAX) or b"").decode("ascii", "replace")
+    return text if text.startswith(PREFIX) and text.isprintable() else ""
