@@ -47,7 +47,7 @@ async def host() -> AsyncIterator[Host]:
 
     async def start(handler: Handler) -> str:
         app = web.Application()
-        app.router.add_get("/{path:.*}", handler)
+        app.router.add_get("/{path:(?!login/local).*}", handler)  # it has no local token
         runner = web.AppRunner(app)
         await runner.setup()
         runners.append(runner)
