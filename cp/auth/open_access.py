@@ -43,7 +43,7 @@ def grants(config: Config, reader: Reader) -> Iterator[Grant]:
         yield Grant("people in apiServer.authn.oidc.mappings", f"log in at {authn.oidc.issuer}")
     if authn.localhost_is_admin:
         what = "do everything on the HTTP port (apiServer.authn.localhostIsAdmin is true)"
-        yield Grant("every user, proxy and tunnel on the replica's machine", what, is_risky=True)
+        yield Grant("every user, proxy and tunnel on the replica's machine", what)
     for name, authentication in (("dpProxy", dp_authn.dp_proxy), ("zoneProxy", dp_authn.zone_proxy)):
         if authentication.type == "none":
             what = f"connect as any proxy (dpServer.authn.{name}.type is none)"

@@ -111,7 +111,7 @@ def _loopback_admin(config: Config, reader: Reader) -> Iterator[Check]:
             f"URGENT: {text}, and this machine runs {names}: a client of a proxy can become the administrator"
         )
     remedy = "set it to false: raftmesh finds the local token by itself; for other clients see docs/tokens.md"
-    yield Check("open access", "warning", f"{text}; {remedy}")
+    yield Check("localhost", "warning", f"{text}; {remedy}")
 
 
 # --- certificates ---------------------------------------------------------------------------

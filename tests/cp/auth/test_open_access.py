@@ -6,8 +6,8 @@ import logging
 
 import pytest
 
-from chaos.stored_resources import view_of
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
+from chaos.stored_resources import view_of
 from cp.auth.open_access import grants, log_level, summary
 from cp.settings.loader import load
 from tests.cp.auth.test_access import binding, role
@@ -20,7 +20,7 @@ ADMINS_ARE_ALL = {"KUMA_ACCESS_STATIC_ADMIN_RESOURCES_GROUPS": "mesh-system:auth
     ("environ", "level", "said"),
     [
         ({}, logging.INFO, "without a token or client certificate may only use /, /healthy"),
-        (LOCALHOST_IS_ADMIN, logging.WARNING, "tunnel on the replica's machine may do everything"),
+        (LOCALHOST_IS_ADMIN, logging.INFO, "tunnel on the replica's machine may do everything"),
         (OPEN, logging.WARNING, "every client may read and write everything except"),
         ({"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_TYPE": "none"}, logging.WARNING, "dpServer.authn.dpProxy.type"),
         ({"RAFTMESH_DIAGNOSTICS_INTERFACE": "0.0.0.0"}, logging.INFO, "every client may read metrics"),

@@ -120,7 +120,7 @@ async def test_the_certificate_of_the_server_is_verified(tmp_path: Path) -> None
         tls = server_context(config, config.api_server.https)
         await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls).start()
         addresses = (f"https://127.0.0.1:{runner.addresses[0][1]}",)
-        with pytest.raises(Unreachable, match="cannot verify the server.s certificate"):
+        with pytest.raises(Unreachable, match="cannot verify the server's certificate"):
             await get(ControlPlane(addresses=addresses), "/")
         trusting = ControlPlane(addresses=addresses, ca_cert_file=str(server_files(config)[0]))
         assert (await get(trusting, "/")).status == 200

@@ -20,16 +20,17 @@ NOW = datetime.datetime.now(datetime.UTC)
 
 
 async def checks(cli: Cli, api: Api, *arguments: str, status: int = 0) -> dict[tuple[str, str], str]:
-    """(check, status) -> message, without those that are ok."""
+    """(check, status) -> message, without those that are ok, and without the fixture's `localhostIsAdmin`."""
     ran = await cli("doctor", "-o", "json", *arguments, api=api)
     assert ran.status == status, ran.out + ran.err
-    found = json.loads(ran.out)
+    found = [each for each in json.loads(ran.out) if each["name"] != "localhost"]
     return {(each["name"], each["status"]): each["message"] for each in found if each["status"] != "ok"}
 
 
 async def test_a_new_control_plane_is_well(api: Api, cli: Cli) -> None:
     ran = await cli("doctor", api=api)
-    assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 0 warnings"), ran.out + ran.err
+    assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 1 warnings"), ran.out + ran.err
+    assert "localhostIsAdmin is true" in ran.out.splitlines()[-2]  # of the fixture
     for name in ("settings", "open access", "certificates", "disk", "replicas", "clock"):
         assert f"  {name} " in ran.out, name
 
