@@ -5,7 +5,7 @@
 #   docker compose -f compose/cluster-3.yml --profile chaos run --rm chaos
 #   docker compose -f compose/cluster-3.yml down --volumes
 #
-# docs/compose.md has examples. The API is on ports 5681, 15681 and 25681 of this machine; to use
+# docs/compose.md has examples. The API (HTTPS) is on ports 5682, 15682 and 25682 of this machine; to use
 # others, set RAFTMESH_PORT_1 and so on.
 # Replicas communicate only over the network `peers`, so that a fault can disconnect them from each
 # other, but not from their clients.
@@ -64,7 +64,7 @@ services:
       RAFTMESH_RAFT_NODE_ID: cp-1
       RAFTMESH_RAFT_PEERS: cp-2=raft-2:5683,cp-3=raft-3:5683
     volumes: ["certs:/certs:ro", "data-1:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_1:-5681}:5681"]
+    ports: ["${RAFTMESH_PORT_1:-5682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_1:-5681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-1]}
@@ -77,7 +77,7 @@ services:
       RAFTMESH_RAFT_NODE_ID: cp-2
       RAFTMESH_RAFT_PEERS: cp-1=raft-1:5683,cp-3=raft-3:5683
     volumes: ["certs:/certs:ro", "data-2:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_2:-15681}:5681"]
+    ports: ["${RAFTMESH_PORT_2:-15682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_2:-15681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-2]}
@@ -90,7 +90,7 @@ services:
       RAFTMESH_RAFT_NODE_ID: cp-3
       RAFTMESH_RAFT_PEERS: cp-1=raft-1:5683,cp-2=raft-2:5683
     volumes: ["certs:/certs:ro", "data-3:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_3:-25681}:5681"]
+    ports: ["${RAFTMESH_PORT_3:-25682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_3:-25681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-3]}
@@ -102,7 +102,8 @@ services:
     user: root
     entrypoint: ["python", "-m", "chaos.containers", "--inside"]
     command: []
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
+    environment: {SSL_CERT_FILE: /certs/ca.pem}
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock", "certs:/certs:ro"]
     networks: [clients]
 
 networks:

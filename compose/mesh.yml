@@ -5,8 +5,8 @@
 #   docker compose -f compose/mesh.yml --profile chaos run --rm chaos
 #   docker compose -f compose/mesh.yml down --volumes
 #
-# docs/compose.md has examples. The API is on ports 5681, 15681 and 25681 of this machine, that of
-# the observers on 35681 and 45681; to use others, set RAFTMESH_PORT_1 and so on.
+# docs/compose.md has examples. The API (HTTPS) is on ports 5682, 15682 and 25682 of this machine, that of
+# the observers on 35682 and 45682; to use others, set RAFTMESH_PORT_1 and so on.
 # Replicas communicate only over the network `peers`, so that a fault can disconnect them from each
 # other, but not from their clients.
 #
@@ -45,14 +45,14 @@ x-settings: &settings
   RAFTMESH_RAFT_DATA_DIR: /var/lib/raftmesh/log
 
 # A proxy shares the network of its service, as it would share its machine. The addresses of the
-# observers come first, so that many proxies cause no load on the voters.
+# observers come first, so that many proxies cause no load on the voters. Its volume has only its own token
+# and the CA's certificate.
 x-proxy: &proxy
   <<: *image
   restart: on-failure
   depends_on:
     operator:
       condition: service_completed_successfully
-  volumes: ["certs:/certs:ro", "tokens:/tokens:ro"]
   command:
     - dp
     - run
@@ -61,8 +61,49 @@ x-proxy: &proxy
     - --cp-address=https://cp-1:5678
     - --cp-address=https://cp-2:5678
     - --cp-address=https://cp-3:5678
-    - --ca-cert-file=/certs/ca.pem
+    - --ca-cert-file=/proxy/ca.pem
+    - --dataplane-token-file=/proxy/token
+    - --state-dir=/var/lib/raftmesh
     - --concurrency=1
+
+# The operator binds each token to the Dataplane with which its proxy starts.
+x-dataplanes:
+  - &backend-1 |
+    type: Dataplane
+    mesh: default
+    name: backend-1
+    networking:
+      address: ${RAFTMESH_SUBNET:-10.89.7}.211
+      inbound:
+        - port: 10000
+          servicePort: 8080
+          serviceAddress: 127.0.0.1
+          tags: {kuma.io/service: backend, kuma.io/protocol: http, version: v1}
+  - &backend-2 |
+    type: Dataplane
+    mesh: default
+    name: backend-2
+    networking:
+      address: ${RAFTMESH_SUBNET:-10.89.7}.212
+      inbound:
+        - port: 10000
+          servicePort: 8080
+          serviceAddress: 127.0.0.1
+          tags: {kuma.io/service: backend, kuma.io/protocol: http, version: v2}
+  - &web |
+    type: Dataplane
+    mesh: default
+    name: web
+    networking:
+      address: ${RAFTMESH_SUBNET:-10.89.7}.210
+      inbound:
+        - port: 10000
+          servicePort: 8080
+          serviceAddress: 127.0.0.1
+          tags: {kuma.io/service: web, kuma.io/protocol: http}
+      outbound:
+        - port: 10001
+          tags: {kuma.io/service: backend}
 
 services:
   certificates:
@@ -88,7 +129,7 @@ services:
       RAFTMESH_RAFT_NODE_ID: cp-1
       RAFTMESH_RAFT_PEERS: cp-2=raft-2:5683,cp-3=raft-3:5683
     volumes: ["certs:/certs:ro", "data-1:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_1:-5681}:5681"]
+    ports: ["${RAFTMESH_PORT_1:-5682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_1:-5681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-1]}
@@ -101,7 +142,7 @@ services:
       RAFTMESH_RAFT_NODE_ID: cp-2
       RAFTMESH_RAFT_PEERS: cp-1=raft-1:5683,cp-3=raft-3:5683
     volumes: ["certs:/certs:ro", "data-2:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_2:-15681}:5681"]
+    ports: ["${RAFTMESH_PORT_2:-15682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_2:-15681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-2]}
@@ -114,7 +155,7 @@ services:
       RAFTMESH_RAFT_NODE_ID: cp-3
       RAFTMESH_RAFT_PEERS: cp-1=raft-1:5683,cp-2=raft-2:5683
     volumes: ["certs:/certs:ro", "data-3:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_3:-25681}:5681"]
+    ports: ["${RAFTMESH_PORT_3:-25682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_3:-25681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-3]}
@@ -129,7 +170,7 @@ services:
       RAFTMESH_RAFT_JOIN: "true"
       RAFTMESH_RAFT_ADVERTISE: raft-4:5683
     volumes: ["certs:/certs:ro", "data-4:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_4:-35681}:5681"]
+    ports: ["${RAFTMESH_PORT_4:-35682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_4:-35681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-4]}
@@ -144,7 +185,7 @@ services:
       RAFTMESH_RAFT_JOIN: "true"
       RAFTMESH_RAFT_ADVERTISE: raft-5:5683
     volumes: ["certs:/certs:ro", "data-5:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_5:-45681}:5681"]
+    ports: ["${RAFTMESH_PORT_5:-45682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_5:-45681}:5681"]
     networks:
       clients: {}
       peers: {aliases: [raft-5]}
@@ -155,6 +196,10 @@ services:
     <<: *image
     user: root
     network_mode: service:cp-1
+    environment:
+      BACKEND_1: *backend-1
+      BACKEND_2: *backend-2
+      WEB: *web
     depends_on:
       cp-1:
         condition: service_healthy
@@ -165,11 +210,21 @@ services:
         for n in 4 5; do
           echo "$$members" | grep -q "^cp-$$n " || raftmesh cluster add cp-$$n raft-$$n:5683
         done
-        for name in backend-1 backend-2 web; do
-          raftmesh generate dataplane-token --name $$name --valid-for 24h >/tokens/$$name
-        done
-        chown -R raftmesh /tokens
-    volumes: ["tokens:/tokens", "data-1:/var/lib/raftmesh:ro"]
+        equip() {
+          echo "$$2" | raftmesh generate dataplane-token -f - --valid-for 24h >/proxies/$$1/token
+          cp /certs/ca.pem /proxies/$$1
+        }
+        umask 077
+        equip backend-1 "$$BACKEND_1"
+        equip backend-2 "$$BACKEND_2"
+        equip web "$$WEB"
+        chown -R raftmesh /proxies
+    volumes:
+      - data-1:/var/lib/raftmesh:ro
+      - certs:/certs:ro
+      - proxy-backend-1:/proxies/backend-1
+      - proxy-backend-2:/proxies/backend-2
+      - proxy-web:/proxies/web
 
   backend-1:
     <<: *image
@@ -178,19 +233,9 @@ services:
   backend-1-proxy:
     <<: *proxy
     network_mode: service:backend-1
+    volumes: ["proxy-backend-1:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/backend-1
-      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
-        type: Dataplane
-        mesh: default
-        name: backend-1
-        networking:
-          address: ${RAFTMESH_SUBNET:-10.89.7}.211
-          inbound:
-            - port: 10000
-              servicePort: 8080
-              serviceAddress: 127.0.0.1
-              tags: {kuma.io/service: backend, kuma.io/protocol: http, version: v1}
+      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: *backend-1
 
   backend-2:
     <<: *image
@@ -199,19 +244,9 @@ services:
   backend-2-proxy:
     <<: *proxy
     network_mode: service:backend-2
+    volumes: ["proxy-backend-2:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/backend-2
-      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
-        type: Dataplane
-        mesh: default
-        name: backend-2
-        networking:
-          address: ${RAFTMESH_SUBNET:-10.89.7}.212
-          inbound:
-            - port: 10000
-              servicePort: 8080
-              serviceAddress: 127.0.0.1
-              tags: {kuma.io/service: backend, kuma.io/protocol: http, version: v2}
+      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: *backend-2
 
   web:
     <<: *image
@@ -221,22 +256,9 @@ services:
   web-proxy:
     <<: *proxy
     network_mode: service:web
+    volumes: ["proxy-web:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/web
-      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
-        type: Dataplane
-        mesh: default
-        name: web
-        networking:
-          address: ${RAFTMESH_SUBNET:-10.89.7}.210
-          inbound:
-            - port: 10000
-              servicePort: 8080
-              serviceAddress: 127.0.0.1
-              tags: {kuma.io/service: web, kuma.io/protocol: http}
-          outbound:
-            - port: 10001
-              tags: {kuma.io/service: backend}
+      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: *web
 
   # Injects faults into the replicas under load, and reports violations; it needs Docker's socket.
   chaos:
@@ -245,7 +267,8 @@ services:
     user: root
     entrypoint: ["python", "-m", "chaos.containers", "--inside"]
     command: []
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
+    environment: {SSL_CERT_FILE: /certs/ca.pem}
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock", "certs:/certs:ro"]
     networks: [clients]
 
 # The addresses are fixed, because each Dataplane contains the address of its proxy.
@@ -256,7 +279,9 @@ networks:
 
 volumes:
   certs: {}
-  tokens: {}
+  proxy-backend-1: {}
+  proxy-backend-2: {}
+  proxy-web: {}
   data-1: {}
   data-2: {}
   data-3: {}

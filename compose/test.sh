@@ -13,7 +13,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 export COMPOSE_PROJECT_NAME=raftmesh-test-$$
 # Use free ports and a separate network, so that several tests can run at the same time.
-export RAFTMESH_PORT_1=0 RAFTMESH_PORT_2=0 RAFTMESH_PORT_3=0 RAFTMESH_PORT_4=0 RAFTMESH_PORT_5=0 RAFTMESH_PORT_WEB=0
+export RAFTMESH_PORT_WEB=0 RAFTMESH_{,HTTP_}PORT_{1..5}=0
 export RAFTMESH_SUBNET=10.88.$(($$ % 250))
 topology=${TOPOLOGY:-cluster-3}
 injector=chaos   # the service that injects the faults, and its profile

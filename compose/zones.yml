@@ -37,14 +37,22 @@ x-replica: &replica
 
 x-global: &global
   RAFTMESH_MODE: global
-  RAFTMESH_RAFT_TLS_DIR: /certs/global
+  RAFTMESH_RAFT_TLS_DIR: /certs
   RAFTMESH_RAFT_DATA_DIR: /var/lib/raftmesh/log
   RAFTMESH_DEFAULTS_SKIP_MESH_CREATION: "true"
 
 x-zone: &zone
   RAFTMESH_RAFT_DATA_DIR: /var/lib/raftmesh/log
   RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS: grpcs://global-1:5685,grpcs://global-2:5685,grpcs://global-3:5685
-  RAFTMESH_MULTIZONE_ZONE_KDS_ROOT_CA_FILE: /certs/global/ca.pem
+  RAFTMESH_MULTIZONE_ZONE_KDS_ROOT_CA_FILE: /certs/global-ca.pem
+  RAFTMESH_MULTIZONE_ZONE_KDS_AUTH_TOKEN_PATH: /tokens/zone
+  RAFTMESH_RAFT_TLS_DIR: /certs
+
+# The volume of a proxy has only its own token, and the certificate of its zone's CA.
+x-credentials: &credentials
+  RAFTMESH_CONTROL_PLANE_CA_CERT_FILE: /proxy/ca.pem
+  RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /proxy/token
+  STATE_DIRECTORY: /var/lib/raftmesh
 
 x-proxy: &proxy
   <<: *image
@@ -52,7 +60,34 @@ x-proxy: &proxy
   depends_on:
     operator:
       condition: service_completed_successfully
-  volumes: ["certs:/certs:ro", "tokens:/tokens:ro"]
+
+# The operator binds each token to the Dataplane with which its proxy starts.
+x-dataplanes:
+  - &web |
+    type: Dataplane
+    mesh: default
+    name: web
+    networking:
+      address: ${RAFTMESH_SUBNET:-10.89.7}.72
+      inbound:
+        - port: 10000
+          servicePort: 8080
+          serviceAddress: 127.0.0.1
+          tags: {kuma.io/service: web, kuma.io/protocol: http}
+      outbound:
+        - port: 10001
+          tags: {kuma.io/service: backend}
+  - &backend |
+    type: Dataplane
+    mesh: default
+    name: backend
+    networking:
+      address: ${RAFTMESH_SUBNET:-10.89.7}.136
+      inbound:
+        - port: 10000
+          servicePort: 8080
+          serviceAddress: 127.0.0.1
+          tags: {kuma.io/service: backend, kuma.io/protocol: http, version: zone-2}
 
 services:
   certificates:
@@ -65,14 +100,17 @@ services:
     entrypoint: ["/bin/sh", "-ec"]
     command:
       - |
-        test -e /certs/zone-2/ca.pem && exit 0
+        test -e /certs/zone-2/global-ca.pem && exit 0
         raftmesh cert ca --dir /certs/global
         for node in global-1 global-2 global-3; do raftmesh cert node $$node --dir /certs/global --host $$node; done
         for zone in zone-1 zone-2; do
           raftmesh cert ca --dir /certs/$$zone
           raftmesh cert node $$zone --dir /certs/$$zone --host $$zone
+          cp /certs/global/ca.pem /certs/$$zone/global-ca.pem
         done
-    volumes: ["certs:/certs"]
+        chown -R raftmesh /certs
+    user: root
+    volumes: ["certs-global:/certs/global", "certs-zone-1:/certs/zone-1", "certs-zone-2:/certs/zone-2"]
 
   # --- Global ---
 
@@ -83,8 +121,8 @@ services:
       <<: *global
       RAFTMESH_RAFT_NODE_ID: global-1
       RAFTMESH_RAFT_PEERS: global-2=global-2:5683,global-3=global-3:5683
-    volumes: ["certs:/certs:ro", "global-1:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_1:-5681}:5681"]
+    volumes: ["certs-global:/certs:ro", "global-1:/var/lib/raftmesh"]
+    ports: ["${RAFTMESH_PORT_1:-5682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_1:-5681}:5681"]
     networks: [between]
 
   global-2:
@@ -94,8 +132,8 @@ services:
       <<: *global
       RAFTMESH_RAFT_NODE_ID: global-2
       RAFTMESH_RAFT_PEERS: global-1=global-1:5683,global-3=global-3:5683
-    volumes: ["certs:/certs:ro", "global-2:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_2:-15681}:5681"]
+    volumes: ["certs-global:/certs:ro", "global-2:/var/lib/raftmesh"]
+    ports: ["${RAFTMESH_PORT_2:-15682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_2:-15681}:5681"]
     networks: [between]
 
   global-3:
@@ -105,8 +143,8 @@ services:
       <<: *global
       RAFTMESH_RAFT_NODE_ID: global-3
       RAFTMESH_RAFT_PEERS: global-1=global-1:5683,global-2=global-2:5683
-    volumes: ["certs:/certs:ro", "global-3:/var/lib/raftmesh"]
-    ports: ["${RAFTMESH_PORT_3:-25681}:5681"]
+    volumes: ["certs-global:/certs:ro", "global-3:/var/lib/raftmesh"]
+    ports: ["${RAFTMESH_PORT_3:-25682}:5682", "127.0.0.1:${RAFTMESH_HTTP_PORT_3:-25681}:5681"]
     networks: [between]
 
   # Does once what an operator would do: creates the mesh, and tokens for the zones and all proxies. It shares the
@@ -115,6 +153,9 @@ services:
     <<: *image
     user: root
     network_mode: service:global-1
+    environment:
+      WEB: *web
+      BACKEND: *backend
     depends_on:
       global-1:
         condition: service_healthy
@@ -153,16 +194,34 @@ services:
                 http: {path: /}
         END
         again raftmesh apply -f /tmp/mesh.yaml
-        for zone in zone-1 zone-2; do
-          again raftmesh zone token $$zone >/tokens/$$zone
-          again raftmesh generate zone-token --zone $$zone --scope ingress,egress --valid-for 24h >/tokens/$$zone-proxies
+        umask 077
+        for n in 1 2; do
+          again raftmesh zone token zone-$$n >/out/zone-$$n/zone
+          for type in ingress egress; do
+            again raftmesh generate zone-token --zone zone-$$n --scope $$type --valid-for 24h >/out/$$type-$$n/token
+            cp /certs/zone-$$n/ca.pem /out/$$type-$$n
+          done
         done
-        for name in web backend; do
-          again raftmesh generate dataplane-token --name $$name --valid-for 24h >/tokens/$$name
-        done
-        chown -R raftmesh /tokens
-        chmod 600 /tokens/*
-    volumes: ["tokens:/tokens", "global-1:/var/lib/raftmesh:ro"]
+        equip() {
+          echo "$$3" >/tmp/dataplane.yaml
+          again raftmesh generate dataplane-token -f /tmp/dataplane.yaml --valid-for 24h >/out/$$1/token
+          cp /certs/$$2/ca.pem /out/$$1
+        }
+        equip web zone-1 "$$WEB"
+        equip backend zone-2 "$$BACKEND"
+        chown -R raftmesh /out
+    volumes:
+      - global-1:/var/lib/raftmesh:ro
+      - certs-zone-1:/certs/zone-1:ro
+      - token-zone-1:/out/zone-1
+      - certs-zone-2:/certs/zone-2:ro
+      - token-zone-2:/out/zone-2
+      - proxy-ingress-1:/out/ingress-1
+      - proxy-egress-1:/out/egress-1
+      - proxy-web:/out/web
+      - proxy-ingress-2:/out/ingress-2
+      - proxy-egress-2:/out/egress-2
+      - proxy-backend:/out/backend
 
   # --- zone-1 ---
 
@@ -172,20 +231,19 @@ services:
     environment:
       <<: *zone
       RAFTMESH_RAFT_NODE_ID: zone-1
-      RAFTMESH_RAFT_TLS_DIR: /certs/zone-1
       RAFTMESH_MULTIZONE_ZONE_NAME: zone-1
-      RAFTMESH_MULTIZONE_ZONE_KDS_AUTH_TOKEN_PATH: /tokens/zone-1
-    volumes: ["certs:/certs:ro", "tokens:/tokens:ro", "zone-1:/var/lib/raftmesh"]
+    volumes: ["certs-zone-1:/certs:ro", "token-zone-1:/tokens:ro", "zone-1:/var/lib/raftmesh"]
     networks: [inside-1, between]
 
   egress-1:
     <<: *proxy
-    command: [dp, run, --proxy-type=egress, "--cp-address=https://zone-1:5678", --ca-cert-file=/certs/zone-1/ca.pem, --concurrency=1]
+    command: [dp, run, --proxy-type=egress, "--cp-address=https://zone-1:5678", --concurrency=1]
     networks:
       inside-1: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.70"}
       between: {}
+    volumes: ["proxy-egress-1:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/zone-1-proxies
+      <<: *credentials
       RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
         type: ZoneEgress
         name: egress-1
@@ -193,12 +251,13 @@ services:
 
   ingress-1:
     <<: *proxy
-    command: [dp, run, --proxy-type=ingress, "--cp-address=https://zone-1:5678", --ca-cert-file=/certs/zone-1/ca.pem, --concurrency=1]
+    command: [dp, run, --proxy-type=ingress, "--cp-address=https://zone-1:5678", --concurrency=1]
     networks:
       inside-1: {}
       between: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.41"}
+    volumes: ["proxy-ingress-1:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/zone-1-proxies
+      <<: *credentials
       RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
         type: ZoneIngress
         name: ingress-1
@@ -217,23 +276,11 @@ services:
   web-proxy:
     <<: *proxy
     network_mode: service:web
-    command: [dp, run, "--cp-address=https://zone-1:5678", --ca-cert-file=/certs/zone-1/ca.pem, --concurrency=1]
+    command: [dp, run, "--cp-address=https://zone-1:5678", --concurrency=1]
+    volumes: ["proxy-web:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/web
-      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
-        type: Dataplane
-        mesh: default
-        name: web
-        networking:
-          address: ${RAFTMESH_SUBNET:-10.89.7}.72
-          inbound:
-            - port: 10000
-              servicePort: 8080
-              serviceAddress: 127.0.0.1
-              tags: {kuma.io/service: web, kuma.io/protocol: http}
-          outbound:
-            - port: 10001
-              tags: {kuma.io/service: backend}
+      <<: *credentials
+      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: *web
 
   # --- zone-2 ---
 
@@ -243,20 +290,19 @@ services:
     environment:
       <<: *zone
       RAFTMESH_RAFT_NODE_ID: zone-2
-      RAFTMESH_RAFT_TLS_DIR: /certs/zone-2
       RAFTMESH_MULTIZONE_ZONE_NAME: zone-2
-      RAFTMESH_MULTIZONE_ZONE_KDS_AUTH_TOKEN_PATH: /tokens/zone-2
-    volumes: ["certs:/certs:ro", "tokens:/tokens:ro", "zone-2:/var/lib/raftmesh"]
+    volumes: ["certs-zone-2:/certs:ro", "token-zone-2:/tokens:ro", "zone-2:/var/lib/raftmesh"]
     networks: [inside-2, between]
 
   egress-2:
     <<: *proxy
-    command: [dp, run, --proxy-type=egress, "--cp-address=https://zone-2:5678", --ca-cert-file=/certs/zone-2/ca.pem, --concurrency=1]
+    command: [dp, run, --proxy-type=egress, "--cp-address=https://zone-2:5678", --concurrency=1]
     networks:
       inside-2: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.134"}
       between: {}
+    volumes: ["proxy-egress-2:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/zone-2-proxies
+      <<: *credentials
       RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
         type: ZoneEgress
         name: egress-2
@@ -264,12 +310,13 @@ services:
 
   ingress-2:
     <<: *proxy
-    command: [dp, run, --proxy-type=ingress, "--cp-address=https://zone-2:5678", --ca-cert-file=/certs/zone-2/ca.pem, --concurrency=1]
+    command: [dp, run, --proxy-type=ingress, "--cp-address=https://zone-2:5678", --concurrency=1]
     networks:
       inside-2: {}
       between: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.42"}
+    volumes: ["proxy-ingress-2:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/zone-2-proxies
+      <<: *credentials
       RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
         type: ZoneIngress
         name: ingress-2
@@ -286,20 +333,11 @@ services:
   backend-proxy:
     <<: *proxy
     network_mode: service:backend
-    command: [dp, run, "--cp-address=https://zone-2:5678", --ca-cert-file=/certs/zone-2/ca.pem, --concurrency=1]
+    command: [dp, run, "--cp-address=https://zone-2:5678", --concurrency=1]
+    volumes: ["proxy-backend:/proxy:ro"]
     environment:
-      RAFTMESH_DATAPLANE_RUNTIME_TOKEN_PATH: /tokens/backend
-      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: |
-        type: Dataplane
-        mesh: default
-        name: backend
-        networking:
-          address: ${RAFTMESH_SUBNET:-10.89.7}.136
-          inbound:
-            - port: 10000
-              servicePort: 8080
-              serviceAddress: 127.0.0.1
-              tags: {kuma.io/service: backend, kuma.io/protocol: http, version: zone-2}
+      <<: *credentials
+      RAFTMESH_DATAPLANE_RUNTIME_RESOURCE: *backend
 
   # Cuts clusters off and stops them while `web` sends requests, and reports what failed; it needs Docker's socket.
   faults:
@@ -321,8 +359,17 @@ networks:
     ipam: {config: [{subnet: "${RAFTMESH_SUBNET:-10.89.7}.128/26"}]}
 
 volumes:
-  certs: {}
-  tokens: {}
+  certs-global: {}
+  certs-zone-1: {}
+  certs-zone-2: {}
+  token-zone-1: {}
+  token-zone-2: {}
+  proxy-ingress-1: {}
+  proxy-egress-1: {}
+  proxy-web: {}
+  proxy-ingress-2: {}
+  proxy-egress-2: {}
+  proxy-backend: {}
   global-1: {}
   global-2: {}
   global-3: {}

@@ -19,7 +19,7 @@ from raftstore.types import Commit
 
 SERVICE, PROJECT = "com.docker.compose.service", "com.docker.compose.project"
 DATA_DIR = "/var/lib/raftmesh"
-API_PORT = "5681"
+API_PORT, API_TLS_PORT = "5681", "5682"
 PEERS = "peers"  # the network between replicas; clients use another one
 WEB, WEB_PORT = "web", "10000"
 SETTLE_S = 120.0
@@ -61,6 +61,8 @@ class Containers:
             raise NothingToTest(f"no replica runs in the project {self.project!r}; start them with: {remedy}")
 
     async def _url(self, container: str, service: str, port: str = API_PORT) -> str:
+        if self.by_name and port == API_PORT:  # the token crosses a network; SSL_CERT_FILE names the CA
+            return f"https://{service}:{API_TLS_PORT}"
         if self.by_name:
             return f"http://{service}:{port}"
         found = await self.engine.inspect(container)

@@ -43,15 +43,15 @@ cert ca --dir tls  # once for a cluster
 cert node cp-1 --dir tls --host 10.0.0.1  # for each replica
 cluster members  # replicas, roles and pending changes
 cluster token --replace cp-3  # a token for the successor of a dead replica
-cluster join --token "$T" --cp-address http://cp-1:5681 --node-id cp-4 --address cp-4:5683 --tls-dir tls  # use a token
+cluster join --token "$T" --cp-address https://cp-1:5682 --node-id cp-4 --address cp-4:5683 --tls-dir tls  # join
 cluster transfer-leader cp-2  # before maintenance of the leader
 backup -o mesh.backup  # while the cluster runs
 restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica
 log verify /var/lib/raftmesh  # check every byte of a stopped replica
 zone status  # the links between zones and the global control plane
 zone join https://global:5682 --ca-cert-file global-ca.pem  # connect a running zone
-migrate kuma --address http://kuma:5681 --token "$TOKEN"  # print the plan; --yes carries it out
-generate dataplane-token --name web-1 --valid-for 720h  # for one proxy
+migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes carries it out
+generate dataplane-token -f web-1.yaml --valid-for 720h  # for one proxy
 generate user-token --name jane --group ops --valid-for 24h  # for the API
 gui  # the web page, signed in
 login  # at the OpenID Connect provider of the current context
@@ -62,7 +62,7 @@ encryption new-key --file /etc/raftmesh/keys  # a master key for encryption at r
 encryption rotate  # encrypt all secrets with a new key
 mesh status  # which identities the proxies of the mesh "default" have
 mesh rotate-ca --mesh shop  # replace its CA without a failed request
-config control-planes add --name prod --address http://cp-1:5681 --address http://cp-2:5681  # name each replica
+config control-planes add --name prod --address https://cp-1:5682 --ca-cert-file ca.pem  # one --address per replica
 config control-planes switch --name prod  # for all further commands
 completion bash > /etc/bash_completion.d/raftmesh  # for all users
 version  # of this command, and of the control plane
