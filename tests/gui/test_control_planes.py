@@ -90,6 +90,26 @@ async def test_a_remote_user_needs_a_token_and_is_offered_what_it_allows(
         await user.sees(user.main, "Sign in.*revoked")
 
 
+async def test_a_sign_in_link_works_once(make_api: ApiFactory, browser: Browser, tmp_path: Path) -> None:
+    api = await make_api(RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN="false")
+    local = api.worker.context.local_admin
+    local.path = tmp_path / "admin.token"
+    answer = await api.call("POST", "/login/links", headers={"Authorization": f"Bearer {local.token}"})
+    link, redirecting = api.base + answer.json["path"], tmp_path / "sign-in.html"
+    redirecting.write_text(f'<meta http-equiv="refresh" content="0;url={link}">')
+    async with visit(browser, api.base) as user:
+        await user.page.goto(redirecting.as_uri())
+        await user.sees(user.page.get_by_role("banner"), "mesh-system:admin")
+        assert "sign-in" not in user.page.url
+        await user.page.reload()
+        await user.sees(user.page.get_by_role("banner"), "mesh-system:admin")
+    async with visit(browser, api.base) as other:
+        await other.open()
+        await other.sees(other.main, "Sign in")
+        await other.page.goto(link)  # pasted into the open tab
+        await other.sees(other.main, "already used")
+
+
 async def test_single_sign_on(make_api: ApiFactory, browser: Browser, tmp_path: Path) -> None:
     with glewlwyd.running(tmp_path) as provider:
         api = await make_api(**provider.settings())

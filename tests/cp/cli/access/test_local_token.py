@@ -21,6 +21,7 @@ from aiohttp import web
 from cp.login import local_token
 from cp.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from cp.up import client
+from cp.up.cluster import Cluster
 from cp.up.processes import Process, python
 from cp.up.scenario import until
 from dp.ports import free_ports
@@ -149,6 +150,21 @@ async def test_commands_find_the_token(replica: Replica, cli: Cli, tmp_path: Pat
         for command in ("get global-secrets", f"backup -o {tmp_path}/backup", "watch meshes --count 1"):
             ran = await cli(*command.split(), *connection)
             assert (ran.status, ran.err) == (0, ""), command
+
+
+async def test_a_replica_without_a_quorum_can_be_administered(cli: Cli, tmp_path: Path) -> None:
+    lonely = Cluster(tmp_path, ["a", "b", "c"], iter(free_ports(15))).replicas[0]
+
+    async def shows_members() -> bool:
+        return (await cli("cluster", "members", "--cp-address", lonely.api)).status == 0
+
+    await lonely.process.start()
+    try:
+        await until("the replica answers", shows_members)
+        assert (await cli("gui", "--no-browser", "--cp-address", lonely.api)).status == 0
+        assert (await ask(f"{lonely.api}/cluster"))[0] == 401
+    finally:
+        await lonely.process.kill()
 
 
 @in_module
