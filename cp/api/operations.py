@@ -208,6 +208,7 @@ OPERATIONS: dict[str, Spec] = {
                 "tags": {"type": "object", "additionalProperties": array(TEXT)},
                 "type": one_of(*KIND_OF_TYPE, "gateway"),
                 "workload": TEXT,
+                "zone": TEXT,
                 "validFor": _DURATION,
             },
         ),

@@ -22,6 +22,7 @@ from mesh.reader import Reader
 from mesh.resource import ORIGIN, SERVICE_TAG, WORKLOAD, Resource
 
 Claims = Mapping[str, Any]
+IN_ZONE = "InZone"  # the claim `Zone` marks a zone token
 GATEWAY = "gateway"  # a type that Kuma's tokens do not have
 
 
@@ -29,6 +30,11 @@ def check_names(claims: Claims, mesh: str, name: str) -> None:
     """Check that a token of a mesh admits a Dataplane of that name. Raises InvalidToken."""
     _equal("proxy name from requestor", name, claims.get("Name"))
     _equal("proxy mesh from requestor", mesh, claims.get("Mesh"))
+
+
+def check_zone(claims: Claims, zone: str) -> None:
+    """Check that a token of a mesh admits proxies in a zone. Raises InvalidToken."""
+    _equal("zone of this control plane", zone, claims.get(IN_ZONE))
 
 
 def check_dataplane(claims: Claims, dataplane: Resource) -> None:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import orjson
 
 from cp.auth.proxy_binding import binding_of, check_new, check_own, check_stored
-from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone_proxy
+from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone, check_zone_proxy
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import (
     TOKEN_CHARS_MAX,
@@ -161,6 +161,7 @@ class TokenAdmission:
         proxy, stored, view = verdict.proxy, verdict.stored, self._live.view
         claims = self._verified(self._of_dataplanes, of_dataplanes(proxy.mesh), headers)
         check_names(claims, proxy.mesh, proxy.name)
+        check_zone(claims, self._zone)
         binding, left_out = binding_of(claims, self._binding), set[Pair]()
         if stored is not None:
             check_stored(claims, binding, stored, view, by_operator=verdict.by_operator)

@@ -39,6 +39,7 @@ class Sender:
     of the last one that is applied; they do not change while nothing is sent.
     withheld: resources that the receiver cannot use, with the reason.
     may_end: whether a comparison of the state at an index may end now.
+    oldest: the oldest position that may be resumed, whatever the history has.
     """
 
     def __init__(self, live: LiveViews, rules: OutgoingRules, cluster: str, *, to_global: bool) -> None:
@@ -53,6 +54,7 @@ class Sender:
         self._unacknowledged: deque[tuple[int, float]] = deque()  # index of a commit, and when it was sent
         self.comparisons = 0
         self.may_end: Callable[[int], bool] = lambda index: True
+        self.oldest = 0
         self.position = 0
         self.last = self.acknowledged = 0
         self.sent = 0
@@ -136,7 +138,7 @@ class Sender:
             return None
         self._wanted = None
         restored = wanted.cluster != self._cluster or wanted.index > self._live.index
-        if restored or wanted.compare or wanted.index < self._live.history.base_index:
+        if restored or wanted.compare or wanted.index < max(self._live.history.base_index, self.oldest):
             return self._begin_comparison(restored)
         self._follow(wanted.index)
         return []

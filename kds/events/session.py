@@ -13,6 +13,7 @@ from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, Protocol
 from kds.events.limits import BOOKMARK_S, PROBLEMS_MAX, SILENCE_S, WINDOW_BYTES
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
+from kds.permissions import PERMISSIONS, permissions_of
 from kds.port import LiveViews
 from kds.rules.incoming import FromZone
 from kds.rules.known_global import FromKnownGlobal
@@ -162,6 +163,10 @@ class Session:
             # If Global's log does not reach back, a mesh may have been deleted there and created again, without what
             # the zone has in it. The zone has not changed that, so no event would bring it back.
             self.sender.may_end = self.receiver.has_compared
+            # The zone chooses its position, and older events would be filtered by older permissions.
+            record = self._live.view.get("Config", "", PERMISSIONS + self._zone)
+            if record is not None and permissions_of(self._live.view, self._zone).meshes:
+                self.sender.oldest = record.version
 
     def _answered(self, sender: Sender, frame: Frame) -> None:
         if isinstance(frame, Applied):

@@ -90,6 +90,8 @@ async def global_restarts_empty(world: Linked) -> None:
         for zone in world.zones.values():
             assert {"t0", "t1", "t2"} <= await zone.names("MeshTimeout")
         await world.let_in()
+        for name in world.zones:
+            await world.top.client.put(world.top.address, f"/zone-links/{name}/takeover", {})
     else:
         await east.until_has("MeshTimeout", "fresh")
         await until_held(east, "Config")

@@ -15,7 +15,7 @@ from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed
 from cp.auth.proxy_binding import bound_claims, grants
-from cp.auth.proxy_claims import GATEWAY
+from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.ready_roles import group_errors
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
@@ -147,6 +147,8 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
             body.fault("anyName", "requires dataplane")
         if not mesh:
             body.fault("mesh", "cannot be empty")
+    if zone := body.text("zone"):
+        claims[IN_ZONE] = zone
     if len(orjson.dumps(claims)) > CLAIMS_BYTES_MAX:
         body.fault(
             "dataplane" if dataplane else "tags", f"the token's claims exceed {CLAIMS_BYTES_MAX} bytes"

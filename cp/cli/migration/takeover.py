@@ -203,7 +203,9 @@ def _planned(
 def _other_zones(found: GlobalInventory, target: Client) -> list[str]:
     """The zones that this control plane has served, besides those of the source."""
     links = all_items(target, "/zone-links")
-    return [each["zone"] for each in links if each["zone"] not in found.zones and not each["awaitsTakeover"]]
+    return [
+        each["zone"] for each in links if each["zone"] not in found.zones and not each.get("awaitsTakeover")
+    ]
 
 
 def _require_no_conflict(takeover: Takeover, target: Client) -> None:

@@ -18,6 +18,7 @@ from typing import Any
 from cp.api.administration.tokens import PROXY_TYPES, SCOPES
 from cp.auth import ready_roles
 from cp.auth.proxy_binding import bound_claims, names_something
+from cp.auth.proxy_claims import IN_ZONE
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
     dataplane_claims,
@@ -83,6 +84,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     dataplane.add_argument(
         "--workload", default="", help="valid only for proxies with this label kuma.io/workload"
     )
+    dataplane.add_argument(
+        "--zone", default="", help="valid only in this zone, and in all zones that run Kuma"
+    )
     zone = _token(actions, "zone-token", "a token for a zone, its proxies and control plane", zone_token)
     zone.add_argument("--zone", default="", help="valid only for this zone")
     zone.add_argument("--scope", action="append", default=[], help=f"of {', '.join(SCOPES)} (default: all)")
@@ -142,7 +146,10 @@ def _token(actions: Any, name: str, text: str, handler: Any) -> argparse.Argumen
 
 
 def dataplane_token(args: argparse.Namespace) -> int:
-    return _print_token(args, "dataplane", *dataplane_request(args))
+    body, claims = dataplane_request(args)
+    if args.zone:
+        body, claims = body | {"zone": args.zone}, claims | {IN_ZONE: args.zone}
+    return _print_token(args, "dataplane", body, claims)
 
 
 def dataplane_request(args: argparse.Namespace) -> tuple[dict[str, Any], dict[str, Any]]:

@@ -145,7 +145,11 @@ def row(link: Document, now: datetime) -> tuple[str, ...]:
 
 def _state(link: Document) -> str:
     return (
-        "connected" if link["connected"] else "awaits takeover" if link["awaitsTakeover"] else "not connected"
+        "connected"
+        if link["connected"]
+        else "awaits takeover"
+        if link.get("awaitsTakeover")
+        else "not connected"
     )
 
 
@@ -156,10 +160,10 @@ def details(link: Document, now: datetime) -> Iterator[str]:
     yield f"state:       {state}, for {age(link['since'], now)}" if link["since"] else f"state:       {state}"
     yield f"peer:        {link['peer'] or '-'} {link['peerVersion']}".rstrip()
     yield f"replica:     {link['replica'] or '-'}"
-    if link["address"]:  # only Global knows it, and the permissions
+    if link.get("address"):  # only Global knows it, and the permissions
         yield f"address:     {link['address']}"
         yield from zone_permissions.lines(link["permissions"])
-    if link["tokenExpires"]:
+    if link.get("tokenExpires"):
         renewal = "the zone renews it" if link["tokenRenews"] else "replace it before that"
         yield f"token:       expires {datetime.fromtimestamp(link['tokenExpires'], UTC):%Y-%m-%d %H:%M} UTC; {renewal}"
     if link["language"] == "events":
@@ -182,7 +186,7 @@ def details(link: Document, now: datetime) -> Iterator[str]:
 
 def warnings(link: Document) -> Iterator[str]:
     """What the operator should do, if anything."""
-    if link["awaitsTakeover"]:
+    if link.get("awaitsTakeover"):
         yield str(link["awaitsTakeover"])
     elif not link["connected"] and link["lastError"]:
         yield str(link["lastError"])

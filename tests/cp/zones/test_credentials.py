@@ -7,13 +7,17 @@ import time
 from pathlib import Path
 from typing import Any
 
+import grpc.aio
 import pytest
 
 from chaos.minimal_settings import NO_KEYS
 from chaos.stored_resources import resource, transaction_of
 from cp.auth import tokens
 from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, unverified_claims
+from cp.dp_server.stream_authorization import TokenAdmission
+from cp.settings.loader import load
 from cp.zones import zone_side
+from cp.zones.connection import EVENTS
 from cp.zones.link_target import link_target
 from kds.events import frames, position
 from kds.link_status import HOLDER, link_of
@@ -21,8 +25,10 @@ from kds.rules import outgoing
 from kds.takeover import TAKEOVER
 from mesh.view import View
 from raftstore.types import Delete, Key, Txn
+from tests.cp.cli.conftest import Cli, cli  # noqa: F401
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.zones.kuma_client import Zone, allow, connected, until
+from xds.config_source import NodeInfo, StreamRefused
 
 KEYS = of_dataplanes("default")
 ISSUERS = {name: "true" for name in NO_KEYS if "API_SERVER" not in name}
@@ -127,6 +133,20 @@ async def test_tokens_of_a_zone_are_valid_only_there_and_those_of_global_everywh
     assert is_valid(north, newer), "a rotation on Global ends the older tokens of zones, and only these"
 
 
+async def test_global_issues_a_token_for_one_zone(api: Api, cli: Cli) -> None:  # noqa: F811
+    ran = await cli(
+        "generate", "dataplane-token", "--name", "web-1", "--zone", "north", "--valid-for", "1h", api=api
+    )
+
+    async def admit(zone: str) -> None:
+        admission = TokenAdmission(api.worker.live, load(None, {"RAFTMESH_MULTIZONE_ZONE_NAME": zone}).config)
+        await admission.admit(NodeInfo("default.web-1"), {"authorization": ran.out.strip()})
+
+    await admit("north")
+    with pytest.raises(StreamRefused, match="west is different than in token: north"):
+        await admit("west")
+
+
 async def test_after_the_upgrade_a_zone_gives_up_the_private_keys_and_its_tokens_stay_valid(
     api: Api, make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -203,6 +223,26 @@ async def test_a_zone_gets_nothing_of_other_meshes(api: Api, make_api: ApiFactor
     await until(lambda: view(zone).get("GlobalSecret", "", "other-password"))
     await api.put("/zone-links/east/permissions", {"meshes": ["default"]})
     await until(lambda: not mentions_other(view(zone)))
+
+
+async def test_a_zone_cannot_resume_from_before_its_list_of_meshes(api: Api) -> None:
+    position_before = view(api).index
+    await api.mesh("other")
+    await allow(api, "east", meshes=["default"])
+    async with grpc.aio.insecure_channel(
+        f"127.0.0.1:{api.worker.ports['multizone.global.kds.grpcPort']}"
+    ) as channel:
+        call: Any = channel.stream_stream(EVENTS, None, None)(metadata=[("client-id", "east")], timeout=15)
+        decoder = frames.Decoder()
+        (hello,) = decoder.feed(await call.read())
+        assert isinstance(hello, frames.Hello)
+        for message in frames.encoded([hello, frames.Resume(hello.cluster, position_before)], counted=False):
+            await call.write(message)
+        decoder.trusted()
+        sent: list[frames.Frame] = []
+        while not any(isinstance(each, frames.Commit | frames.Compare) for each in sent):
+            sent += decoder.feed(await call.read())
+    assert not any(isinstance(each, frames.Commit) for each in sent)
 
 
 # --- the zone's own token -------------------------------------------------------------------
