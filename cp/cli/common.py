@@ -63,12 +63,14 @@ def client_of(args: argparse.Namespace, *, at: str = "", control_plane: ControlP
 
 def control_plane_of(args: argparse.Namespace) -> ControlPlane:
     """The control plane that flags, environment and context name. Raises CommandError."""
+    token = os.environ.get("RAFTMESH_CP_TOKEN", "")
     if addresses := _addresses(args):
-        token = os.environ.get("RAFTMESH_CP_TOKEN", "")
         found = ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
     else:
         file = context_file_of(args)
         found = file.current(args.context) if file else ControlPlane()
+        if found == ControlPlane():  # a user who names a token must not act with the local one
+            found = ControlPlane(token=token)
     if args.cp_ca_cert_file:
         if not any(address.startswith("https:") for address in found.addresses):
             remedy = "use an address such as https://HOST:5682"

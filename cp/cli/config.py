@@ -86,14 +86,19 @@ def show(file: ContextFile, _: argparse.Namespace) -> int:
     return 0
 
 
+def _absolute(path: str) -> str:
+    """A path that holds in every working directory; "" stays."""
+    return str(Path(path).absolute()) if path else ""
+
+
 def add_control_plane(file: ContextFile, args: argparse.Namespace) -> int:
     control_plane = ControlPlane(
         name=args.name,
         addresses=tuple(map(address_of, args.address)),
-        ca_cert_file=args.ca_cert_file,
+        ca_cert_file=_absolute(args.ca_cert_file),
         skip_verify=args.skip_verify,
-        client_cert_file=args.client_cert_file,
-        client_key_file=args.client_key_file,
+        client_cert_file=_absolute(args.client_cert_file),
+        client_key_file=_absolute(args.client_key_file),
         headers=_pairs(args.headers, "--headers"),
         token=_pairs(args.auth_conf, "--auth-conf").get("token", ""),
     )

@@ -57,7 +57,7 @@ def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | N
     else:
         return
     yield f"with these settings, {what_they_allow(kept)}"
-    yield "to require tokens instead, omit apiServer.authn.openToNetwork, and see `raftmesh generate user-token`"
+    yield "to require tokens instead, omit apiServer.authn.openToNetwork and localhostIsAdmin, and see docs/tokens.md"
 
 
 def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str, Any]:

@@ -68,6 +68,12 @@ def _register_join(actions: argparse._SubParsersAction[argparse.ArgumentParser])
     parser.add_argument(
         "--cp-address", action="append", required=True, metavar="URL", help="API of a replica"
     )
+    parser.add_argument(
+        "--ca-cert-file",
+        default="",
+        metavar="FILE",
+        help="also verify the API by this CA; the token suffices",
+    )
     parser.add_argument("--node-id", required=True, metavar="ID", help="the new replica's raft.nodeId")
     parser.add_argument(
         "--address",
@@ -192,7 +198,8 @@ def join_cluster(args: argparse.Namespace) -> int:
     """Get a certificate. The token authenticates the response, so the API's certificate need not be verified."""
     timeout_s = _seconds("--api-timeout", args.api_timeout)
     addresses = tuple(map(address_of, args.cp_address))
-    client = Client(ControlPlane(addresses=addresses, skip_verify=True), timeout_s=timeout_s)
+    api = ControlPlane(addresses=addresses, ca_cert_file=args.ca_cert_file, skip_verify=not args.ca_cert_file)
+    client = Client(api, timeout_s=timeout_s)
     try:
         found, key = join_protocol.parse_token(args.token), new_ec_key()
         if (args.tls_dir / f"{args.node_id}.key").exists():

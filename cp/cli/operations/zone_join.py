@@ -64,7 +64,11 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
         metavar="URL",
         help="where zones connect, e.g. grpcs://global:5685",
     )
-    add("--ca-cert-file", type=Path, help="the CA that verifies Global's certificate at that address")
+    add(
+        "--ca-cert-file",
+        type=Path,
+        help="the CA that verifies Global at that address, and at a URL in GLOBAL",
+    )
     add("--skip-verify", action="store_true", help="do not verify that certificate (tests only)")
     add("--token-file", type=Path, help="the zone's token (default: Global issues one)")
     add(
@@ -150,7 +154,8 @@ def _control_plane(args: argparse.Namespace) -> ControlPlane:
     """Global's API. With a URL, the token is in RAFTMESH_GLOBAL_TOKEN."""
     if "://" in args.global_:
         token = os.environ.get("RAFTMESH_GLOBAL_TOKEN", "")
-        return ControlPlane("global", (address_of(args.global_),), skip_verify=args.skip_verify, token=token)
+        ca_file = str(args.ca_cert_file or "")
+        return ControlPlane("global", (address_of(args.global_),), ca_file, args.skip_verify, token=token)
     contexts = ContextFile(Path(args.config_file) if args.config_file else default_path())
     try:
         return contexts.current(args.global_)

@@ -18,6 +18,8 @@ import pytest_asyncio
 import yaml
 from aiohttp import web
 
+from cp.cli import build_parser
+from cp.cli.common import control_plane_of
 from cp.login import local_token
 from cp.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from cp.up import client
@@ -330,3 +332,19 @@ async def test_a_token_in_plain_text_causes_a_warning(
     # To the command, this is a host name like any other; the resolver makes it 127.0.0.1.
     ran = await cli("get", "meshes", "--cp-address", f"http://127.1:{replica.http}")
     assert ran.err.startswith("Warning: the token is sent to 127.1 in plain text")
+
+
+def test_a_token_in_the_environment_replaces_the_local_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAFTMESH_CP_TOKEN", "of a reader")
+    args = build_parser("get").parse_args(["get", "meshes", "--no-config"])
+    assert control_plane_of(args).token == "of a reader"
+
+
+async def test_a_context_finds_its_ca_from_any_directory(
+    cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    flags = "--name a --address https://a:5682 --ca-cert-file ca.pem --skip-check"
+    assert (await cli("config", "control-planes", "add", *flags.split())).status == 0
+    assert str(tmp_path / "ca.pem") in (tmp_path / ".raftmesh/config").read_text()

@@ -61,6 +61,7 @@ async def test_the_settings_are_shown_and_saved(make_api: ApiFactory, cli: Cli, 
     saved = await cli(*command, "--settings", str(file), api=target)
     assert saved.status == 0 and "every client may read and write everything" in saved.out, saved.err
     config = load(file, {}).config
+    assert config.api_server.authn.localhost_is_admin and "localhostIsAdmin is true" in saved.out
     assert config.api_server.authn.open_to_network and config.multizone.zone.name == "east"
     assert yaml.safe_load(file.read_text())["store"] == {"unsafeDelete": True}
     again = await cli(*command, "--settings", str(file), api=target)
