@@ -36,7 +36,7 @@ from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
 from cp.api.resources import crud, history, lists, overviews, rollback, transactions
-from cp.api.summaries import catalogue, timeline, topology, values
+from cp.api.summaries import catalogue, expirations, timeline, topology, values
 from cp.auth.rights import GUI, RIGHTS, Right, pattern_free
 from cp.http.headers import INDEX_HEADER, REQUEST_ID_HEADER
 from cp.http.request_body import BODY_TIMEOUT
@@ -62,6 +62,7 @@ ROUTES = (
     timeline.routes,
     rollback.routes,
     topology.routes,
+    expirations.routes,
     catalogue.routes,
     values.routes,
     transactions.routes,

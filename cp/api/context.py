@@ -14,6 +14,7 @@ from cp.api.requests.quota import Quota
 from cp.auth.access import Access
 from cp.auth.token_keys import Verifier
 from cp.auth.token_watch import TokenWatch
+from cp.certificates.source_files import SourceFiles
 from cp.encryption.store import EncryptedStore
 from cp.external.authorities import ExternalAuthorities
 from cp.limits import WATCHES_MAX
@@ -43,6 +44,7 @@ class Context:
     traffic: Traffic
     external: ExternalAuthorities
     tokens: TokenWatch
+    source_files: SourceFiles
     documents: Documents = field(default_factory=Documents)
     messages: Messages = field(default_factory=Messages)
     watches: Quota = field(default_factory=lambda: Quota(WATCHES_MAX, "watches"))

@@ -142,6 +142,7 @@ _TABLE = {
         GET /global-insight
         GET /global-insights
         GET /topology
+        GET /expirations
         GET /troubles
         GET /troubles/handshakes
         GET /history/summary

@@ -15,6 +15,7 @@ import stat
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 from cp.settings.data_source_files import SETTING, Unreadable, check_name
@@ -92,9 +93,12 @@ class SourceFiles:
         self._on_change = on_change
         self._known: dict[str, tuple[float, _Read]] = {}
         self._reading: dict[str, asyncio.TimerHandle] = {}
-        self._loop = asyncio.get_running_loop()
         self._again: asyncio.TimerHandle | None = None
         self._closed = False
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        return asyncio.get_running_loop()
 
     def read(self, name: str) -> bytes:
         """The last known contents. Raises Unreadable; NotReadYet the first time."""

@@ -50,8 +50,8 @@ class Proxies:
     ) -> None:
         self._config = config
         self._live = live
-        self._admission = TokenAdmission(live, config)
-        self._renewal = TokenRenewal(live, config)
+        self._renewal = TokenRenewal(store, live, config)
+        self._admission = TokenAdmission(live, config, renews=self._renewal.renews)
         self._tokens = ProxyTokens(TokenWatch(live), self._admission.check)
         self._registrar = Registrar(
             config,

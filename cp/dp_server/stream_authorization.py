@@ -17,6 +17,7 @@ import orjson
 
 from cp.auth.proxy_binding import binding_of, check_new, check_own, check_stored
 from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone, check_zone_proxy
+from cp.auth.renewal import lifetime_s
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import (
     TOKEN_CHARS_MAX,
@@ -59,10 +60,17 @@ class _Verdict(NamedTuple):
 class TokenAdmission:
     """Admits proxies by token, unless the settings disable it (xds.config_source.Admission).
 
-    The constructor raises Unusable if a configured key is invalid.
+    renews: whether a node will renew this token. The constructor raises Unusable if a configured key is invalid.
     """
 
-    def __init__(self, live: LiveView, config: Config, clock: Callable[[], float] = time.time) -> None:
+    def __init__(
+        self,
+        live: LiveView,
+        config: Config,
+        clock: Callable[[], float] = time.time,
+        *,
+        renews: Callable[[NodeInfo, str], bool] = lambda node, token: False,
+    ) -> None:
         authn = config.dp_server.authn
         self._live = live
         self._zone = config.multizone.zone.name
@@ -74,6 +82,7 @@ class TokenAdmission:
         self._binding = authn.dp_proxy.token_binding
         self._config = config
         self._clock = clock
+        self._renews = renews
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         self.check(node, headers)
@@ -101,6 +110,7 @@ class TokenAdmission:
             registered_bytes=0 if own is None or claims.get("Name") else len(orjson.dumps(own)),
             ignored=tuple(f"{key}={value}"[:100] for key, value in sorted(left_out)[:IGNORED_MAX]),
             overruled=is_overruled,
+            renewed_for=lifetime_s(claims) if self._renews(node, token_in(headers)) else 0,
         )
         if is_overruled:
             log.warning(

@@ -24,6 +24,7 @@ from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
 from cp.certificates.issuer import Issuer
 from cp.certificates.server_tls import api_context, server_context
+from cp.certificates.source_files import SourceFiles
 from cp.controllers.config_audit import Auditor
 from cp.controllers.generators.controller import generate as keep_generating
 from cp.controllers.host_addresses import look_up, look_up_hosts, without_local
@@ -49,7 +50,7 @@ from cp.proxy_lifecycle.removal import remove_departed
 from cp.reconciliation.provisioning import Provisioner
 from cp.settings.ports import Unusable
 from cp.settings.schema import Config
-from cp.telemetry.collectors import ProxyCertificates, ReplicaFiles
+from cp.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.telemetry.export import Telemetry
 from cp.traffic.metrics import TrafficMetrics
 from cp.traffic.service import Traffic
@@ -111,12 +112,14 @@ class Worker:
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
             self.traffic,
             tokens=TokenWatch(self.live),
+            source_files=SourceFiles(config.general.data_source_dir, lambda: None),
             external=self._external,
             connections=self.connections,
             local_admin=LocalAdmin(config.raft.data_dir if local_token else "", local_token),
             workers=workers,
         )
-        self.metrics.registry.register(ReplicaFiles(config))
+        self.metrics.registry.register(ReplicaDisk(config))
+        self.metrics.registry.register(Expirations(self.context))
         self._telemetry = Telemetry(self.context, number)
         self.ports: dict[str, int] = {}
         self._shared_ports = shared_ports
@@ -171,6 +174,7 @@ class Worker:
     async def stop(self) -> None:
         """Stop accepting connections, finish requests in flight, then close the feed."""
         self.live.close()
+        self.context.source_files.close()
         for stop in reversed(self._stops):
             try:
                 async with asyncio.timeout(STOP_TIMEOUT_S):

@@ -8,7 +8,7 @@ import random
 import ssl
 from enum import IntEnum
 from typing import Final, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
 from dp.control_plane import REQUEST_TIMEOUT_S, tls_context
 from dp.http.client import Address, Failed, Response, requested
@@ -69,7 +69,8 @@ class Renewer:
             response = await requested(
                 Address(host=parts.hostname or "", port=parts.port or 0, context=self._context),
                 "POST",
-                "/tokens/renewal",
+                "/tokens/renewal?"
+                + urlencode({"type": self._options.proxy_type, "name": self._options.name}),
                 headers={"authorization": token},
                 timeout_s=REQUEST_TIMEOUT_S,
                 limit_bytes=TOKEN_FILE_BYTES_MAX,

@@ -22,9 +22,16 @@ Severity = Literal["error", "warning"]
 LIFETIME_LEFT_MIN = 0.15
 
 _RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
+_ROTATE = "replace it with raftmesh mesh rotate-ca"
+_REPLACE = (
+    "replace its token file with a new token of raftmesh generate, or it cannot connect again after the expiry; "
+    "the new token is shown from its next connection on"
+)
 CODES: dict[str, tuple[Severity, str]] = {
     "no-healthy-endpoint": ("error", "start its proxies and applications, or delete their Dataplanes"),
     "configuration-rejected": ("error", "correct or undo the change that caused it"),
+    "authority-expired": ("error", _ROTATE),
+    "token-expired": ("error", _REPLACE),
     "certificate-expired": ("error", _RENEW),
     "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
     "permission-by-tags": ("error", "replace `from` with `rules` that name the SPIFFE IDs of the clients"),
@@ -33,7 +40,9 @@ CODES: dict[str, tuple[Severity, str]] = {
         "give these clients a proxy, or let them in with a MeshTLS that has the mode Permissive",
     ),
     "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
-    "authority-expiring": ("warning", "replace it with raftmesh mesh rotate-ca"),
+    "authority-expiring": ("warning", _ROTATE),
+    "admin-ca-expiring": ("warning", "delete this secret; the control plane creates a new one"),
+    "token-expiring": ("warning", _REPLACE),
     "certificate-expiring": ("warning", _RENEW),
     "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
     "policy-without-mtls": ("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),

@@ -19,6 +19,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     registered_bytes: the size of the resource that the proxy registered, if the token has no name.
     ignored: labels and tags that were left out of it, as `name=value`; at most IGNORED_MAX.
     overruled: the proxy sent another resource than the one that an operator wrote.
+    renewed_for: the lifetime in seconds of a token that the runner renews, otherwise 0. Each renewal moves `expires`.
     """
 
     id: str = ""
@@ -27,6 +28,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     registered_bytes: int = 0
     ignored: tuple[str, ...] = ()
     overruled: bool = False
+    renewed_for: int = 0
 
 
 def credential_in(insight: Resource | None) -> Credential:

@@ -129,12 +129,17 @@ async def test_tokens_renew_themselves_while_everything_restarts(cluster: LocalM
     async with Traffic(outbound, workers=1) as probe:
         await Changes(cluster, api, probe).served_by("v1", "v2")
 
+    async def renewals_are_known() -> bool:
+        found = (await api.get(first, "/expirations?type=Dataplane"))["items"]
+        return [(each["renews"], each["announced"]) for each in found] == [(True, False)] * 3
+
     async def first_tokens_expired() -> bool:
         return time.monotonic() > expired_s
 
     async with Traffic(outbound, workers=2, reuse=False) as traffic:
         changes, began_s, rounds = Changes(cluster, api, traffic), time.monotonic(), 0
         await until("the first tokens have expired", first_tokens_expired, LIFETIME_S + 30)
+        await until("the renewals are known, although no stream was opened again", renewals_are_known)
         while not rounds or time.monotonic() < began_s + LIFETIMES * LIFETIME_S:
             await runners.restart()
             await changes.replicas()  # every stream is opened again

@@ -20,9 +20,9 @@ from cryptography import x509
 
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
+from cp.api.summaries.expirations import certificate_files, of_file
 from cp.auth.open_access import grants, is_loopback, summary
 from cp.certificates.own_names import own_names
-from cp.certificates.server_tls import existing_files
 from cp.certificates.x509 import host_names
 from cp.encryption.rotation import member_ids
 from cp.encryption.status import describe
@@ -41,12 +41,10 @@ from mesh.documents.codec import rfc3339
 from mesh.reader import Reader
 from mesh.view import View
 from raftstore.errors import StoreError
-from raftstore.net.certificates import CA_CERT
 from raftstore.port import Status
 
 CheckStatus = Literal["ok", "warning", "error"]
-EXPIRES_SOON_DAYS = 30
-EXPIRES_NOW_DAYS = 7
+EXPIRES_NOW_S = 7 * 86_400
 DISK_FREE_MIN = 1 << 30  # bytes; a log and its snapshots need a few hundred megabytes
 DISK_FREE_PART_MIN = 0.05
 
@@ -123,41 +121,22 @@ def _certificates(config: Config) -> Iterator[Check]:
     yield from (certificate_check(path, setting, now) for path, setting in certificate_files(config).items())
 
 
-def certificate_files(config: Config) -> dict[Path, str]:
-    """The certificates of a replica, each with the setting that names it."""
-    https, dp_server, raft = config.api_server.https, config.dp_server, config.raft
-    files: dict[Path, str] = {}
-    if raft.tls_dir:
-        files[Path(raft.tls_dir) / f"{raft.node_id}.pem"] = "raft.tlsDir"
-        files[Path(raft.tls_dir) / CA_CERT] = "raft.tlsDir"
-    servers = [("dpServer.tlsCertFile", dp_server.tls_cert_file, dp_server.tls_key_file)]
-    if https.enabled:
-        servers.append(("apiServer.https.tlsCertFile", https.tls_cert_file, https.tls_key_file))
-    if config.mode == "global" and (kds := config.multizone.global_.kds).tls_enabled:
-        servers.append(("multizone.global.kds.tlsCertFile", kds.tls_cert_file, kds.tls_key_file))
-    for setting, cert, key in servers:
-        if found := existing_files(config, cert, key):
-            files.setdefault(found[0], setting)
-    return files
-
-
 def certificate_check(path: Path, setting: str, now: datetime.datetime) -> Check:
     """Whether a certificate is valid, and for how long."""
     try:
-        certificate = x509.load_pem_x509_certificate(path.read_bytes())
+        pem = path.read_bytes()
+        certificate = x509.load_pem_x509_certificate(pem)
     except (OSError, ValueError) as error:
         return Check("certificates", "error", f"{setting}: cannot read {path}: {error}")
-    end = certificate.not_valid_after_utc
-    days = (end - now).days
+    found, end, now_s = of_file("", path, pem), certificate.not_valid_after_utc, now.timestamp()
     hosts = ", ".join(host_names(certificate))
     text = f"{path} is valid until {end:%Y-%m-%d}" + (f", for {hosts}" if hosts else "")
     if now < certificate.not_valid_before_utc:
         return Check("certificates", "error", f"{setting}: {path} is not valid yet; check the clock")
-    if days >= EXPIRES_SOON_DAYS:
+    if not found.is_announced(now_s):
         return Check("certificates", "ok", text)
-    state = "has expired" if end <= now else f"expires in {days} days"
-    status: CheckStatus = "error" if days < EXPIRES_NOW_DAYS else "warning"
-    return Check("certificates", status, f"{setting}: {path} {state} ({end:%Y-%m-%d %H:%M} UTC); renew it")
+    status: CheckStatus = "error" if found.expires_s - now_s < EXPIRES_NOW_S else "warning"
+    return Check("certificates", status, f"{setting}: {path} {found.describe(now_s)}; renew it")
 
 
 def _disk(data_dir: str) -> Check:

@@ -34,6 +34,10 @@ _TROUBLE = obj(
     | {"zone": TEXT, "message": TEXT, "detail": TEXT, "remedy": TEXT}
 )
 _TROUBLES = obj({"total": NUMBER, "items": array(_TROUBLE)})
+_EXPIRATION = obj(
+    {"credential": one_of("certificate", "ca", "token"), **_NAMED, "source": TEXT, "expires": TIME}
+    | {"renews": FLAG, "announced": FLAG, "message": TEXT}
+)
 _ROWS = array(obj({**_NAMED, "zone": TEXT, "role": TEXT, "status": TEXT}))
 _RESULTS = {"results": array(obj({**_NAMED, "outcome": TEXT, "changes": array(ANYTHING)})), "total": NUMBER}
 _COMMIT = obj(
@@ -49,6 +53,12 @@ _EVENTS = (
 )
 
 SUMMARIES: dict[str, Spec] = {
+    "GET /expirations": _get(
+        "The certificates, CAs and tokens that expire; first those that need an operator",
+        obj({"total": NUMBER, "items": array(_EXPIRATION)}),
+        *_SELECTION,
+        *READ,
+    ),
     "GET /troubles": _get("What is broken, the most urgent first", _TROUBLES, _MESH, *READ),
     "GET /troubles/handshakes": _get(
         "The proxies of a sample that keep turning away clients without a certificate",

@@ -19,7 +19,7 @@ from msgspec import to_builtins
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
-from cp.api.summaries.authorities import ending_authorities
+from cp.api.summaries.expirations import expiration_troubles, of_resources
 from cp.api.summaries.handshakes import HandshakeCheck, Sample
 from cp.http.answers import json_answer
 from cp.limits import TROUBLES_MAX
@@ -130,7 +130,7 @@ class _Handlers:
                     if self._zone
                     else ()
                 ),
-                *ending_authorities(view, now_s),
+                *expiration_troubles(of_resources(self._context, view), now_s),
                 *_of_cluster(config, view),
             ]
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
@@ -82,6 +83,8 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
     found += _outbounds(
         client, where, resource.body, [each for each in topology["services"] if each["mesh"] == mesh]
     )
+    if not any(each.name.startswith("token-expir") for each in found):
+        found += _token(client, where, own)
     proxy = next((each for each in topology["proxies"] if _key(each) == own), None)
     if proxy is None or proxy["status"] == "offline":
         state = (
@@ -94,6 +97,15 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
     if proxy["certificateExpires"] and not any(each.name.startswith("certificate") for each in found):
         found.append(Finding(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))
     return found + _of_envoy(client, path, where, during_s)
+
+
+def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[Finding]:
+    """The time left of a proxy's token, if it is not announced as a trouble."""
+    params = dict(zip(("type", "mesh", "name"), proxy, strict=True))
+    for each in client.call("GET", "/expirations", params=params, missing_ok=True).body.get("items", ()):
+        is_over = datetime.fromisoformat(each["expires"]).timestamp() <= time.time()
+        renewal = "its runner renews it while it runs" if each["renews"] else "it does not renew itself"
+        yield Finding(where, "token", "error" if is_over else "ok", f"{each['message']}; {renewal}")
 
 
 def _key(row: Json) -> tuple[str, str, str]:

@@ -95,6 +95,14 @@ groups:
     annotations:
       summary: Certificate {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
       description: Renew it, and restart the replica.
+  - alert: RaftmeshTokenExpiresSoon
+    expr: |
+      min by (control_plane, type, mesh) (token_expiration_timestamp_seconds{job="raftmesh"})
+      - time() < 14 * 86400
+    labels: {severity: warning}
+    annotations:
+      summary: The token of a {{ $labels.type }} expires in {{ $value | humanizeDuration }}, and is not being renewed
+      description: It cannot connect again afterwards. `raftmesh doctor` names it; replace its token file.
   - alert: RaftmeshExternalAuthorityFailing
     expr: max by (control_plane, authority, mesh) (external_authority_failing{job="raftmesh"}) == 1
     for: 5m

@@ -166,11 +166,12 @@ dashboards:
       unit: bytes
       queries:
         "{{instance}}": min by (instance) (raft_disk_free_bytes{CP})
-    - title: Time until certificates expire
+    - title: Time until certificates and tokens expire
       unit: s
       queries:
         "{{instance}}": min by (instance) (certificate_file_expiration_timestamp_seconds{CP}) - time()
         "authority of {{mesh}}": min by (mesh) (certificate_authority_expiration_timestamp_seconds{CP}) - time()
+        "token of a {{type}}": min by (type) (token_expiration_timestamp_seconds{CP}) - time()
     - title: CPU of workers
       unit: percentunit
       queries:

@@ -25,6 +25,7 @@ HEALTHY = {
     "certificate_proxy_remaining_ratio": "0.4+0",
     "certificate_authority_expiration_timestamp_seconds": f"{YEAR_S}+0",
     "certificate_file_expiration_timestamp_seconds": f"{YEAR_S}+0",
+    "token_expiration_timestamp_seconds": f"{YEAR_S}+0",
     "raft_disk_free_bytes": "50000000000+0",
     "raft_disk_size_bytes": "1000000000000+0",
     "raft_read_only": "0+0",
@@ -46,6 +47,7 @@ FAULTS = {
     "ProxyCertificateNotRenewed": ("a", "certificate_proxy_remaining_ratio", "0.2+0"),
     "AuthorityExpiresSoon": ("ab", "certificate_authority_expiration_timestamp_seconds", "86400+0"),
     "ReplicaCertificateExpiresSoon": ("a", "certificate_file_expiration_timestamp_seconds", "86400+0"),
+    "TokenExpiresSoon": ("ab", "token_expiration_timestamp_seconds", "86400+0"),
     "DiskAlmostFull": ("a", "raft_disk_free_bytes", "1000000+0"),
     "ReplicaReadOnly": ("a", "raft_read_only", "1+0"),
 }

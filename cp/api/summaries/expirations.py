@@ -1,0 +1,200 @@
+"""`GET /expirations`: the one list of certificates and tokens that expire, and of when an operator must act (ADR 61).
+
+`doctor`, the web page and the metrics all show parts of it. The certificates of proxies are not listed: they are
+renewed until their CA expires, and mesh/health/troubles.py reports one that is not.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from aiohttp import web
+from cryptography import x509
+
+from cp.api.administration.zone_links import known_links
+from cp.api.context import Context
+from cp.api.requests.consistency import view_for
+from cp.certificates.authorities import ReadFile
+from cp.certificates.issuer import backend_of_issuer
+from cp.certificates.server_tls import existing_files
+from cp.certificates.x509 import NoAuthority
+from cp.http.answers import json_answer
+from cp.limits import TROUBLES_MAX
+from cp.settings.data_source_files import Unreadable
+from cp.settings.schema import Config
+from mesh.documents.codec import rfc3339
+from mesh.health.troubles import Trouble, trouble
+from mesh.proxies.credential import credential_in
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.reader import Reader
+from raftstore.net.certificates import CA_CERT
+from xds.envoy.identity.admin_tls import ADMIN_CA
+
+# The shipped alerts have the same times.
+CERTIFICATE_NOTICE_S = 30 * 86_400
+TOKEN_NOTICE_S = 14 * 86_400
+# A token is renewed with half of its lifetime left; with less than this share, its renewal has failed.
+OVERDUE_SHARE = 0.25
+_LAST_S = (
+    253_402_214_400  # the end of the year 9999; the times of tokens and of other zones can be any number
+)
+
+
+class Expiration(NamedTuple):
+    """Something that expires. Times are Unix seconds.
+
+    type, mesh, name: the resource that has it, or "Replica" and its id. source: the file of a certificate, or the
+    backend of a CA. notice_s: how long before its end an operator is told; None for a disconnected proxy.
+    """
+
+    credential: Literal["certificate", "ca", "token"]
+    type: str
+    mesh: str
+    name: str
+    expires_s: float
+    notice_s: float | None = CERTIFICATE_NOTICE_S
+    renews: bool = False
+    source: str = ""
+
+    def is_announced(self, now_s: float) -> bool:
+        return self.notice_s is not None and self.expires_s - now_s < self.notice_s
+
+    def describe(self, now_s: float) -> str:
+        """A predicate such as "expires in 20 days (2027-01-31 12:00 UTC)"."""
+        left_s, end = self.expires_s - now_s, datetime.fromtimestamp(self.expires_s, UTC)
+        units = ((86_400, "days"), (3600, "hours"), (60, "minutes"))
+        size, unit = next((each for each in units if left_s >= 2 * each[0]), (1, "seconds"))
+        state = "has expired" if left_s <= 0 else f"expires in {int(left_s // size)} {unit}"
+        return f"{state} ({end:%Y-%m-%d %H:%M} UTC)"
+
+
+def routes(context: Context) -> list[web.RouteDef]:
+    """The route of this module."""
+
+    async def listed(request: web.Request) -> web.Response:
+        view, now_s = await view_for(request, context), time.time()
+        wanted = {field: request.query[field] for field in ("type", "mesh", "name") if field in request.query}
+        found = sorted(
+            (each for each in expirations(context, view) if wanted.items() <= each._asdict().items()),
+            key=lambda each: (not each.is_announced(now_s), each.expires_s),
+        )
+        items = [
+            {
+                field: getattr(each, field)
+                for field in ("credential", "type", "mesh", "name", "source", "renews")
+            }
+            | {"expires": rfc3339(int(each.expires_s * 1000)), "announced": each.is_announced(now_s)}
+            | {"message": each.describe(now_s)}
+            for each in found[:TROUBLES_MAX]
+        ]
+        return json_answer({"total": len(found), "items": items})
+
+    return [web.get("/expirations", listed)]
+
+
+def expirations(context: Context, reader: Reader) -> Iterator[Expiration]:
+    """The whole list, with the certificate files of this replica. What cannot be read is left out."""
+    for path in certificate_files(context.config):
+        with contextlib.suppress(OSError, ValueError):
+            yield of_file(context.config.raft.node_id, path, path.read_bytes())
+    yield from of_resources(context, reader)
+
+
+def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
+    """The part of the list that is the same at every replica."""
+    yield from _of_cas(reader, context.source_files.read)
+    yield from _of_proxies(reader)
+    for link in known_links(context.config, reader):
+        if link.token_expires_s:  # a connected zone that renews may have a token for a minute
+            notice_s = 0 if link.token_renews and link.connected else TOKEN_NOTICE_S
+            yield Expiration(
+                "token", "Zone", "", link.zone, _bounded(link.token_expires_s), notice_s, link.token_renews
+            )
+
+
+def expiration_troubles(found: Iterable[Expiration], now_s: float) -> Iterator[Trouble]:
+    """The troubles of the CAs and tokens that are announced."""
+    for each in found:
+        if not each.is_announced(now_s):
+            continue
+        subject = each.type, each.mesh, each.name, each.name if each.type == "Zone" else ""
+        state, is_over = each.describe(now_s), each.expires_s <= now_s
+        if each.type == "GlobalSecret":
+            yield trouble("admin-ca-expiring", subject, f"has a CA that {state}")
+        elif each.credential == "ca":
+            yield trouble(
+                "authority-expired" if is_over else "authority-expiring", subject, f"has a CA that {state}"
+            )
+        else:
+            why = "was not renewed" if each.renews else "does not renew itself"
+            code = "token-expired" if is_over else "token-expiring"
+            yield trouble(code, subject, f"has a token that {why}, and {state}")
+
+
+# --- certificates ---------------------------------------------------------------------------
+
+
+def certificate_files(config: Config) -> dict[Path, str]:
+    """The certificates of a replica, each with the setting that names it."""
+    https, dp_server, raft = config.api_server.https, config.dp_server, config.raft
+    files: dict[Path, str] = {}
+    if raft.tls_dir:
+        files[Path(raft.tls_dir) / f"{raft.node_id}.pem"] = "raft.tlsDir"
+        files[Path(raft.tls_dir) / CA_CERT] = "raft.tlsDir"
+    servers = [("dpServer.tlsCertFile", dp_server.tls_cert_file, dp_server.tls_key_file)]
+    if https.enabled:
+        servers.append(("apiServer.https.tlsCertFile", https.tls_cert_file, https.tls_key_file))
+    if config.mode == "global" and (kds := config.multizone.global_.kds).tls_enabled:
+        servers.append(("multizone.global.kds.tlsCertFile", kds.tls_cert_file, kds.tls_key_file))
+    for setting, cert, key in servers:
+        if found := existing_files(config, cert, key):
+            files.setdefault(found[0], setting)
+    return files
+
+
+def of_file(replica: str, path: Path, pem: bytes) -> Expiration:
+    """The first certificate in a file of a replica. Raises ValueError."""
+    return Expiration("certificate", "Replica", "", replica, _end_s(pem), source=str(path))
+
+
+def _of_cas(reader: Reader, read_file: ReadFile) -> Iterator[Expiration]:
+    for owner in (*reader.list("Mesh"), *reader.list("MeshIdentity")):
+        with contextlib.suppress(NoAuthority, Unreadable, ValueError):
+            if backend := backend_of_issuer(reader, f"{owner.mesh}/{owner.name}".lstrip("/"), read_file):
+                mesh, end_s = owner.mesh or owner.name, _end_s(backend.pair.certificate)
+                yield Expiration("ca", owner.kind, mesh, owner.name, end_s, source=backend.name)
+    if admin := reader.get("GlobalSecret", "", ADMIN_CA):
+        with contextlib.suppress(ValueError):
+            yield Expiration("ca", *admin.key, _end_s(admin.spec.value()), source=ADMIN_CA)
+
+
+def _end_s(pem: bytes) -> float:
+    """When the first certificate in the text expires, in Unix seconds. Raises ValueError."""
+    return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
+
+
+# --- tokens ---------------------------------------------------------------------------------
+
+
+def _of_proxies(reader: Reader) -> Iterator[Expiration]:
+    for kind, insight_kind in INSIGHT_OF_KIND.items():
+        for insight in reader.list(insight_kind):
+            token = credential_in(insight)
+            if token.expires is None:
+                continue
+            renews = token.renewed_for > 0
+            notice_s = min(token.renewed_for * OVERDUE_SHARE, TOKEN_NOTICE_S) if renews else TOKEN_NOTICE_S
+            subject = kind, insight.mesh, insight.name
+            is_online = insight.spec.is_online
+            yield Expiration(
+                "token", *subject, _bounded(token.expires), notice_s if is_online else None, renews
+            )
+
+
+def _bounded(time_s: float) -> float:
+    return min(time_s, _LAST_S) if time_s > 0 else 0
