@@ -28,8 +28,11 @@ class Needed(NamedTuple):
     reason: str
 
 
-def needed_secrets(edit: Edit) -> Iterator[Needed]:
-    """The secrets that the author of a creation, change or deletion must be allowed to read."""
+def needed_secrets(edit: Edit, admin_port: int) -> Iterator[Needed]:
+    """The secrets that the author of a creation, change or deletion must be allowed to read.
+
+    admin_port: the usual port of Envoy's admin interface, whose configuration dump can contain the proxy's token.
+    """
     resource = edit.after or edit.before
     assert resource is not None
     mesh = resource.name if resource.kind == "Mesh" else resource.mesh
@@ -43,6 +46,13 @@ def needed_secrets(edit: Edit) -> Iterator[Needed]:
     yield from (Needed(of_mesh, reason) for reason in _reads_hosts(resource))
     for field in _on_replicas(edit.before, resource):
         yield Needed(_OF_REPLICAS, f"{field} refers to a file or variable of the replicas; use a Secret")
+    if resource.kind == "MeshExternalService" and any(
+        each.port == admin_port for each in resource.spec.endpoints or ()
+    ):
+        # Whatever the address, which may be a name for loopback. A ZoneEgress serves all meshes.
+        yield Needed(
+            _OF_REPLICAS, f"port {admin_port} may be the admin interface of an egress; use another port"
+        )
 
 
 def _reads_hosts(resource: Resource) -> Iterator[str]:

@@ -217,7 +217,8 @@ class _Planner:
     def _authorize(self, key: ResourceKey, edit: Edit) -> None:
         """Check the right to the write itself, and to read the secrets that it can disclose or use."""
         self._allowed(KINDS[key.kind], key, edit)
-        for secret, reason in () if self._own else needed_secrets(edit):
+        admin_port = self._config.bootstrap_server.params.admin_port
+        for secret, reason in () if self._own else needed_secrets(edit, admin_port):
             try:
                 self._allowed(KINDS[secret.kind], secret)
             except Problem as refused:

@@ -65,6 +65,12 @@ def gateway(**listener: Any) -> Json:
     return {"type": "MeshGateway", "mesh": "default", "name": "g", "selectors": selectors, "conf": conf}
 
 
+def external(port: int) -> Json:
+    match = {"type": "HostnameGenerator", "port": 80, "protocol": "http"}
+    spec = {"match": match, "endpoints": [{"address": "service.test", "port": port}]}
+    return {"type": "MeshExternalService", "mesh": "default", "name": "e", "spec": spec}
+
+
 V2 = service("backend", "MeshServiceSubset", tags={"version": "v2"})
 MIRROR = {"type": "RequestMirror", "requestMirror": {"backendRef": service("payments")}}
 HEADER = {
@@ -98,6 +104,8 @@ WRITES: dict[str, tuple[Json, tuple[str, ...]]] = {
     "callers mirrored": (route("backend", filters=[MIRROR]), MESH_WIDE),
     "dataplane": ({"type": "Dataplane", "mesh": "default", "name": "d", "networking": DATAPLANE}, MESH_WIDE),
     "mesh": ({"type": "Mesh", "name": "default"}, MESH_WIDE),
+    "external service": (external(8080), MESH_WIDE),
+    "admin port of an egress": (external(9901), ()),
     "gateway": (gateway(), MESH_WIDE),
     "collector": (collector(env={"mode": "Disabled"}), MESH_WIDE),
     "secret": (secret("default"), WITH_SECRETS),
