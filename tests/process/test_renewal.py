@@ -63,8 +63,7 @@ class Runners:
         return await self.api.post(self.mesh.running_replicas()[0].api, path, body)
 
     async def give_token(self, service: Service, valid_s: int = LIFETIME_S) -> None:
-        tags = {"kuma.io/service": [service.name.partition("-")[0]]}
-        body = {"mesh": "default", "name": service.name, "tags": tags, "validFor": f"{valid_s}s"}
+        body = {"dataplane": self.document(service), "validFor": f"{valid_s}s"}
         service.token_path.touch(mode=0o600)
         service.token_path.write_text(await self.post("/tokens/dataplane", body))
 
