@@ -108,6 +108,10 @@ soak: setup ## the same for MINUTES=n, with new seeds, or from FIRST_SEED=k on
 judges: setup ## verify that the tests detect deliberately broken builds and servers
 	$(BIN)/python -m chaos.judges
 
+.PHONY: renewal
+renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under load and with restarts
+	TOKEN_LIFETIME_S=60 TOKEN_LIFETIMES=10 $(BIN)/python -m pytest -s tests/process/test_renewal.py
+
 .PHONY: chaos
 chaos: setup ## inject faults into real replicas, as root: [FAULT="name ..."] [ARGS="--replicas 5"]
 	$(BIN)/python -m chaos.processes $(FAULT:%=--fault %) $(ARGS)

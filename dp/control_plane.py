@@ -194,7 +194,7 @@ async def fetch_bootstrap(options: Options, envoy_version: str, clock: Callable[
 
 async def enroll(options: Options, join_token: str, secret: str, clock: Callable[[], float]) -> str:
     """Exchange a join token for a token of this proxy (cp/dp_server/enrollment.py). Raises as `fetch_bootstrap`."""
-    body = {"mesh": options.mesh, "name": options.name, "secret": secret, "dataplane": options.resource}
+    body = {"dataplane": {"mesh": options.mesh, **(options.resource or {})}, "secret": secret}
 
     async def ask(context: ssl.SSLContext, address: str) -> str:
         response = await _post(context, address, "/tokens/enrollment", body, {"Authorization": join_token})

@@ -213,6 +213,28 @@ OPERATIONS: dict[str, Spec] = {
             },
         ),
     ),
+    "POST /tokens/join": _op(
+        "tokens",
+        "A join token, with which machines of a service obtain dataplane tokens of their own",
+        _TOKEN,
+        body=obj(
+            {},
+            {
+                "dataplane": {"type": "object", "description": "Binds the tokens to it, except its name."},
+                "mesh": TEXT,
+                "tags": {"type": "object", "additionalProperties": array(TEXT)},
+                "workload": TEXT,
+                "uses": {
+                    "type": "integer",
+                    "minimum": 1,
+                    "description": "The number of machines; 1 by default.",
+                },
+                "namePrefix": TEXT,
+                "validFor": _DURATION,
+                "tokenValidFor": _DURATION,
+            },
+        ),
+    ),
     "POST /tokens/zone": _op(
         "tokens",
         "A token for zone proxies, or for a zone's control plane",

@@ -78,6 +78,11 @@ def names_something(claims: Claims) -> bool:
     return any(map(claims.get, ("Name", "Tags", "Workload"))) or claims.get("Type") not in (None, "", SIDECAR)
 
 
+def services_of(claims: Claims) -> set[str]:
+    """The services that a new token admits."""
+    return _description(claims).services if claims["Binding"] == "dataplane" else _services(claims)
+
+
 def grants(claims: Claims) -> dict[str, list[str]] | None:
     """The values of labels and tags that a new token gives to a sidecar; None if it gives more than that."""
     if claims["Binding"] == "dataplane":

@@ -63,6 +63,8 @@ def obstacle(
         return "tokens of users are not renewed"
     if not is_issuer:
         return "this control plane does not issue such tokens (enableIssuer is false)"
+    if not verifier.renews:
+        return "this control plane does not renew such tokens (enableRenewal is false)"
     if key_id(token) in verifier.public_keys(keys):
         return "the token was signed offline, with a key that the control plane does not have"
     if not claims.get("jti") or not isinstance(claims.get("iat"), int | float):

@@ -80,7 +80,10 @@ _TABLE = {
         GET /config/defaults
         GET /cluster/checks
     """,
-    Right.GENERATE_DATAPLANE_TOKEN: "POST /tokens/dataplane",
+    Right.GENERATE_DATAPLANE_TOKEN: """
+        POST /tokens/dataplane
+        POST /tokens/join
+    """,
     Right.GENERATE_USER_TOKEN: "POST /tokens/user",
     Right.GENERATE_ZONE_TOKEN: "POST /tokens/zone",
     Right.VIEW_CONFIG_DUMP: f"""
@@ -192,6 +195,8 @@ OTHER_PORTS = (
         "nothing, as in Kuma; `monitoringAssignmentServer.interface` limits who can connect",
     ),
     ("5678", "`POST /bootstrap`", "a dataplane or zone token"),
+    ("5678", "`POST /tokens/renewal`", "a dataplane or zone token"),
+    ("5678", "`POST /tokens/enrollment`", "a join token of proxies"),
     ("5678", "aggregated discovery (xDS), both protocols", "a dataplane or zone token, for the whole stream"),
     ("5678", "load reports (LRS)", "a dataplane token, for the whole stream"),
     ("5678", "health discovery (HDS)", "a dataplane or zone token, for the whole stream"),

@@ -7,7 +7,7 @@ With public keys, tokens can only be issued where the private key is, and with
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -22,11 +22,13 @@ class Verifier:
     """Verifies tokens according to one section of the settings. public: by mesh, then by key id.
 
     closes_on_expiry: whether the token of an open stream must not have expired either.
+    renews: the setting `enableRenewal`.
     """
 
     use_secrets: bool
     public: Mapping[str, Mapping[str, bytes]]
     closes_on_expiry: bool = True
+    renews: bool = True
 
     def public_keys(self, keys: Keys) -> dict[str, bytes]:
         """The keys in the settings for one type of token, by key id."""
@@ -44,7 +46,7 @@ class Verifier:
         )
 
 
-def verifier(settings: Validator, path: str, closes_on_expiry: bool = True) -> Verifier:
+def verifier(settings: Validator, path: str) -> Verifier:
     """Read the keys of the section at `path`. Raises Unusable, which names the invalid key."""
     public: dict[str, dict[str, bytes]] = {}
     for number, key in enumerate(settings.public_keys):
@@ -57,12 +59,13 @@ def verifier(settings: Validator, path: str, closes_on_expiry: bool = True) -> V
         except ValueError as error:
             raise Unusable(f"{where}: must be an RSA public key in PEM format: {error}") from error
         public.setdefault(key.mesh, {})[key.kid] = pem
-    return Verifier(settings.use_secrets, public, closes_on_expiry)
+    return Verifier(settings.use_secrets, public)
 
 
 def stream_verifier(settings: ProxyToken, path: str) -> Verifier:
     """The same for the tokens of proxies or zones, whose section is at `path`."""
-    return verifier(settings.validator, f"{path}.validator", settings.close_streams_on_expiry)
+    found = verifier(settings.validator, f"{path}.validator")
+    return replace(found, closes_on_expiry=settings.close_streams_on_expiry, renews=settings.enable_renewal)
 
 
 def _pem(key: PublicKey, where: str) -> bytes:

@@ -287,6 +287,8 @@ def verify(
         claims = _signed_claims(token, pems)
     except (jwt.PyJWTError, ValueError) as error:
         raise InvalidToken(f"the token is not valid: {error}") from error
+    if "Join" in claims and "Join" not in keys.claims:
+        raise InvalidToken("this is a join token; give it to the proxy with --join-token-file")
     if foreign := claims.keys() & (_OF_USERS | _OF_ZONES | _OF_DATAPLANES) - keys.claims:
         raise InvalidToken(f"the token is of another type: it has the claims {', '.join(sorted(foreign))}")
     if not ignore_expiry:

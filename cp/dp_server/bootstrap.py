@@ -123,7 +123,7 @@ class Bootstrap:
     async def handle(self, request: web.Request) -> web.Response:
         """The HTTP handler."""
         try:
-            asked = decoded(await _body(request))
+            asked = decoded(await read_body(request))
             # kuma-dp does not repeat the host in the body.
             asked.host = asked.host or _host(request.headers.get("Host", ""))
             answer = await self.respond(asked, plain_address(request.remote) if request.remote else "")
@@ -311,7 +311,7 @@ class Bootstrap:
                 yield {"name": each.name, "address": address, "port": each.port, "path": each.path}
 
 
-async def _body(request: web.Request) -> bytes:
+async def read_body(request: web.Request) -> bytes:
     """The whole body, limited in size and time, because any client may send it. Raises BootstrapError."""
     body = bytearray()
     try:
@@ -346,6 +346,12 @@ def _yaml_document(text: str) -> object:
     with _faults():
         documents = parse_yaml_inline(text.encode())
     return documents[0] if len(documents) == 1 else documents
+
+
+def checked_dataplane(document: dict[str, Any]) -> Resource:
+    """The Dataplane that a runner sends. Raises BootstrapError."""
+    _check_values(document)
+    return _validated(document, "Dataplane", None, None)
 
 
 def _check_values(document: dict[str, Any]) -> None:

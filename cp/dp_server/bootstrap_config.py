@@ -3,7 +3,8 @@
 It is identical to that of Kuma 2.14, byte for byte, because proxies, scripts and people read it. There are two
 additions. With `traffic.enabled`, Envoy sends load reports (ADR 47).
 And if the data-plane runner lists several control planes, all of them become endpoints of the ADS
-cluster, so that Envoy can fail over, and HTTP/2 keep-alives detect a dead one.
+cluster, so that Envoy can fail over, and HTTP/2 keep-alives detect a dead one. Afterwards, bootstrap.py may add the
+filter that reads the token from its file (ADR 59).
 """
 
 from __future__ import annotations

@@ -11,6 +11,7 @@ from cp.auth.token_watch import TokenWatch
 from cp.certificates.server_tls import server_context, server_files, trust_anchors
 from cp.dp_server.balance import Balancer
 from cp.dp_server.bootstrap import Bootstrap, Settings
+from cp.dp_server.enrollment import Enroller
 from cp.dp_server.listener import DpServer
 from cp.dp_server.stream_authorization import TokenAdmission
 from cp.dp_server.token_renewal import TokenRenewal
@@ -52,6 +53,7 @@ class Proxies:
         self._live = live
         self._renewal = TokenRenewal(store, live, config)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews)
+        self._enroller = Enroller(config, store, live)
         self._tokens = ProxyTokens(TokenWatch(live), self._admission.check)
         self._registrar = Registrar(
             config,
@@ -140,7 +142,7 @@ class Proxies:
         )
         app = web.Application()
         app.add_routes(Bootstrap(settings, self._find, self._admission).routes())
-        app.add_routes(self._renewal.routes())
+        app.add_routes([*self._renewal.routes(), *self._enroller.routes()])
         self._server = DpServer(
             self._ads,
             app,

@@ -35,6 +35,7 @@ from cp.dp_server.server import Proxies
 from cp.encryption.rotation import Rotation
 from cp.encryption.status import observe
 from cp.encryption.store import EncryptedStore
+from cp.enrollment.pruning import prune_enrollments
 from cp.external.authorities import ExternalAuthorities
 from cp.http.slow_clients import Site, timed
 from cp.limits import STOP_TIMEOUT_S
@@ -212,6 +213,7 @@ class Worker:
             self.background.keep(
                 "host names", partial(look_up_hosts, config.raft.node_id, store, live, lookup)
             )
+            self.background.keep("join tokens", partial(prune_enrollments, store, live))
             self.background.keep("clean-up", partial(remove_departed, config, store, live))
             zone_side = ZoneSide(config, store, live, resources, self.context.instance)
             self.background.keep("link with Global", zone_side.run)

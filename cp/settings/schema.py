@@ -311,10 +311,12 @@ class Access(Section, frozen=True):
 
 
 class ProxyToken(Section, frozen=True):
-    """enable_issuer: whether the control plane issues and renews such tokens.
+    """enable_issuer: whether the control plane issues such tokens.
+    enable_renewal: whether it renews valid ones; if so, a token lasts until it is revoked or no longer used.
     close_streams_on_expiry: end an open stream when the token expires with which it was opened."""
 
     enable_issuer: bool = True
+    enable_renewal: bool = True
     close_streams_on_expiry: bool = False
     validator: Validator = Validator()
 

@@ -23,7 +23,9 @@ CONFIRM_S = 2.0
 PATIENCE_S = 10.0
 # The statuses: invalid argument, permission denied, failed precondition, unauthenticated; unknown from Kuma.
 _REFUSED = re.compile(
-    r"AggregatedResources gRPC config stream.*? closed.*?: (?:(?:3|7|9|16), |2, authentication failed: )(.*)"
+    r"AggregatedResources gRPC config stream.*? closed.*?: (?:(?:3|7|9|16), |2, authentication failed: )"
+    r"(.*?)(?:\{via_upstream\})?$",
+    re.MULTILINE,
 )
 _OF_TOKEN = re.compile("token|signing key", re.IGNORECASE)
 

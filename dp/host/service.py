@@ -1,7 +1,7 @@
 """Installs a proxy on this host for one service, and removes it again.
 
 /etc/raftmesh/dp/  dataplane.yaml, token, ca.pem, transparent-proxy.yaml, cache.key
-/var/lib/raftmesh-dp/  the cache
+/var/lib/raftmesh-dp/  the cache, and the renewed token
 /etc/systemd/system/  the unit of dp/host/units.py
 """
 
@@ -30,6 +30,7 @@ from raftstore.private_files import private_file
 
 DIRECTORY: Final = Path("/etc/raftmesh/dp")
 CACHE: Final = Path("/var/lib") / units.PROXY
+WORK_DIR: Final = Path("/run") / units.PROXY
 UNITS: Final = Path("/etc/systemd/system")
 # Marks a user that was created here, and may be deleted again.
 COMMENT: Final = "created by raftmesh dp install"
@@ -106,7 +107,7 @@ def write_files(wanted: Installation) -> None:
     directory.mkdir(mode=0o755, parents=True, exist_ok=True)
     settings = msgspec.structs.replace(wanted.redirection, kuma_dp_user=DEFAULT_USER)
     settings_path = f"{DIRECTORY}/transparent-proxy.yaml"
-    run = ["dp", "run", "--work-dir", "/run/raftmesh-dp", "--keep-envoy"]
+    run = ["dp", "run", "--work-dir", str(WORK_DIR), "--keep-envoy"]
     run += [part for address in wanted.cp_addresses for part in ("--cp-address", address)]
     run += ["--dataplane-file", f"{DIRECTORY}/dataplane.yaml", "--dataplane-token-file", f"{DIRECTORY}/token"]
     run += ["--transparent-proxy-config", settings_path, "--drain-time", f"{wanted.drain_time_s:g}s"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -49,6 +50,17 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
 @pytest.mark.parametrize("page", ORDER)
 def test_a_page_works_as_it_is_written(reader: Reader, page: str) -> None:
     reader.follow_up_to(page)
+
+
+@pytest.mark.process
+@pytest.mark.envoy
+def test_machines_join_as_it_is_written(tmp_path: Path) -> None:
+    if not shutil.which("unshare") or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
+        pytest.skip("needs unshare and root, to create namespaces")
+    with terminal(tmp_path) as made:
+        for page in ("README.md", "enroll.md"):
+            for step in steps((PAGES / page).read_text()):
+                made.follow(step)
 
 
 def test_every_job_is_listed_and_shows_a_result() -> None:

@@ -35,6 +35,7 @@ class Plane:
     api: str
     url: str
     ca: Path
+    is_kuma: bool = False
 
 
 @contextlib.asynccontextmanager
@@ -55,7 +56,7 @@ async def control_plane(
         }
         process, address = kuma_process("default", os.environ[variable], directory, settings)
         ca = directory / "default" / "kuma-cp.crt"
-        plane = Plane(process, address, f"https://localhost:{port}", ca)
+        plane = Plane(process, address, f"https://localhost:{port}", ca, is_kuma=True)
     await plane.process.start()
 
     async def has_mesh() -> bool:

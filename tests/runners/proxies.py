@@ -82,8 +82,11 @@ async def runner(
     document = dataplane(name, address, port, calls, is_3=is_3)
     ready_port, dns_port, *redirected = free_ports(4)
     (own / "dataplane.yaml").write_text(yaml.safe_dump(document))
-    bound_to = document | {"name": token_of or name}
-    (own / "token").write_text(await api.dataplane_token(plane.api, "default", "", dataplane=bound_to))
+    named, bound_to = token_of or name, document | {"name": token_of or name}
+    token = await api.dataplane_token(
+        plane.api, "default", named if plane.is_kuma else "", dataplane=bound_to
+    )
+    (own / "token").write_text(token)
     (own / "token").chmod(0o600)
     settings = {
         "ipFamilyMode": "ipv4",

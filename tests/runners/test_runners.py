@@ -10,10 +10,13 @@ import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import aiohttp
 import pytest
+import yaml
 
+from cp.auth.tokens import unverified_claims
 from cp.http.api_client import FAILURES
 from cp.up.client import Api
 from cp.up.cluster import HOST
@@ -175,8 +178,34 @@ async def reports_load(world: World, trial: Trial) -> None:
         await until(f"the calls of {trial.client.name} are reported", is_on_the_map, STEP_S)
 
 
+async def uses_a_replaced_token(world: World, trial: Trial) -> None:
+    """Under raftmesh, the old one is revoked, so that Envoy opens other streams. Kuma renews none."""
+    process, api = trial.client.process, world.plane.api
+    if world.name != "raftmesh":
+        assert process.log_path.read_text().count("will not be renewed") == (trial.variable == "raftmesh")
+        return
+    path, name = process.log_path.with_name("token"), trial.client.name
+
+    async def streams() -> list[dict[str, Any]]:
+        found = await world.api.get(api, f"/meshes/default/dataplanes/{name}/_overview")
+        return [each for each in found["dataplaneInsight"]["subscriptions"] if not each.get("disconnectTime")]
+
+    old, before = unverified_claims(path.read_text()), {each["id"] for each in await streams()}
+    document = yaml.safe_load(path.with_name("dataplane.yaml").read_text())
+    path.write_text(await world.api.post(api, "/tokens/dataplane", {"dataplane": document}) + "\n")
+    await world.api.post(
+        api, "/tokens/revocations", {"type": "dataplane", "mesh": "default", "id": old["jti"]}
+    )
+
+    async def is_back() -> bool:
+        return any(each["id"] not in before for each in await streams())
+
+    await until(f"{name} has a new stream", is_back, STEP_S)
+
+
 ROWS: list[Callable[[World, Trial], Awaitable[None]]] = [
-    is_ready, has_traffic, has_names, has_metrics, has_telemetry, has_probes, refuses_tokens, reports_load
+    is_ready, has_traffic, has_names, has_metrics, has_telemetry, has_probes, refuses_tokens, reports_load,
+    uses_a_replaced_token,
 ]  # fmt: skip
 
 

@@ -1,9 +1,10 @@
-"""`POST /tokens/{dataplane,zone,user}`: a signed token as plain text; `/who-am-i`."""
+"""`POST /tokens/{dataplane,join,zone,user}`: a signed token as plain text; `/who-am-i`."""
 
 from __future__ import annotations
 
 import asyncio
 import math
+import re
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
@@ -14,7 +15,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed
-from cp.auth.proxy_binding import bound_claims, grants
+from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.ready_roles import group_errors
 from cp.auth.tokens import (
@@ -31,6 +32,16 @@ from cp.auth.tokens import (
     zone_claims,
 )
 from cp.auth.users import AUTHENTICATED, User
+from cp.enrollment.join_tokens import (
+    NAME_PREFIX,
+    TOKEN_VALID_S,
+    USES_MAX,
+    VALID_S,
+    VALID_S_MAX,
+    Join,
+    default_prefix,
+    join_claims,
+)
 from cp.http.answers import json_answer
 from cp.http.request_body import read_object
 from cp.limits import INDEX_WAIT_S
@@ -57,6 +68,7 @@ def routes(context: Context) -> list[web.RouteDef]:
     tokens = _Tokens(context)
     return [
         web.post("/tokens/dataplane", tokens.dataplane),
+        web.post("/tokens/join", tokens.join),
         web.post("/tokens/zone", tokens.zone),
         web.post("/tokens/user", tokens.user),
         web.get("/who-am-i", tokens.who_am_i),
@@ -76,6 +88,33 @@ class _Tokens:
         valid_s = body.duration("validFor")
         claims = requested_claims(body, user, self._context)
         return await self._issued(of_dataplanes(claims["Mesh"]), claims, valid_s or TEN_YEARS_S)
+
+    async def join(self, request: web.Request) -> web.Response:
+        config = self._context.config
+        if not config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
+            raise DISABLED
+        user = user_of(request, self._context)
+        if config.mode == "global":
+            raise Problem(
+                400, TITLE, "a zone counts the uses of a join token; generate it in the proxies' zone"
+            )
+        body = _Body(await read_object(request, INVALID))
+        valid_s, token_valid_s = body.duration("validFor"), body.duration("tokenValidFor")
+        uses, prefix = body.count("uses", USES_MAX), body.matching("namePrefix", NAME_PREFIX)
+        if valid_s > VALID_S_MAX:
+            body.fault("validFor", f"must be at most {VALID_S_MAX // 3600}h")
+        if body.text("name") or body.flag("unbound"):
+            body.fault("name" if body.text("name") else "unbound", "is not allowed for a join token")
+        claims = requested_claims(body, user, self._context) | {"Name": ""}
+        if not services_of(claims) and claims["Binding"] != "dataplane":
+            body.fault("dataplane", "must be set, unless tags or workload name a service")
+        body.check()
+        prefix = default_prefix(claims) if prefix is None else prefix
+        self._context.access.authorize_token(
+            user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), f"{prefix}*"
+        )
+        join = Join(claims, token_valid_s or TOKEN_VALID_S, uses, prefix, config.multizone.zone.name)
+        return await self._issued(of_dataplanes(claims["Mesh"]), join_claims(join), valid_s or VALID_S)
 
     async def zone(self, request: web.Request) -> web.Response:
         config = self._context.config
@@ -235,6 +274,15 @@ class _Body:
         return self._read(
             name, cast(dict[str, list[str]], {}), fits, "must map each tag to a list of strings"
         )
+
+    def count(self, name: str, most: int) -> int:
+        """1 if absent."""
+        reason = f"must be a whole number from 1 to {most}"
+        return self._read(name, 1, lambda value: type(value) is int and 1 <= value <= most, reason)
+
+    def matching(self, name: str, pattern: re.Pattern[str]) -> str | None:
+        reason = f"must match {pattern.pattern}"
+        return self._read(name, cast(str | None, None), lambda value: bool(pattern.fullmatch(value)), reason)
 
     def one_of(self, name: str, allowed: tuple[str, ...]) -> str:
         return self._read(

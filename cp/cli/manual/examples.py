@@ -52,6 +52,7 @@ zone status  # the links between zones and the global control plane
 zone join https://global:5682 --ca-cert-file global-ca.pem  # connect a running zone
 migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes carries it out
 generate dataplane-token -f web-1.yaml --valid-for 720h  # for one proxy
+generate join-token -f web-1.yaml --uses 10  # for the machines of an auto-scaling group
 generate user-token --name jane --group ops --valid-for 24h  # for the API
 gui  # the web page, signed in
 login  # at the OpenID Connect provider of the current context

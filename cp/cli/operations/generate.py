@@ -37,6 +37,7 @@ from cp.cli.terminal import is_terminal
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.formats.durations import format_s, parse_lifetime_s
 from mesh.proxies.self_registration import outline
+from mesh.resource import SERVICE_TAG, Resource
 
 WITHOUT_ROLE = (
     "Warning: unless access.type is rbac, this token can write and delete every Mesh, Dataplane and policy; "
@@ -48,6 +49,43 @@ KEY_FILE_BYTES_MAX = 1 << 16  # an RSA key of 16,384 bits has 13 kB in PEM
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     group = commands.add_parser("generate", help="create tokens, signing keys and certificates")
     actions = group.add_subparsers(dest="action", required=True, metavar="WHAT")
+    _add_dataplane_token(actions)
+    _add_join_token(actions)
+    zone = _token(actions, "zone-token", "a token for a zone, its proxies and control plane", zone_token)
+    zone.add_argument("--zone", default="", help="valid only for this zone")
+    zone.add_argument("--scope", action="append", default=[], help=f"of {', '.join(SCOPES)} (default: all)")
+    _add_user_token(actions)
+    key = actions.add_parser("signing-key", help="a key that signs tokens")
+    key.add_argument(
+        "--format", choices=("pem", "pem-base64"), default="pem-base64", help="the encoding of the key"
+    )
+    key.set_defaults(handler=guarded(signing_key))
+    public = actions.add_parser("public-key", help="the public key of a signing key")
+    public.add_argument(
+        "--signing-key-path", required=True, metavar="FILE", help="a file with the private key"
+    )
+    public.set_defaults(handler=guarded(public_key))
+    certificate = actions.add_parser("tls-certificate", help="a self-signed certificate and its key")
+    certificate.add_argument(
+        "--type", choices=("server", "client"), required=True, help="for a server or for a client"
+    )
+    certificate.add_argument(
+        "--hostname",
+        "--cp-hostname",
+        action="append",
+        default=[],
+        metavar="H1,H2",
+        help="a name for which it is valid; repeat for more",
+    )
+    certificate.add_argument(
+        "--key-type", choices=("rsa", "ecdsa"), default="rsa", help="the algorithm of the key"
+    )
+    certificate.add_argument("--key-file", default="key.pem", help="- for standard output")
+    certificate.add_argument("--cert-file", default="cert.pem", help="- for standard output")
+    certificate.set_defaults(handler=guarded(save_certificate))
+
+
+def _add_dataplane_token(actions: Any) -> None:
     dataplane = _token(actions, "dataplane-token", "a token for a data plane proxy", dataplane_token)
     dataplane.add_argument(
         "-f",
@@ -87,38 +125,6 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     dataplane.add_argument(
         "--zone", default="", help="valid only in this zone, and in all zones that run Kuma"
     )
-    zone = _token(actions, "zone-token", "a token for a zone, its proxies and control plane", zone_token)
-    zone.add_argument("--zone", default="", help="valid only for this zone")
-    zone.add_argument("--scope", action="append", default=[], help=f"of {', '.join(SCOPES)} (default: all)")
-    _add_user_token(actions)
-    key = actions.add_parser("signing-key", help="a key that signs tokens")
-    key.add_argument(
-        "--format", choices=("pem", "pem-base64"), default="pem-base64", help="the encoding of the key"
-    )
-    key.set_defaults(handler=guarded(signing_key))
-    public = actions.add_parser("public-key", help="the public key of a signing key")
-    public.add_argument(
-        "--signing-key-path", required=True, metavar="FILE", help="a file with the private key"
-    )
-    public.set_defaults(handler=guarded(public_key))
-    certificate = actions.add_parser("tls-certificate", help="a self-signed certificate and its key")
-    certificate.add_argument(
-        "--type", choices=("server", "client"), required=True, help="for a server or for a client"
-    )
-    certificate.add_argument(
-        "--hostname",
-        "--cp-hostname",
-        action="append",
-        default=[],
-        metavar="H1,H2",
-        help="a name for which it is valid; repeat for more",
-    )
-    certificate.add_argument(
-        "--key-type", choices=("rsa", "ecdsa"), default="rsa", help="the algorithm of the key"
-    )
-    certificate.add_argument("--key-file", default="key.pem", help="- for standard output")
-    certificate.add_argument("--cert-file", default="cert.pem", help="- for standard output")
-    certificate.set_defaults(handler=guarded(save_certificate))
 
 
 def _add_user_token(actions: Any) -> None:
@@ -128,6 +134,40 @@ def _add_user_token(actions: Any) -> None:
     user.add_argument("--role", choices=ready_roles.ROLES, help="limit the user to this role")
     user.add_argument("-m", "--mesh", default="", help="the mesh of an owner (default: default)")
     user.add_argument("--service", default="", help="the service of a service-owner")
+
+
+def _add_join_token(actions: Any) -> None:
+    parser = actions.add_parser(
+        "join-token", help="a token that gives new machines dataplane tokens of their own"
+    )
+    add, what = parser.add_argument, parser.add_mutually_exclusive_group(required=True)
+    what.add_argument(
+        "-f",
+        "--dataplane-file",
+        metavar="FILE|-",
+        help="for Dataplanes with this one's type, labels and tags",
+    )
+    what.add_argument("--service", help="for sidecars of this service, as `dp install` creates them")
+    add(
+        "-v",
+        "--var",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="the value of {{ NAME }} in the file",
+    )
+    add("-m", "--mesh", default="", help="the name of the mesh (default: default)")
+    add("--uses", type=int, default=1, metavar="N", help="how many machines may join (default: 1)")
+    add("--name-prefix", metavar="TEXT", help="how the names of their Dataplanes begin (default: SERVICE-)")
+    add("--valid-for", default="1h", metavar="DURATION", help="for how long they may join (default: 1h)")
+    add(
+        "--token-valid-for",
+        default="30d",
+        metavar="DURATION",
+        help="the lifetime of each machine's token, which its proxy renews (default: 30d)",
+    )
+    add_connection_flags(parser)
+    parser.set_defaults(handler=guarded(join_token))
 
 
 def _token(actions: Any, name: str, text: str, handler: Any) -> argparse.ArgumentParser:
@@ -175,6 +215,15 @@ def _bound_request(args: argparse.Namespace) -> tuple[dict[str, Any], dict[str, 
     for flag in ("name", "tag", "proxy_type", "workload", "unbound"):
         if getattr(args, flag):
             raise CommandError(f"--{flag.replace('_', '-')}: cannot be combined with -f; change the file")
+    dataplane = _dataplane_in_file(args)
+    claims = bound_claims(dataplane, any_name=args.any_name)
+    if len(json.dumps(claims)) > CLAIMS_BYTES_MAX:
+        raise CommandError(f"-f {args.dataplane_file}: its labels and tags exceed {CLAIMS_BYTES_MAX} bytes")
+    # Without `mesh`, so that an earlier release refuses the request, and does not issue an unbound token.
+    return {"dataplane": outline(dataplane), "anyName": args.any_name}, claims
+
+
+def _dataplane_in_file(args: argparse.Namespace) -> Resource:
     documents = read([args.dataplane_file], variables(args.var))
     if [each.get("type") for each in documents] != ["Dataplane"]:
         raise CommandError(
@@ -185,11 +234,33 @@ def _bound_request(args: argparse.Namespace) -> tuple[dict[str, Any], dict[str, 
     dataplane = decode_document(0, document)
     if args.mesh not in ("", dataplane.mesh):
         raise CommandError(f"--mesh: the Dataplane is in mesh {dataplane.mesh!r}; leave the flag out")
-    claims = bound_claims(dataplane, any_name=args.any_name)
-    if len(json.dumps(claims)) > CLAIMS_BYTES_MAX:
-        raise CommandError(f"-f {args.dataplane_file}: its labels and tags exceed {CLAIMS_BYTES_MAX} bytes")
-    # Without `mesh`, so that an earlier release refuses the request, and does not issue an unbound token.
-    return {"dataplane": outline(dataplane), "anyName": args.any_name}, claims
+    return dataplane
+
+
+def join_token(args: argparse.Namespace) -> int:
+    body: dict[str, Any] = {"mesh": args.mesh or DEFAULT_MESH, "tags": {SERVICE_TAG: [args.service]}}
+    if args.dataplane_file:
+        body = {"dataplane": outline(_dataplane_in_file(args))}
+    elif args.var:
+        raise CommandError("--var: requires -f")
+    body |= {
+        "uses": args.uses,
+        "namePrefix": args.name_prefix,
+        "validFor": format_s(_lifetime_s("--valid-for", args.valid_for)),
+        "tokenValidFor": format_s(_lifetime_s("--token-valid-for", args.token_valid_for)),
+    }
+    sys.stdout.write(str(client_of(args).call("POST", "/tokens/join", body=body).body))
+    return 0
+
+
+def _lifetime_s(flag: str, text: str) -> float:
+    try:
+        seconds = parse_lifetime_s(text)
+    except ValueError as error:
+        raise CommandError(f"{flag}: {error}") from None
+    if seconds <= 0:
+        raise CommandError(f"{flag}: must be greater than 0")
+    return seconds
 
 
 def zone_token(args: argparse.Namespace) -> int:
@@ -221,12 +292,7 @@ def _print_token(
     args: argparse.Namespace, kind: str, body: Mapping[str, Any], claims: Mapping[str, Any]
 ) -> int:
     """Without a newline, as kumactl prints it: the output is often put straight into a file."""
-    try:
-        valid_s = parse_lifetime_s(args.valid_for)
-    except ValueError as error:
-        raise CommandError(f"--valid-for: {error}") from None
-    if valid_s <= 0:
-        raise CommandError("--valid-for: must be greater than 0")
+    valid_s = _lifetime_s("--valid-for", args.valid_for)
     if bool(args.signing_key_path) != bool(args.kid):
         raise CommandError("--signing-key-path and --kid must be given together")
     if args.signing_key_path:

@@ -168,6 +168,8 @@ def _token(args: argparse.Namespace) -> str:
     path = args.dataplane_token_file
     if args.join_token_file and (path or args.dataplane_token):
         raise BadInput("--join-token-file excludes --dataplane-token-file and --dataplane-token")
+    if args.join_token_file and not (args.dataplane_file or args.dataplane):
+        raise BadInput("--join-token-file: needs --dataplane-file")
     if args.join_token_file and args.proxy_type != SIDECAR:
         raise BadInput(f"--join-token-file: a proxy of type {args.proxy_type} needs a zone token instead")
     if not path:

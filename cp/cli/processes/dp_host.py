@@ -6,16 +6,18 @@ What they need is imported when they run: `raftmesh dp run` has the same parser,
 from __future__ import annotations
 
 import argparse
+import asyncio
 import os
 import sys
 import time
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dp.errors import BadInput, RunnerError
 from dp.http.client import Address, Failed, request
-from dp.options import TOKEN_FILE_BYTES_MAX, Options, check_addresses, read_limited
+from dp.options import TOKEN_FILE_BYTES_MAX, Options, check_addresses, read_limited, token_in_file
 from mesh.errors import Invalid
 from mesh.formats.durations import parse_s
 
@@ -42,8 +44,10 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
         metavar="URL",
         help="port 5678 of a replica; repeat for more",
     )
-    add.add_argument(
-        "--token-file", required=True, help="a token for this proxy (raftmesh generate dataplane-token)"
+    token = add.add_mutually_exclusive_group(required=True)
+    token.add_argument("--token-file", help="a token for this proxy (raftmesh generate dataplane-token)")
+    token.add_argument(
+        "--join-token-file", help="a join token for its service (raftmesh generate join-token)"
     )
     add.add_argument("--ca-cert-file", default="", help="CA of the control planes (PEM)")
     add.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
@@ -81,6 +85,7 @@ def _install(args: argparse.Namespace) -> int:
         installation = installation_from(args)
         check_owned_by_root(installation.program)
         is_there = check_other(installation)
+        installation = replace(installation, token=token_to_install(installation, args.join_token_file or ""))
         check_control_plane(options_of(installation))
         create_user()
         check_program(installation.program, user_id(DEFAULT_USER))
@@ -112,13 +117,7 @@ def installation_from(args: argparse.Namespace) -> Installation:
     ca_cert = (
         read_limited(args.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file") if args.ca_cert_file else None
     )
-    token = (
-        read_limited(args.token_file, TOKEN_FILE_BYTES_MAX, "--token-file").decode(errors="replace").strip()
-    )
-    if not token:
-        raise BadInput(
-            f"--token-file {args.token_file}: is empty; see `raftmesh generate dataplane-token --help`"
-        )
+    token = token_in_file(args.token_file, "--token-file", may_be_pipe=True) if args.token_file else ""
     routes = [route_to(address) for address in addresses]
     address = args.address or routes[0].own
     if is_loopback(address):
@@ -171,6 +170,27 @@ def options_of(installation: Installation) -> Options:
         redirection=installation.redirection,
         bootstrap_timeout_s=ANSWER_S,
     )
+
+
+def token_to_install(installation: Installation, join_token_file: str) -> str:
+    """The given token, or the one that a join token gives; its renewal if the running proxy has one.
+
+    So the same command can be repeated, even after that token has expired. Raises RunnerError.
+    """
+    from cp.auth.tokens import unverified_claims
+    from dp.credentials.credential import Credential
+    from dp.credentials.state import Place, StateFile, file_name
+    from dp.host.service import DIRECTORY, WORK_DIR
+
+    options = replace(options_of(installation), work_dir=installation.path(WORK_DIR))
+    token, renewed = installation.token, options.current_token()
+    if join_token_file:
+        directory = installation.path(DIRECTORY)
+        directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+        file = StateFile([Place(directory / file_name(options))])
+        token = asyncio.run(Credential(replace(options, join_token_file=join_token_file), file).obtain())
+    token_id = unverified_claims(token).get("jti")
+    return renewed if token_id and token_id == unverified_claims(renewed).get("jti") else token
 
 
 def _require_root() -> None:

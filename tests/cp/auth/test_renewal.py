@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from chaos.stored_resources import view_of
 from cp.auth.renewal import NotRenewable, lifetime_s, renew
 from cp.auth.revocations import Revocations
-from cp.auth.token_keys import Verifier
+from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import (
     SKEW_S,
     USER,
@@ -27,6 +27,7 @@ from cp.auth.tokens import (
     unverified_claims,
     verify,
 )
+from cp.settings.schema import ProxyToken
 from mesh.view import View
 
 NOW, LIFE_S = 1_700_000_000, 600
@@ -110,3 +111,5 @@ def test_what_cannot_be_renewed_is_said_from_the_start() -> None:
     ):
         with pytest.raises(NotRenewable, match=reason):
             renew(at, keys, token, NOW, offline, is_issuer=is_issuer)
+    with pytest.raises(NotRenewable, match="enableRenewal"):
+        renew(view(), KEYS, FIRST, NOW, stream_verifier(ProxyToken(enable_renewal=False), ""), is_issuer=True)

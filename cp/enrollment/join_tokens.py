@@ -1,0 +1,199 @@
+"""Join tokens of proxies: each use gives one machine a dataplane token for its own name (ADR 59). Pure functions.
+
+A join token is signed with the key of its mesh, and revoked like a dataplane token. Two kinds of Config records exist
+until it has expired: one counts its uses, and one for each name says which machine has it. A use writes both in one
+transaction, guarded by their versions, so replicas that race cannot exceed the count or give a name twice.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import re
+import uuid
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from cp.auth.proxy_binding import check_new, check_own, services_of
+from cp.auth.renewal import RENEWED
+from cp.auth.revocations import KEPT_S
+from cp.auth.tokens import SKEW_S, InvalidToken, Keys, of_dataplanes, revoked, signed_with_newest, verify
+from mesh.documents.codec import encode_value
+from mesh.kinds.security.secrets import ConfigSpec
+from mesh.reader import Reader
+from mesh.resource import Resource
+from raftstore.types import Absent, Guard, Key, Put, Txn, VersionIs
+
+USES_MAX = 10_000
+# Of a join token, by default and at most; of each machine's token, by default.
+VALID_S, VALID_S_MAX = 3600, 30 * 24 * 3600
+TOKEN_VALID_S = 30 * 24 * 3600
+NAME_PREFIX = re.compile(r"[a-z0-9._-]{0,200}")
+RECORDS = "enrollment-"
+# Kuma and older releases do not know the claim `Join`. For them, this makes it a token for an impossible Dataplane.
+NO_NAME = "join token"
+
+
+class CannotEnroll(Exception):
+    """The join token is valid, but not for this machine; the message gives the reason and the remedy."""
+
+
+class Join(msgspec.Struct, frozen=True):
+    """The claim `Join`. claims, valid_s: of each machine's token. zone: whose log counts the uses."""
+
+    claims: dict[str, Any]
+    valid_s: float
+    uses: int
+    name_prefix: str
+    zone: str
+
+
+class _Record(msgspec.Struct, frozen=True):
+    """expires_s: when the join token does."""
+
+    expires_s: float
+
+
+class _Uses(_Record, frozen=True):
+    count: int
+
+
+class _Holder(_Record, frozen=True):
+    """The machine that has a name. join: the id of its join token. secret: the SHA-256 of what only it knows.
+    id, issued_s: `jti` and `iat` of its token."""
+
+    join: str
+    secret: str
+    id: str
+    issued_s: int
+
+
+R = TypeVar("R", bound=_Record)
+
+
+class Enrollment(NamedTuple):
+    """The token, which may be handed out once the transaction is applied. txn: None if an earlier request's was."""
+
+    token: str
+    txn: Txn | None
+
+
+def of_joins(mesh: str) -> Keys:
+    """The keys of a mesh's join tokens."""
+    keys = of_dataplanes(mesh)
+    return replace(keys, claims=frozenset({"Mesh", "Join"}))
+
+
+def default_prefix(claims: Mapping[str, Any]) -> str:
+    """`SERVICE-`, for the first service of a dataplane token; "" if it has none."""
+    return "".join(f"{service.lower()}-" for service in sorted(services_of(claims))[:1])
+
+
+def join_claims(join: Join) -> dict[str, Any]:
+    """The claims of a join token."""
+    return {"Mesh": join.claims["Mesh"], "Name": NO_NAME, "Join": msgspec.to_builtins(join)}
+
+
+def verified(reader: Reader, mesh: str, token: str, now_s: float) -> tuple[dict[str, Any], Join]:
+    """The claims of a join token of this mesh. Raises InvalidToken."""
+    claims = verify(reader, of_joins(mesh), token, now_s)
+    try:
+        return claims, msgspec.convert(claims.get("Join"), Join)
+    except msgspec.ValidationError:
+        raise InvalidToken(
+            "this is no join token; generate one with `raftmesh generate join-token`"
+        ) from None
+
+
+def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: str, now_s: int) -> Enrollment:
+    """A token for the machine with this Dataplane. Raises InvalidToken, CannotEnroll, NoSigningKey.
+
+    secret: random; a request with the same one and the same join token is a repetition, and no further use.
+    """
+    mesh, name = dataplane.mesh, dataplane.name
+    own, join = verified(reader, mesh, token, now_s)
+    if join.zone != zone:
+        raise CannotEnroll(f"the join token is for zone {join.zone!r}; generate one in zone {zone!r}")
+    keys, digest = of_dataplanes(mesh), _digest(secret)
+    name_key, uses_key = Key("Config", "", f"{RECORDS}name-{_digest(f'{mesh}/{name}')}"), _uses_key(own)
+    holder, revocations = _read(reader, name_key, _Holder), revoked(reader, keys)
+    is_own = holder is not None and hmac.compare_digest(holder.secret, digest)
+    is_free = holder is None or revocations.covers(_claims(join, name, holder, now_s))
+    if holder is not None and is_own and holder.join == own["jti"]:
+        if is_free:
+            raise InvalidToken("the token that this machine got with the join token is revoked")
+        return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), None)
+    uses = _read(reader, uses_key, _Uses) or _Uses(own["exp"], 0)
+    if uses.count >= join.uses:
+        raise CannotEnroll(f"all {join.uses} uses of the join token are taken; generate another one")
+    _check_dataplane(reader, join, dataplane)
+    if not is_own and not is_free:
+        raise CannotEnroll(
+            f"another machine has joined as {name!r}; choose another name, or free this one with "
+            f"`raftmesh revoke dataplane-token --name {name} -m {mesh}`"
+        )
+    if not is_own and reader.get(*dataplane.key) is not None:
+        raise CannotEnroll(f"a Dataplane {name!r} exists already; choose another name, or remove that proxy")
+    holder = _Holder(own["exp"], own["jti"], digest, str(uuid.uuid4()), revocations.issue_time(name, now_s))
+    txn = Txn(
+        writes=(_put(name_key, holder), _put(uses_key, _Uses(own["exp"], uses.count + 1))),
+        guards=tuple(_unchanged(reader, key) for key in (name_key, uses_key, Key(*dataplane.key))),
+        cause=f"{name} joins mesh {mesh}: use {uses.count + 1} of {join.uses} of the join token {own['jti']}",
+    )
+    return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), txn)
+
+
+def expired_records(reader: Reader, now_s: float) -> Iterator[Resource]:
+    """The records whose join token has expired, also by the clock of a replica that is behind."""
+    for each in reader.list("Config"):
+        if each.name.startswith(RECORDS):
+            record = _read(reader, Key(*each.key), _Record)
+            if record is not None and now_s > record.expires_s + KEPT_S:
+                yield each
+
+
+def _check_dataplane(reader: Reader, join: Join, dataplane: Resource) -> None:
+    """Check it as its stream will be, so that a mistake costs no use; its name as for a token that has none."""
+    if not f"{dataplane.name}-".startswith(join.name_prefix):
+        raise CannotEnroll(
+            f"the name {dataplane.name!r} must begin with {join.name_prefix!r}; change it, or generate a join token "
+            "with another --name-prefix"
+        )
+    binding = join.claims["Binding"]
+    try:
+        check_new(join.claims, binding, dataplane, check_own(join.claims, binding, dataplane, reader), reader)
+    except InvalidToken as error:
+        raise CannotEnroll(str(error).replace("generate dataplane-token", "generate join-token")) from error
+
+
+def _claims(join: Join, name: str, holder: _Holder, now_s: int) -> dict[str, Any]:
+    """A repetition gets a token that counts as a renewal of the first."""
+    times = {"iat": holder.issued_s, RENEWED: now_s, "nbf": now_s - SKEW_S, "exp": int(now_s + join.valid_s)}
+    return join.claims | {"Name": name, "jti": holder.id} | times
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:40]
+
+
+def _uses_key(claims: Mapping[str, Any]) -> Key:
+    return Key("Config", "", f"{RECORDS}uses-{claims['jti']}")
+
+
+def _read(reader: Reader, key: Key, kind: type[R]) -> R | None:
+    stored = reader.get(*key)
+    return None if stored is None else msgspec.json.decode(stored.spec.config, type=kind)
+
+
+def _put(key: Key, record: _Record) -> Put:
+    return Put(
+        key, encode_value(Resource(*key, spec=ConfigSpec(config=msgspec.json.encode(record).decode())))
+    )
+
+
+def _unchanged(reader: Reader, key: Key) -> Guard:
+    stored = reader.get(*key)
+    return Absent(key) if stored is None else VersionIs(key, stored.version)

@@ -1,0 +1,42 @@
+"""The runner's client against the real port, for each type of proxy."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from cp.auth.tokens import issue, new_key, sign
+from dp.credentials.renewal import Outcome, Renewer
+from dp.options import Options
+from dp.ports import free_ports
+from tests.cp.auth.endpoints import CLIENTS, started
+from tests.cp.conftest import ApiFactory
+
+ISSUERS = {
+    f"RAFTMESH_DP_SERVER_AUTHN_{each}_TOKEN_ENABLE_ISSUER": "true"
+    for each in ("DP_PROXY_DP", "ZONE_PROXY_ZONE")
+}
+
+
+@pytest.mark.parametrize("client", ["sidecar", "ingress"])
+async def test_a_token_is_renewed_although_a_control_plane_is_away(
+    make_api: ApiFactory, tmp_path: Path, client: str
+) -> None:
+    endpoints = await started(make_api, tmp_path, client, **ISSUERS)
+    worker, (keys, claims), now_s = endpoints.api.worker, CLIENTS[client], int(time.time())
+    urls = tuple(f"https://localhost:{port}" for port in (*free_ports(1), worker.ports["dpServer.port"]))
+    renewer = Renewer(Options(urls, "", "", ca_cert=endpoints.certificate.read_bytes()))
+    old = issue(worker.live.view, keys, claims, now_s - 400, 600)
+    new = await renewer.renew(old)
+    assert new.outcome is Outcome.VALID and new.text != old and 0 < new.renew_in_s <= 300 < new.expires_in_s
+    assert await endpoints.outcome("/bootstrap", new.text) == "OK"
+    user_keys, user_claims = CLIENTS["user"]
+    for invalid in (
+        "x",
+        sign(new_key(), "1", claims, now_s, 600),
+        issue(worker.live.view, keys, claims, now_s - 700, 600),
+        issue(worker.live.view, user_keys, user_claims, now_s - 400, 600),
+    ):
+        assert (await renewer.renew(invalid)).outcome is Outcome.REFUSED
