@@ -93,9 +93,11 @@ class TokenWatch:
             self._timer = None
 
     @contextlib.contextmanager
-    def watching(self, keys: Keys, token: str, check: Callable[[], None]) -> Iterator[None]:
+    def watching(
+        self, keys: Keys, token: str, check: Callable[[], None], proxy: ResourceKey | None = None
+    ) -> Iterator[None]:
         """Watch a token during a block, and check it at once: it may have been revoked since its admission."""
-        watched = self.add(keys, token, check)
+        watched = self.add(keys, token, check, proxy)
         try:
             check()
             yield

@@ -89,10 +89,9 @@ def _admin(reader: Reader, now_s: float) -> list[dict[str, str]]:
 
 
 def admin_bundle(now_s: float) -> bytes:
-    """The contents of `envoy-admin-ca`: PEM of the authority, then of the proxies' certificate.
+    """The contents of `envoy-admin-ca`: PEM of the authority, then of a certificate for all proxies.
 
-    All proxies share one certificate, which is kept: with a new one at each start, each start would replace
-    the admin listener of every proxy.
+    Only replicas of earlier releases use that certificate, during an upgrade; this one does not accept it.
     """
     ca = new_authority("envoy-admin-ca", now_s, TEN_YEARS_S, key_type="ecdsa")
     shown = Authority(ca).issue(now_s, TEN_YEARS_S, dns="envoy-admin").pair

@@ -3,8 +3,9 @@
     control plane --mutual TLS--> admin listener of the proxy --> Envoy's admin port or socket
 
 The listener is part of every proxy's configuration (xds/envoy/observability/admin.py). It presents a certificate of the
-CA in `envoy-admin-ca`, and accepts clients with a certificate of that CA for the control plane. The secret is
-replicated, so every replica can issue itself a certificate, and needs no stream from the proxy.
+CA in `envoy-admin-ca` with the name of its proxy, so that no proxy can pass the address of another for its own. It
+accepts clients with a certificate of that CA for the control plane. The secret is replicated, so every replica can
+issue itself a certificate, and needs no stream from the proxy.
 
 The proxy reported the address of the listener when it connected and was admitted
 (cp/proxy_lifecycle/reported_admin.py; kuma-dp uses port 9901, our runner a free port, so that many proxies can share a
@@ -12,7 +13,7 @@ machine). The stored Dataplane is not used for this: a user who may write Datapl
 send requests to any address in its network, and read the responses.
 
 An Envoy whose admin port is on the proxy's own address (127.0.0.1, on a developer's machine) has no such listener. It
-is reached without TLS, on loopback only, and a response that is not from Envoy is discarded.
+is reached without TLS, on loopback only, after it has named its node; a response that is not from Envoy is discarded.
 """
 
 from __future__ import annotations
@@ -28,15 +29,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import aiohttp
+import orjson
 
 from cp.certificates.provisioned_authorities import admin_client
 from cp.problems import Problem
 from cp.proxy_lifecycle import reported_admin
+from cp.proxy_lifecycle.node_identity import key_of
 from cp.proxy_lifecycle.reported_admin import is_loopback
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from xds.config_source import NodeInfo
-from xds.envoy.identity.admin_tls import ADMIN_CA
+from xds.config_source import NodeInfo, StreamRefused
+from xds.envoy.identity.admin_tls import ADMIN_CA, admin_name
 from xds.envoy.inputs.secret_material import split_pem
 from xds.envoy.proxies.node_metadata import client_of
 
@@ -45,6 +48,7 @@ CONNECT_TIMEOUT_S = 3.0
 READ_TIMEOUT_S = 15.0
 RESPONSE_TIMEOUT_S = 60.0
 RESPONSE_BYTES_MAX = 512 << 20
+SERVER_INFO_BYTES_MAX = 4 << 20  # it contains the proxy's Dataplane
 # More than the longest token (cp/auth/tokens.py) and the field around it.
 CREDENTIAL_BYTES_MAX = 64 << 10
 # Envoy writes the fields of a message in the order of their numbers: the key of a header before its value.
@@ -59,11 +63,13 @@ _CREDENTIAL = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class AdminTarget:
-    """The address of an admin interface. tls: it is reached through the proxy's admin listener."""
+    """The address of an admin interface. tls: it is reached through the proxy's admin listener.
+    proxy: whose interface it must be."""
 
     host: str
     port: int
     tls: bool
+    proxy: ResourceKey
 
     @property
     def url(self) -> str:
@@ -107,7 +113,7 @@ def target_of(proxy: Resource, insight: Resource | None) -> AdminTarget:
         )
     admin = proxy.spec.networking.admin
     if client.listens_for_admin(address, admin.port if admin is not None else 0):
-        return AdminTarget(address, client.admin_port, tls=True)
+        return AdminTarget(address, client.admin_port, tls=True, proxy=proxy.key)
     if client.admin_socket:
         raise Problem(
             404,
@@ -122,7 +128,7 @@ def target_of(proxy: Resource, insight: Resource | None) -> AdminTarget:
             f"{proxy.kind} {proxy.name!r}: Envoy's admin interface listens on {address} without mutual TLS, open to "
             "every client; bind it to 127.0.0.1",
         )
-    return AdminTarget(address, client.admin_port, tls=False)
+    return AdminTarget(address, client.admin_port, tls=False, proxy=proxy.key)
 
 
 class EnvoyAdmin:
@@ -145,14 +151,19 @@ class EnvoyAdmin:
         # Uncompressed: a malicious proxy could send a few bytes that expand without limit.
         headers = {"Accept-Encoding": "identity"}
         try:
-            async with (
-                aiohttp.ClientSession(
-                    connector=connector, timeout=timeout, headers=headers, auto_decompress=False
-                ) as session,
-                session.get(target.url + path, params=query, allow_redirects=False) as response,
-            ):
-                _expect_envoy(response, target)
-                yield response
+            async with aiohttp.ClientSession(
+                connector=connector, timeout=timeout, headers=headers, auto_decompress=False
+            ) as session:
+                if not target.tls:
+                    await _expect_node(session, target)
+                name = admin_name(target.proxy) if target.tls else None
+                async with session.get(
+                    target.url + path, params=query, allow_redirects=False, server_hostname=name
+                ) as response:
+                    _expect_envoy(response, target)
+                    yield response
+        except aiohttp.ClientConnectorCertificateError as error:
+            raise _not_its_own(target) from error
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             raise Problem(
                 502,
@@ -175,6 +186,31 @@ class EnvoyAdmin:
             return self._made[1]
 
 
+async def _expect_node(session: aiohttp.ClientSession, target: AdminTarget) -> None:
+    """Refuse the Envoy of another proxy, where there is no certificate to tell. Raises Problem (502)."""
+    async with session.get(target.url + "/server_info", allow_redirects=False) as response:
+        _expect_envoy(response, target)
+        body = bytearray()
+        while len(body) <= SERVER_INFO_BYTES_MAX and (chunk := await response.content.readany()):
+            body += chunk
+    try:
+        node = orjson.loads(body)["node"]
+        found = key_of(NodeInfo(node["id"], metadata=node.get("metadata", {})))
+    except (ValueError, LookupError, TypeError, AttributeError, StreamRefused):
+        found = None
+    if found != target.proxy:
+        raise _not_its_own(target)
+
+
+def _not_its_own(target: AdminTarget) -> Problem:
+    return Problem(
+        502,
+        "Not the admin interface of this proxy",
+        f"{target.host}:{target.port}: did not prove that it is {target.proxy.kind} {target.proxy.name!r}; "
+        "check the address and the admin port of that proxy",
+    )
+
+
 def _expect_envoy(response: aiohttp.ClientResponse, target: AdminTarget) -> None:
     """Refuse the response of another service, whose port the proxy may have reported. Raises Problem (502)."""
     if 300 <= response.status < 400 or response.headers.get("Server") != "envoy":
@@ -190,9 +226,6 @@ def client_context(bundle: bytes) -> ssl.SSLContext:
     pair = admin_client(bundle, time.time())
     authority = split_pem(bundle).certificates[0]
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # All proxies present the same certificate, without host names; the CA issues no other server certificates.
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=authority.decode())
     with tempfile.NamedTemporaryFile(prefix="raftmesh-", suffix=".pem") as file:  # mode 0600
         Path(file.name).write_bytes(pair.certificate + pair.key)

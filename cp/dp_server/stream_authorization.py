@@ -89,11 +89,14 @@ class TokenAdmission:
 
     def check(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """Raises StreamRefused. For a proxy without a stored or sent Dataplane, only mesh and name are checked."""
-        self._judge(node, headers)
+        self._judge(node, headers, is_served=isinstance(headers, AdmittedHeaders))
 
     def identify(self, node: NodeInfo, headers: Mapping[str, str]) -> NodeIdentity:
         """The proxy, with its credential and what it may register of its resource. Raises StreamRefused."""
-        proxy, claims, binding, stored, by_operator, left_out = self._judge(node, headers)
+        sends = bool(node.metadata.get("dataplane.resource"))
+        proxy, claims, binding, stored, by_operator, left_out = self._judge(
+            node, headers, is_served=not sends
+        )
         if claims is None:
             return proxy
         view, sent = self._live.view, proxy.document
@@ -120,7 +123,8 @@ class TokenAdmission:
             log.warning("proxy %s: ignored %r, which its token does not contain", node.id, credential.ignored)
         return replace(proxy, document=document, credential=credential)
 
-    def _judge(self, node: NodeInfo, headers: Mapping[str, str]) -> _Verdict:
+    def _judge(self, node: NodeInfo, headers: Mapping[str, str], *, is_served: bool) -> _Verdict:
+        """is_served: the proxy gets the configuration of the stored resource, and is not about to replace it."""
         proxy, view = proxy_of(node), self._live.view
         stored = view.get(*proxy.key)
         is_own = (
@@ -131,14 +135,14 @@ class TokenAdmission:
             verdict = verdict._replace(by_operator=False)
         try:
             if proxy.kind == "Dataplane" and self._dataplanes:
-                verdict = self._check_dataplane(verdict, headers)
+                verdict = self._check_dataplane(verdict, headers, is_served=is_served)
             elif proxy.kind != "Dataplane" and self._zone_proxies:
                 verdict = self._check_zone_proxy(verdict, headers)
         except InvalidToken as error:
             raise StreamRefused("UNAUTHENTICATED", f"authentication failed: {error}") from error
         if proxy.document is not None:
             self._check_addresses(_sent(proxy), node.address)
-        elif stored is not None and is_own:
+        elif stored is not None and is_own and is_served:
             self._check_addresses(stored, node.address)
         return verdict
 
@@ -167,7 +171,7 @@ class TokenAdmission:
                 return "" if needs_none else None
         return f"{claims.get('Mesh', '')}/{claims.get('jti') or sorted(claims.items())}"
 
-    def _check_dataplane(self, verdict: _Verdict, headers: Mapping[str, str]) -> _Verdict:
+    def _check_dataplane(self, verdict: _Verdict, headers: Mapping[str, str], *, is_served: bool) -> _Verdict:
         proxy, stored, view = verdict.proxy, verdict.stored, self._live.view
         claims = self._verified(self._of_dataplanes, of_dataplanes(proxy.mesh), headers)
         check_names(claims, proxy.mesh, proxy.name)
@@ -181,8 +185,7 @@ class TokenAdmission:
             left_out = check_own(claims, binding, sent, view)
             if stored is None:
                 check_new(claims, binding, sent, left_out, view)
-        # Another token may have registered the stored one. It matters unless the proxy is about to replace it.
-        is_served = proxy.document is None or isinstance(headers, AdmittedHeaders)
+        # Another token may have registered the stored one.
         if stored and is_served and not verdict.by_operator and check_own(claims, binding, stored, view):
             raise InvalidToken(
                 "the stored Dataplane was registered with labels or tags that this token lacks"

@@ -34,7 +34,7 @@ class ProxyTokens:
     ) -> AbstractContextManager[None]:
         """Watch the token of another stream of a proxy (xds.config_source.WatchToken)."""
         return self._tokens.watching(
-            _keys_of(node), token_in(headers), partial(self._verify, node, headers, end)
+            _keys_of(node), token_in(headers), partial(self._verify, node, headers, end), key_of(node)
         )
 
     def stream_opened(self, stream: Stream) -> None:

@@ -16,6 +16,7 @@ import yaml
 from cp.up.client import Api
 from cp.up.cluster import HOST, Cluster, Replica
 from cp.up.processes import Process, python
+from mesh.formats.yaml_loader import load
 from raftstore.private_files import write_private
 
 MESH = "default"
@@ -36,7 +37,7 @@ class Proxy:
 
     async def bound_token(self, api: Api, replica: str) -> str:
         """A token for its Dataplane. replica: the URL of the API that signs it."""
-        document = yaml.safe_load(self.token_path.with_suffix(".yaml").read_text())
+        document = load(self.token_path.with_suffix(".yaml").read_text())
         return await api.dataplane_token(replica, document["mesh"], "", dataplane=document)
 
 

@@ -7,7 +7,7 @@ one, the proxy would direct them to services that trust their own machine.
 from __future__ import annotations
 
 import ipaddress
-import socket
+import re
 from collections.abc import Iterator
 
 from mesh.proxies.host_addresses import HasRecords, ip_of
@@ -18,31 +18,34 @@ _THIS_NETWORK = ipaddress.ip_network("0.0.0.0/8")
 _BROADCAST = ipaddress.ip_address("255.255.255.255")
 # IPv6 addresses that end with an IPv4 address: compatible, mapped, translated (RFC 4291, RFC 6052).
 _EMBEDDING = tuple(map(ipaddress.ip_network, ("::/96", "::ffff:0:0/96", "64:ff9b::/96")))
+# Resolvers read names that end with a number as IPv4 addresses in other notations.
+_NUMERIC = re.compile(r"[0-9]+|0x[0-9a-f]*")
 _UNSPECIFIED = ("0.0.0.0", "::")
 
 
 def is_local(address: str) -> bool:
-    """Whether it is a loopback, link-local, unspecified, multicast or broadcast address in any notation, or
-    `localhost`."""
+    """Whether it is a loopback, link-local, unspecified, multicast or broadcast address, `localhost`, or a number in a
+    notation that could hide one."""
     ip = _parsed(address)
     if ip is None:
-        return is_localhost(address)
+        return is_localhost(address) or bool(_NUMERIC.fullmatch(_last_label(address)))
     return ip.is_loopback or ip.is_link_local or ip.is_multicast or ip in _THIS_NETWORK or ip == _BROADCAST
 
 
 def is_localhost(name: str) -> bool:
     """Whether it is `localhost` or a name below it (RFC 6761)."""
-    return name.lower().rstrip(".").rpartition(".")[2] == "localhost"
+    return _last_label(name) == "localhost"
+
+
+def _last_label(name: str) -> str:
+    return name.lower().rstrip(".").rpartition(".")[2]
 
 
 def _parsed(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         ip = ipaddress.ip_address(address)
     except ValueError:
-        try:  # resolvers accept more notations
-            return ipaddress.IPv4Address(socket.inet_aton(address.rstrip(".")))
-        except (OSError, ValueError):
-            return None
+        return None
     if any(ip in network for network in _EMBEDDING):
         return ipaddress.IPv4Address(ip.packed[-4:])
     return ip

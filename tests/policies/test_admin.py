@@ -7,13 +7,15 @@ import base64
 import json
 import ssl
 import time
+from dataclasses import replace
 from typing import Any
 
 import aiohttp
 import pytest
 
 from cp.certificates.x509 import self_signed
-from cp.dp_server.envoy_admin import target_of
+from cp.dp_server.envoy_admin import EnvoyAdmin, target_of
+from cp.problems import Problem
 from cp.up.scenario import until
 from dp.ports import free_ports
 from mesh.resource import Resource
@@ -111,3 +113,12 @@ async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
         for type_url, resources in (connection.stream.snapshot() or {}).items():
             with_keys = [name for name in resources if b"PRIVATE KEY" in resources[name].body]
             assert bool(with_keys) == (type_url == SECRET), with_keys
+
+
+async def test_a_proxy_cannot_pass_the_admin_listener_of_another_for_its_own(mesh: Services) -> None:
+    await until("the admin listener serves", lambda: reachable(mesh))
+    target = target_of(stored(mesh, "Dataplane"), stored(mesh, "DataplaneInsight"))
+    of_other_mesh = replace(target, proxy=target.proxy._replace(mesh="other"))
+    with pytest.raises(Problem, match="did not prove"):
+        async with EnvoyAdmin().get(mesh.worker.live.view, of_other_mesh, "/stats", {}):
+            pass

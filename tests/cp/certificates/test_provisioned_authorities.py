@@ -10,6 +10,7 @@ from cp.certificates.x509 import Authority, NoAuthority
 from cp.controllers.initial_resources import provided_by
 from cp.settings.loader import load
 from cp.up.scenario import until
+from mesh.resource import ResourceKey
 from tests.cp.conftest import Api
 from tests.xds.envoy.worlds import MTLS, view_of
 from xds.engine import Engine
@@ -92,8 +93,12 @@ async def test_the_first_proxy_brings_the_admin_authority(api: Api) -> None:
         return api.worker.live.view.get("GlobalSecret", "", ADMIN_CA) is not None
 
     await until("the authority of admin interfaces", there)
-    tls = Engine(api.worker.live.view).get(admin_tls)
-    assert tls is not None
+    tls, again, other = (
+        Engine(api.worker.live.view).get(admin_tls, ResourceKey("Dataplane", mesh, "a")) for mesh in "aab"
+    )
+    assert tls is not None and other is not None
+    assert tls == again, "replicas would send different certificates"
+    assert tls.key != other.key
     shown, ca = x509.load_pem_x509_certificate(tls.certificate), x509.load_pem_x509_certificate(tls.ca)
     shown.verify_directly_issued_by(ca)
 

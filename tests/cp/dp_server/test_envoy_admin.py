@@ -16,9 +16,11 @@ from cp.dp_server import envoy_admin
 from cp.dp_server.envoy_admin import CREDENTIAL_BYTES_MAX, AdminTarget, CredentialFilter, target_of
 from cp.problems import Problem
 from mesh.documents.codec import decode
+from mesh.resource import ResourceKey
 from tests.cp.conftest import Api, ApiFactory
 
 DATAPLANE = {"type": "Dataplane", "mesh": "default", "name": "web"}
+WEB = ResourceKey("Dataplane", "default", "web")
 PATH = "/meshes/default/dataplanes/web"
 
 
@@ -36,13 +38,15 @@ def reported(at: str = "10.0.0.1", **more: str) -> dict[str, Any]:
 
 
 def test_the_address_is_the_one_that_the_proxy_reported() -> None:
-    assert target(reported()) == AdminTarget("10.0.0.1", 9902, tls=True)
-    assert target(reported("::1")) == AdminTarget("::1", 9902, tls=True)
+    assert target(reported()) == AdminTarget("10.0.0.1", 9902, tls=True, proxy=WEB)
+    assert target(reported("::1")) == AdminTarget("::1", 9902, tls=True, proxy=WEB)
 
 
 def test_an_interface_on_the_address_of_the_proxy_is_asked_itself() -> None:
-    assert target(reported("127.0.0.1")) == AdminTarget("127.0.0.1", 9902, tls=False)
-    assert target(reported("127.0.0.1", socket="/run/admin.sock")) == AdminTarget("127.0.0.1", 9902, tls=True)
+    assert target(reported("127.0.0.1")) == AdminTarget("127.0.0.1", 9902, tls=False, proxy=WEB)
+    assert target(reported("127.0.0.1", socket="/run/admin.sock")) == AdminTarget(
+        "127.0.0.1", 9902, tls=True, proxy=WEB
+    )
 
 
 @pytest.mark.parametrize(
@@ -62,14 +66,15 @@ def test_nothing_else_is_asked(metadata: dict[str, Any] | None, reason: str) -> 
 
 
 def test_urls() -> None:
-    assert AdminTarget("10.0.0.1", 1, tls=True).url == "https://10.0.0.1:1"
-    assert AdminTarget("::1", 1, tls=False).url == "http://[::1]:1"
+    assert AdminTarget("10.0.0.1", 1, tls=True, proxy=WEB).url == "https://10.0.0.1:1"
+    assert AdminTarget("::1", 1, tls=False, proxy=WEB).url == "http://[::1]:1"
 
 
 class Envoy:
     """An admin interface that tells what it was asked."""
 
-    def __init__(self, answer: web.Response | None = None) -> None:
+    def __init__(self, answer: web.Response | None = None, node: str = "default.web") -> None:
+        self.node = node
         self.port = 0
         self.answer = answer
         self._runner = web.AppRunner(self._app())
@@ -80,6 +85,8 @@ class Envoy:
         return app
 
     async def _answer(self, request: web.Request) -> web.Response:
+        if request.path == "/server_info":
+            return web.json_response({"node": {"id": self.node}}, headers={"Server": "envoy"})
         answer = self.answer if self.answer is not None else web.Response(text=request.path_qs)
         answer.headers.setdefault("Server", "envoy")
         return answer
@@ -236,6 +243,7 @@ async def test_an_endless_answer_ends(api: Api, monkeypatch: pytest.MonkeyPatch)
             await asyncio.sleep(0.01)
 
     app = web.Application()
+    app.router.add_get("/server_info", Envoy()._answer)
     app.router.add_get("/stats", drip)
     async with TestServer(app) as server:
         assert server.port is not None
@@ -243,3 +251,10 @@ async def test_an_endless_answer_ends(api: Api, monkeypatch: pytest.MonkeyPatch)
         async with asyncio.timeout(30):
             with pytest.raises(aiohttp.ClientPayloadError):
                 await api.get(f"{PATH}/stats")
+
+
+async def test_the_envoy_of_another_proxy_is_not_asked_without_tls_either(api: Api) -> None:
+    async with Envoy(node="other.web") as envoy:
+        await with_proxy(api, envoy.port)
+        answer = await api.get(f"{PATH}/xds")
+        assert (answer.status, answer.json["title"]) == (502, "Not the admin interface of this proxy")

@@ -31,6 +31,7 @@ from tests.cp.proxyworld import EmptySource, World
 from tests.identity.documents import identity
 from tests.virtualtime import run
 from tests.xds.server.test_stream import Wire
+from xds.config_source import NodeInfo
 from xds.proto import msg
 from xds.protocol.delta import DeltaSession
 from xds.server.stream import Stream
@@ -85,7 +86,7 @@ class Plane:
     def __init__(self, world: World, environ: dict[str, str]) -> None:
         replica, config = world.replicas[0], load(None, environ).config
         self._world, self._live = world, replica.live
-        self._admission = admission = TokenAdmission(replica.live, config)
+        self.admission = admission = TokenAdmission(replica.live, config)
         self._watch = ProxyTokens(TokenWatch(replica.live), admission.check)
         self.registrar = Registrar(
             *(config, replica.link, replica.live, EmptySource(), replica.connections),
@@ -303,6 +304,18 @@ def test_a_proxy_does_not_inherit_what_another_token_registered() -> None:
         assert "this token lacks" in await plane.refusal(claims("web-1"), V1, sends=False)
         assert await plane.refusal(claims(team="a"), proxy() | {"labels": {"team": "a"}})
         assert plane.stored()[0].spec.services == ("web",)
+
+    play(story)
+
+
+def test_a_proxy_restarts_at_once_with_a_token_for_other_tags() -> None:
+    async def story(plane: Plane) -> None:
+        await plane.connect(bound(V1), V1)
+        later = sidecar(version="v2")
+        # As the bootstrap does, before it reads the Dataplane.
+        plane.admission.check(NodeInfo("default.web-1"), {"authorization": signed(bound(later))})
+        assert not await plane.refusal(bound(later), later)
+        assert plane.stored()[0].spec.tag_sets[0]["version"] == "v2"
 
     play(story)
 

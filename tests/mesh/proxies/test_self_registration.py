@@ -1,13 +1,14 @@
-"""The table of who may set what is complete."""
+"""The table of who may set what is complete, and the documentation shows it."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from pathlib import Path
 
 import pytest
 from msgspec import inspect
 
-from mesh.proxies.self_registration import FIELDS
+from mesh.proxies.self_registration import FIELDS, LABELS, TAGS, Rule
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 
@@ -34,3 +35,16 @@ def test_every_field_has_a_row_and_every_row_a_field(kind: str) -> None:
     common = {"name", "labels"} | ({"mesh"} if KINDS[kind].scope == "mesh" else set())
     declared = paths(inspect.type_info(KINDS[kind].spec_type), "", FIELDS[kind])
     assert common.union(declared) == set(FIELDS[kind])
+
+
+def rows() -> Iterator[str]:
+    tables = {**FIELDS, "labels of a Dataplane": LABELS, "tags of a Dataplane": TAGS}
+    for subject, table in tables.items():
+        for rule in Rule:
+            if names := [f"`{name}`" for name in table if table[name] is rule]:
+                yield f"| {subject} | {', '.join(names)} | {rule.value} |\n"
+
+
+def test_the_documentation_shows_the_table() -> None:
+    table = "".join(rows())
+    assert f"|---|\n{table}\n" in (Path(__file__).parents[3] / "docs" / "tokens.md").read_text(), table

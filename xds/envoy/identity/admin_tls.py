@@ -1,13 +1,32 @@
 """Certificates for the admin interface of proxies: the secret `envoy-admin-ca`, which all replicas share.
 
-It contains, as consecutive PEM blocks, the certificate and key of a CA, and the certificate and key that the admin
-listener presents. The listener accepts clients with a certificate of that CA for the control plane.
+It contains, as consecutive PEM blocks, the certificate and key of a CA. The listener of a proxy presents a certificate
+of that CA for this proxy alone, and accepts clients with one for the control plane.
+
+The certificate and its key are computed from the CA's key and the proxy's name. So all replicas send the same ones,
+and nothing is stored.
 """
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 from dataclasses import dataclass, field
+from functools import lru_cache
 
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from mesh.resource import ResourceKey
 from xds.engine import Context, derivation
 from xds.envoy.inputs.secret_material import split_pem
 
@@ -24,13 +43,45 @@ class AdminTls:
     ca: bytes = field(repr=False)
 
 
+def admin_name(proxy: ResourceKey) -> str:
+    """The DNS name in the certificate of a proxy's admin listener."""
+    return hashlib.sha256("\0".join(proxy).encode()).hexdigest()[:40] + ".envoy-admin"
+
+
 @derivation
-def admin_tls(ctx: Context) -> AdminTls | None:
-    """The TLS material of admin listeners; None while there is no CA."""
+def admin_tls(ctx: Context, proxy: ResourceKey) -> AdminTls | None:
+    """The TLS material of a proxy's admin listener; None while there is no usable CA."""
     secret = ctx.get("GlobalSecret", "", ADMIN_CA)
     if secret is None:
         return None
     certificates, keys = split_pem(secret.spec.value())
-    if len(certificates) < 2 or len(keys) < 2:
+    if not certificates or not keys or (authority := _authority(certificates[0], keys[0])) is None:
         return None
-    return AdminTls(certificate=certificates[1], key=keys[1], ca=certificates[0])
+    name, (issuer, signer) = admin_name(proxy), authority
+    # 31 bytes: less than the order of the curve.
+    number = int.from_bytes(hmac.digest(keys[0], name.encode(), "sha256")[:31])
+    key = ec.derive_private_key(number, ec.SECP256R1())
+    certificate = (
+        x509.CertificateBuilder()
+        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]))
+        .issuer_name(issuer.subject)
+        .public_key(key.public_key())
+        .serial_number(int(name[:38], 16) + 1)
+        .not_valid_before(issuer.not_valid_before_utc)
+        .not_valid_after(issuer.not_valid_after_utc)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
+        .sign(signer, hashes.SHA256(), ecdsa_deterministic=True)
+    )
+    pem = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
+    return AdminTls(certificate=certificate.public_bytes(Encoding.PEM), key=pem, ca=certificates[0])
+
+
+@lru_cache(maxsize=2)
+def _authority(certificate: bytes, key: bytes) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey] | None:
+    try:
+        issuer, signer = x509.load_pem_x509_certificate(certificate), load_pem_private_key(key, None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return None
+    return (issuer, signer) if isinstance(signer, ec.EllipticCurvePrivateKey) else None

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh import naming
-from mesh.resource import WORKLOAD
+from mesh.resource import WORKLOAD, ResourceKey
 from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
 from xds.envoy.identity.admin_tls import admin_tls
@@ -103,7 +103,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
         *_transparent(
             facts, settings, client, policies, source, _plain_ports(facts, client, security, policies)
         ),
-        *admin_items(ctx, facts.address, facts.admin_port, client),
+        *admin_items(ctx, ResourceKey("Dataplane", mesh, name), facts.address, facts.admin_port, client),
         *_telemetry(ctx, facts, settings, client, security, policies.proxy, policies.log_clusters),
         *identity_items(mesh, client, security, spiffe),
     ]
@@ -258,7 +258,9 @@ def _passthrough(value: Passthrough, *, reachable: bool = True) -> Iterator[Item
         yield Item(CLUSTER, value.name, query)
 
 
-def admin_items(ctx: Context, address: str, own_port: int, client: Client) -> Iterator[Item]:
+def admin_items(
+    ctx: Context, proxy: ResourceKey, address: str, own_port: int, client: Client
+) -> Iterator[Item]:
     """The admin and readiness interfaces of a proxy at `address`; none without an admin port. own_port: the admin port
     that its resource names, or 0."""
     port = own_port or client.admin_port
@@ -278,7 +280,7 @@ def admin_items(ctx: Context, address: str, own_port: int, client: Client) -> It
             readiness=client.readiness_address is not None,
             unified=client.unified,
             reuse_port=client.reuse_port,
-            tls=admin_tls(ctx),
+            tls=admin_tls(ctx, proxy),
         )
         yield Item(LISTENER, name, admin.admin_listener.query(value))
         if value.tls is not None:

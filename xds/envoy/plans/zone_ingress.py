@@ -66,7 +66,7 @@ def own_items(
     )
     yield Item(LISTENER, listener.name, zone_listener.query(listener))
     own = networking.admin.port if networking.admin is not None else 0
-    yield from admin_items(ctx, address, own, client)
+    yield from admin_items(ctx, proxy.key, address, own, client)
 
 
 @derivation
