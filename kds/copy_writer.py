@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import islice
 
-from kds.link_status import Held, Problem, allowed_deletions
+from kds.link_status import Held, Problem, allowed_deletions, bounded
 from kds.port import CallRefused, LiveViews
 from kds.received_copies import Judgement, Message, ReceivedCopies, transactions
 from kds.rules.incoming import IncomingRules
@@ -19,6 +20,8 @@ from raftstore.types import Guard
 
 # Judging so many takes some milliseconds of the event loop.
 COPIES_PER_STEP = 100
+# The newest problems are remembered; a peer can cause any number.
+PROBLEMS_KEPT = 10_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,7 +99,11 @@ class CopyWriter:
         return judgement
 
     def _note(self, problems: Iterable[Problem]) -> None:
-        self.refused |= {ResourceKey(each.kind, each.mesh, each.name): each for each in problems}
+        for each in problems:
+            *key, reason = bounded(each.kind, each.mesh, each.name, each.reason)
+            self.refused[ResourceKey(*key)] = Problem(*key, reason, each.side)
+        for oldest in list(islice(self.refused, max(len(self.refused) - PROBLEMS_KEPT, 0))):
+            del self.refused[oldest]
 
     async def _apply(self, judgement: Judgement) -> bool:
         """Returns False if another writer has changed a resource, so that the message must be judged again."""

@@ -20,6 +20,7 @@ HOLDER = "zone-link-holder."  # + the zone's name: the connection that holds it,
 REMOVAL = "zone-removal."  # + the zone's name: it was deleted on Global; what came from it is to be removed
 REPLICA = "zone-link-replica."  # + a node id of Global: its port for zones
 REQUEST_KEY = "zone-link-request-key"  # GlobalSecret: signs the requests between replicas of Global
+_KEY_CHARS_MAX, _REASON_CHARS_MAX = 253, 1000
 
 
 class Problem(Struct, frozen=True, rename="camel"):
@@ -30,6 +31,11 @@ class Problem(Struct, frozen=True, rename="camel"):
     name: str
     reason: str
     side: str = "here"
+
+
+def bounded(kind: str, mesh: str, name: str, reason: str) -> tuple[str, str, str, str]:
+    """The parts of a problem, truncated for records and messages: a peer chooses them."""
+    return kind[:_KEY_CHARS_MAX], mesh[:_KEY_CHARS_MAX], name[:_KEY_CHARS_MAX], reason[:_REASON_CHARS_MAX]
 
 
 class Held(Struct, frozen=True, rename="camel"):

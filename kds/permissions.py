@@ -5,9 +5,10 @@ from __future__ import annotations
 import ipaddress
 from dataclasses import replace
 from functools import lru_cache
+from typing import Annotated
 
 import msgspec
-from msgspec import Struct, field
+from msgspec import Meta, Struct, field
 
 from mesh.kinds.proxies.zoneproxy import ZoneIngress
 from mesh.reader import Reader
@@ -32,6 +33,8 @@ class Permissions(Struct, frozen=True, rename="camel"):
     separate_calls: its calls may arrive over several connections, as behind a load balancer that distributes calls.
     own_secrets: Secrets, GlobalSecrets and Configs that it has from the time when it ran alone, as KIND/MESH/NAME. They
     are not sent: Kuma does not replace them, and on PostgreSQL it ends the connection instead.
+    local_addresses: its ingresses may advertise loopback and link-local addresses to zones on other machines.
+    max_resources, max_bytes: of all that it stores on Global (kds/budget.py).
     """
 
     without_token: bool = False
@@ -41,6 +44,9 @@ class Permissions(Struct, frozen=True, rename="camel"):
     signing_keys: bool | None = None
     separate_calls: bool = False
     own_secrets: frozenset[str] = frozenset()
+    local_addresses: bool = False
+    max_resources: Annotated[int, Meta(ge=1, le=1 << 40)] = 100_000
+    max_bytes: Annotated[int, Meta(ge=1, le=1 << 40)] = 256 << 20
 
     def allows_address(self, address: str) -> bool:
         """Whether the zone may connect from an IP address; "" stands for an unknown one."""

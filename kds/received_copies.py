@@ -9,7 +9,7 @@ All changes are derived from the view, so a message can be judged again after a 
 part of its changes is written already.
 
 - An invalid copy is refused, and the stored one is kept: neither changed nor deleted.
-- A copy whose name belongs to somebody else is refused.
+- A copy whose name belongs to somebody else is refused, and so is one beyond the budget of its zone.
 - A copy whose Mesh does not exist waits for it, because kinds arrive in any order. It is not refused if the Mesh comes
   from the same peer.
 - What a complete list lacks is deleted when the peer has listed all kinds (`settle`). If that looks like a loss at the
@@ -133,7 +133,9 @@ class ReceivedCopies:
             deletions, held = self._missing(reader, message.kind, allowed)
         else:
             removed = [key for key in message.removed if key not in has]  # a key that is both was sent later
-            self._follow(message.kind, has, removed)
+            accepted = {change.key for change in changes}.union(self._waiting.keys() & has)
+            known = (key for key in has if key in accepted or reader.get(*key) is not None)
+            self._follow(message.kind, known, removed)
             if self._rule.sends_meshes and meshes_in_use(removed, reader):
                 listed = {mesh.key for mesh in reader.list("Mesh")}.union(has).difference(removed)
                 self._complete.setdefault("Mesh", listed)
@@ -171,12 +173,14 @@ class ReceivedCopies:
             return None
         if isinstance(new, Refused):
             return _problem(key, new.reason)
-        if key.mesh and reader.get("Mesh", "", key.mesh) is None:
-            self._waiting[key] = copy
-            return _problem(key, f"mesh {key.mesh!r} does not exist here")
         # Without a reader: the sender has compared it with the previous version, which may be another one here.
         if faults := validate(new):
             return _problem(key, "; ".join(f"{fault.field}: {fault.reason}" for fault in faults[:3]))
+        if refused := self._rule.charge(new, len(encode_value(new)), reader):
+            return _problem(key, refused.reason)
+        if key.mesh and reader.get("Mesh", "", key.mesh) is None:
+            self._waiting[key] = copy
+            return _problem(key, f"mesh {key.mesh!r} does not exist here")
         return CopyChange(key, new, 0 if stored is None else stored.version)
 
     def _suspect(self, reader: Reader, kind: str) -> None:
@@ -207,6 +211,7 @@ class ReceivedCopies:
     def _deletions(self, reader: Reader, keys: Iterable[ResourceKey]) -> Iterator[CopyChange]:
         for key in keys:
             self._waiting.pop(key, None)
+            self._rule.release(key, reader)
             stored = reader.get(*key)
             if stored is not None and self._rule.owns(stored):
                 yield CopyChange(key, None, stored.version)

@@ -13,6 +13,8 @@ from functools import cache
 from types import MappingProxyType
 from typing import Any
 
+from mesh.kinds.base import Kds
+from mesh.naming import copy_name
 from mesh.registry import KINDS
 from mesh.resource import CREDENTIAL, DISPLAY_NAME, SERVICE_TAG, Resource
 
@@ -60,6 +62,10 @@ def _by_label(resource: Resource) -> Iterable[Parts]:
 
 def _by_display_name(resource: Resource) -> Iterable[Parts]:
     yield resource.kind, resource.mesh, resource.display_name
+
+
+def _by_copy_name(resource: Resource) -> Iterable[Parts]:
+    yield resource.kind, resource.mesh, copy_name(resource)
 
 
 def _by_zone(resource: Resource) -> Iterable[Parts]:
@@ -148,6 +154,8 @@ _NAMED = _LABELLED | {"MeshTCPRoute", "MeshIdentity", "MeshTrust", "MeshGateway"
 _SELECTING = _POLICIES | {"MeshGateway", "MeshIdentity", "MeshService"}
 _INSIGHTS = frozenset({"DataplaneInsight", "ZoneIngressInsight", "ZoneEgressInsight"})
 _DATAPLANE = frozenset({"Dataplane"})
+SHARED_KINDS = frozenset(kind.name for kind in KINDS.values() if Kds.TO_OTHER_ZONES in kind.kds)
+"""The kinds that Global may pass on from one zone to the others."""
 
 INDEXES: Mapping[str, Index] = MappingProxyType(
     {
@@ -162,6 +170,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("general_policy", ("mesh",), _POLICIES, _general),
             Index("by_selected", ("mesh", "key", "value"), _SELECTING, _by_selected),
             Index("registered_by_token", ("id",), _INSIGHTS, _by_token),
+            Index("by_copy_name", ("kind", "mesh", "name"), SHARED_KINDS, _by_copy_name),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )
     }

@@ -26,6 +26,8 @@ _FNV64_PRIME = 0x100000001B3
 _SAFE = "bcdfghjklmnpqrstvwxz2456789"  # no vowels, which avoids words, and no characters that look alike
 _TO_SAFE = {ord(char): _SAFE[ord(char) % len(_SAFE)] for char in "0123456789abcdef"}
 _HASH_SUFFIX_CHARS = 17
+HASHED_NAME_CHARS_MAX = NAME_CHARS_MAX - _HASH_SUFFIX_CHARS
+"""A longer display name is truncated in the name of a copy."""
 _DNS_LABEL_CHARS_MAX = 63
 _SERVICE_TAG = re.compile(r"(?P<name>.+)_(?P<namespace>.+)_svc(?:_(?P<port>[0-9]{1,5}))?")
 
@@ -116,9 +118,18 @@ def parse_kri(text: str) -> Kri:
 
 
 def hashed_name(mesh: str, display_name: str, *, zone: str = "", namespace: str = "") -> str:
-    """The name under which a copy is stored: different for each origin, at most 253 characters."""
+    """The name under which a copy is stored, at most 253 characters. Kuma computes the same one.
+
+    It is not unique: the parts are joined without a separator, and the hash is not cryptographic.
+    """
     digest = f"{fnv1a64(mesh + display_name + zone + namespace):016x}"
-    return f"{display_name[: NAME_CHARS_MAX - _HASH_SUFFIX_CHARS]}-{digest.translate(_TO_SAFE)}"
+    return f"{display_name[:HASHED_NAME_CHARS_MAX]}-{digest.translate(_TO_SAFE)}"
+
+
+def copy_name(resource: Resource) -> str:
+    """`hashed_name` of a resource, from its labels."""
+    namespace = resource.labels.get(K8S_NAMESPACE, "")
+    return hashed_name(resource.mesh, resource.display_name, zone=resource.zone, namespace=namespace)
 
 
 # --- server names ------------------------------------------------------------------------

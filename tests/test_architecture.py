@@ -76,7 +76,8 @@ def test_fixtures_store_what_admission_gives() -> None:
     """A fixture that made stored resources itself hid that production never wrote a zone into a Dataplane."""
     of_the_codec = {"documents/test_codec.py", "test_samples.py", "test_conformance_documents.py"}
     # What real control planes answered is compared as it is.
-    exempt = {"chaos/stored_resources.py", "tests/zones/stores.py"} | {
+    # A hostile peer sends what was never admitted.
+    exempt = {"chaos/stored_resources.py", "tests/zones/stores.py", "tests/kds/rules/test_containment.py"} | {
         f"tests/mesh/{name}" for name in of_the_codec
     }
     offenders = [

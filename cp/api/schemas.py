@@ -196,6 +196,9 @@ COMPONENTS: dict[str, Spec] = {
             "signingKeys": {"type": ["boolean", "null"]},
             "separateCalls": FLAG,
             "ownSecrets": array(TEXT),
+            "localAddresses": FLAG,
+            "maxResources": NUMBER,
+            "maxBytes": NUMBER,
         },
     ),
     "GlobalLink": obj(

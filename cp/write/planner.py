@@ -323,9 +323,10 @@ class _Planner:
     def delete(self, operation: DeleteOp) -> None:
         key, title = operation.key, "Could not delete a resource"
         kind = KINDS[key.kind]
-        if not self._own:
+        removes_copy = self._removes_copy(key)
+        if not self._own and not removes_copy:
             check_writable(kind, self._config, self._base)
-        if kind.scope == "mesh" and self._plan.view.get("Mesh", "", key.mesh) is None:
+        if kind.scope == "mesh" and self._plan.view.get("Mesh", "", key.mesh) is None and not removes_copy:
             raise not_found("Failed to retrieve Mesh")
         self._allowed(kind, key)
         previous = self._plan.view.get(*key)
@@ -334,7 +335,7 @@ class _Planner:
                 raise precondition_failed(key, previous)
             raise not_found(title)
         self._authorize(key, Edit(previous, None))
-        if faults := check_delete(previous, self._control_plane):
+        if not removes_copy and (faults := check_delete(previous, self._control_plane)):
             raise not_valid(PROCESS, faults)
         if key.kind != "Mesh" and (faults := validate_delete(previous, self._plan.view)):
             raise not_valid(title, faults)
@@ -348,6 +349,17 @@ class _Planner:
         if kind.has_insight and self._plan.view.get(*insight) is not None:
             self._plan.delete(Delete(Key(*insight)), [insight])
         self._plan.results.append(Result(key))
+
+    def _removes_copy(self, key: ResourceKey) -> bool:
+        """Whether an administrator of Global deletes what a zone has sent. Others get Kuma's refusals."""
+        stored = self._plan.view.get(*key) if self._config.mode == "global" else None
+        if stored is None or stored.origin != "zone" or self._config.api_server.read_only:
+            return False
+        try:
+            self._allowed(KINDS["GlobalSecret"], ResourceKey("GlobalSecret", "", ""))
+        except Problem:
+            return False
+        return not KINDS[key.kind].read_only
 
     def _delete_owned(self, mesh: str, title: str) -> None:
         """Delete everything in a mesh. Refused while it has Dataplanes, unless store.unsafeDelete is set."""

@@ -54,8 +54,8 @@ class Comparison:
         self._taken = 0
 
     def received(self, frame: Digests | Contents) -> None:
-        """Answers to an earlier comparison are ignored."""
-        if frame.id == self._id:
+        """Answers to an earlier comparison are ignored, and so are more answers than there were questions."""
+        if frame.id == self._id and len(self._received) < self._asked:
             self._received.append(frame)
 
     def taken(self) -> int:

@@ -8,8 +8,8 @@ from itertools import islice
 
 from kds.events import digests
 from kds.events.digests import EVERYTHING, Range
-from kds.events.frames import Ask, Compare, Contents, Digests, Frame
-from kds.events.limits import NAMES_MAX, SLICE
+from kds.events.frames import Ask, Compare, Contents, Digests, Frame, ProtocolError
+from kds.events.limits import NAMES_MAX, QUESTIONS_MAX, RANGES_MAX, SLICE
 from kds.link_status import Held
 from kds.rules.incoming import IncomingRules
 from kds.rules.mass_deletion import is_suspicious, meshes_in_use
@@ -32,6 +32,9 @@ class Differences:
         self._absent: set[ResourceKey] = set()
 
     def asked(self, frame: Ask) -> None:
+        """Raises ProtocolError."""
+        if len(self._asked) >= QUESTIONS_MAX or len(frame.digests) + len(frame.contents) > RANGES_MAX:
+            raise ProtocolError("ask: too many ranges without an answer")
         self._asked.append(frame)
 
     def absent(self, hashes: Sequence[int]) -> None:

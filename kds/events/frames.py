@@ -193,7 +193,7 @@ class Decoder:
 
     def __init__(self) -> None:
         self._parts: list[bytes] = []
-        self._bytes = 0
+        self._bytes = self._flags = 0
         self._bytes_max = HELLO_BYTES_MAX
         self.counted_bytes = 0
 
@@ -210,6 +210,9 @@ class Decoder:
             raise ProtocolError(f"message of more than {self._bytes_max} bytes")
         if not part or part[0] & ~(_MORE | _COUNTED):
             raise ProtocolError("message without a valid first byte")
+        if self._parts and (part[0] ^ self._flags) & _COUNTED:
+            raise ProtocolError("the parts of a message have different flags")
+        self._flags = part[0]
         self._parts.append(part[1:])
         if part[0] & _COUNTED:
             self.counted_bytes += len(part)

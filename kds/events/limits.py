@@ -18,6 +18,8 @@ BATCH_BYTES = 128 * KIB
 # --- flow ---------------------------------------------------------------------------------
 # What a sender may send before the receiver has written it. A single larger message is sent when nothing is under way.
 WINDOW_BYTES = 4 * MIB
+# A peer that has sent more than the window and one message ignores flow control. Parts have a byte of flags each.
+UNPROCESSED_BYTES_MAX = WINDOW_BYTES + MESSAGE_BYTES_MAX + PART_BYTES
 # Log entries or resources that a sender looks at before other tasks run: some milliseconds.
 SLICE = 100
 
@@ -47,6 +49,8 @@ LISTED_MAX = 32
 FINGERPRINTS_MAX = 50_000
 # Ranges per message: some milliseconds of work.
 RANGES_MAX = 64
+# Questions without an answer: enough for the ranges of a million resources.
+QUESTIONS_MAX = 2_000
 
 # --- reports ----------------------------------------------------------------------------------
 PROBLEMS_MAX = 100

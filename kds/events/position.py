@@ -23,6 +23,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     releases: of the receiver and the sender. Another release may have other rules or more kinds, so the resources must
     be compared once.
     incomplete: a comparison has begun, and not all differences are written.
+    over_budget: events were refused for the zone's budget, so the next connection compares.
     held: deletions that wait for the operator.
     """
 
@@ -31,6 +32,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     releases: tuple[str, str] = ("", "")
     incomplete: bool = False
     held: tuple[Held, ...] = ()
+    over_budget: bool = False
 
 
 def key_of(zone: str) -> Key:

@@ -18,13 +18,14 @@ from typing import NamedTuple
 
 import msgspec
 
+from kds.budget import EXCEEDED
 from kds.events import frames, position
 from kds.events.differences import Differences
 from kds.events.frames import Change, Frame, Resume
 from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX
 from kds.events.position import Position
 from kds.events.writes import Batch, transactions
-from kds.link_status import ALLOWED, OTHER_GLOBAL, Held, allowed_deletions
+from kds.link_status import ALLOWED, OTHER_GLOBAL, Held, allowed_deletions, bounded
 from kds.rules.incoming import IncomingRules
 from kds.rules.known_global import FromKnownGlobal
 from kds.rules.mass_deletion import meshes_in_use
@@ -84,6 +85,7 @@ class Receiver:
         self._skipping = False  # events, until the comparison begins that replaces them
         self._answers: list[Frame] = []
         self._has_asked = False  # for a comparison, because held deletions are allowed now
+        self._over_budget = False  # since the last comparison began
         self._last = 0  # the last event that was taken from the queue
         self.index = self.last = 0
         self.received = 0
@@ -106,7 +108,9 @@ class Receiver:
         self._look_at_identity(view)
         is_other = self._stored.cluster != "" and self._stored.releases != self._releases
         self._comparing = self._stored.cluster != self._peer or is_other
-        self._answers.append(self._resume(compare=self._stored.incomplete or is_other))
+        self._answers.append(
+            self._resume(compare=self._stored.incomplete or self._stored.over_budget or is_other)
+        )
 
     def frame(self, frame: Frame, end_bytes: int) -> None:
         """Process a frame of the sender."""
@@ -202,7 +206,7 @@ class Receiver:
             self.processed_bytes = max(self.processed_bytes, queued.end_bytes)
             match frame:
                 case frames.Compare():
-                    self._skipping = False
+                    self._skipping = self._over_budget = False
                     self._look_at_identity(view)
                     self._differences = self.differences_type(
                         view, self._rules, frame, to_global=self._to_global
@@ -237,8 +241,11 @@ class Receiver:
         if self._differences is not None:
             after = msgspec.structs.replace(self._stored, incomplete=True)
             return self._divided(batch, after) if batch.writes else []
-        if batch.writes or index - self._stored.index >= UNWRITTEN_INDEXES_MAX:
-            return self._divided(batch, msgspec.structs.replace(self._stored, index=index))
+        after = msgspec.structs.replace(
+            self._stored, over_budget=self._stored.over_budget or self._over_budget
+        )
+        if batch.writes or after != self._stored or index - self._stored.index >= UNWRITTEN_INDEXES_MAX:
+            return self._divided(batch, msgspec.structs.replace(after, index=index))
         self.index = index
         self.last = self._last
         return []
@@ -269,7 +276,9 @@ class Receiver:
             held = (OTHER_GLOBAL, *(each for each in held if each.kind != OTHER_GLOBAL.kind))
         self._report(batch)
         self._last = index
-        return self._divided(batch, Position(self._peer, index, self._releases, again, held))
+        return self._divided(
+            batch, Position(self._peer, index, self._releases, again, held, self._over_budget)
+        )
 
     def _look_at_identity(self, view: View) -> None:
         """Whether this is the Global that the zone knows, as far as it was found out before."""
@@ -286,6 +295,9 @@ class Receiver:
         if not batch.refused:
             return
         self.refused_count += len(batch.refused)
-        some = {each.key: each.reason for each in batch.refused[:PROBLEMS_MAX]}
-        self.refused = dict([*self.refused.items(), *some.items()][-PROBLEMS_MAX:])
-        self._answers.append(frames.Refused(tuple((*key, reason) for key, reason in some.items())))
+        self._over_budget |= any(each.reason.startswith(EXCEEDED) for each in batch.refused)
+        some = tuple(bounded(*each.key, each.reason) for each in batch.refused[:PROBLEMS_MAX])
+        newest = ((ResourceKey(*each[:3]), each[3]) for each in some)
+        self.refused = dict([*self.refused.items(), *newest][-PROBLEMS_MAX:])
+        if len(self._answers) < PROBLEMS_MAX:  # otherwise the peer does not read them
+            self._answers.append(frames.Refused(some))

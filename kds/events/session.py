@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from kds.events import frames
 from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, ProtocolError, encoded
-from kds.events.limits import BOOKMARK_S, PROBLEMS_MAX, SILENCE_S, WINDOW_BYTES
+from kds.events.limits import BOOKMARK_S, PROBLEMS_MAX, SILENCE_S, UNPROCESSED_BYTES_MAX, WINDOW_BYTES
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
+from kds.link_status import bounded
 from kds.permissions import PERMISSIONS, permissions_of
 from kds.port import LiveViews
 from kds.rules.incoming import FromZone
@@ -70,6 +71,7 @@ class Session:
     def received(self, message: bytes, now: float) -> None:
         """Raises ProtocolError."""
         self._heard_at = now
+        counted_bytes = self._decoder.counted_bytes
         for frame in self._decoder.feed(message):
             if isinstance(frame, Hello):
                 self._introduced(frame)
@@ -77,6 +79,10 @@ class Session:
                 raise ProtocolError("the first frame must be hello")
             elif isinstance(frame, _FROM_RECEIVER):
                 self._answered(self.sender, frame)
+            elif self._decoder.counted_bytes == counted_bytes:
+                raise ProtocolError("events in a message that does not count against the window")
+            elif self._decoder.counted_bytes - self.receiver.processed_bytes > UNPROCESSED_BYTES_MAX:
+                raise ProtocolError("the peer has sent more events than the window allows")
             else:
                 self.receiver.frame(frame, self._decoder.counted_bytes)
 
@@ -172,10 +178,8 @@ class Session:
         if isinstance(frame, Applied):
             self._credit_bytes = frame.bytes
         if isinstance(frame, frames.Refused):
-            known = [
-                *self.refused.items(),
-                *(((kind, mesh, name), why) for kind, mesh, name, why in frame.events),
-            ]
+            newest = (bounded(*each) for each in frame.events[-PROBLEMS_MAX:])
+            known = [*self.refused.items(), *((each[:3], each[3]) for each in newest)]
             self.refused = dict(known[-PROBLEMS_MAX:])
         sender.received(frame)
 

@@ -15,12 +15,20 @@ from mesh.errors import BadRequest
 from mesh.proxies import mtls_rollout
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftstore.limits import KEY_PART_BYTES_MAX, MIB, TXN_BYTES_MAX, TXN_WRITES_MAX, VALUE_BYTES_MAX
+from raftstore.limits import (
+    KEY_PART_BYTES_MAX,
+    MIB,
+    TXN_BYTES_MAX,
+    TXN_GUARDS_MAX,
+    TXN_WRITES_MAX,
+    VALUE_BYTES_MAX,
+)
 from raftstore.types import Absent, AbsentScope, Delete, DeleteScope, Guard, Key, Put, Scope, VersionIs, Write
 
 # The position and the keys need some of a transaction.
 _TXN_WRITES_MAX = TXN_WRITES_MAX - 1
 _TXN_BYTES_MAX = TXN_BYTES_MAX - MIB
+_GUARDS_MAX = TXN_GUARDS_MAX - 1
 _KEY_BYTES = 200
 
 
@@ -58,8 +66,10 @@ class Batch:
 
     def _delete(self, key: ResourceKey) -> None:
         stored = self._get(key)
+        self._rules.release(key, self._view)
         if stored is None or not self._rules.owns(stored):
             return
+        self._guard_name(key)
         self._changed[key] = None
         self.writes.append(Delete(Key(*key)))
         if key.kind == "Mesh":
@@ -83,6 +93,9 @@ class Batch:
             value = encode_value(new)
         if len(value) > VALUE_BYTES_MAX:
             return Refused(key, f"has {len(value)} bytes; at most {VALUE_BYTES_MAX} can be stored")
+        if refused := self._rules.charge(new, len(value), self._view):
+            return refused
+        self._guard_name(key)
         if stored is not None and stored.version and new.status is stored.status is not None:
             self.guards.append(VersionIs(Key(*key), stored.version))
         if key.kind == "Mesh" and stored is not None:
@@ -98,6 +111,12 @@ class Batch:
     def has(self, key: ResourceKey) -> bool:
         """Whether a resource exists after the writes so far."""
         return self._get(key) is not None
+
+    def _guard_name(self, key: ResourceKey) -> None:
+        """On Global, another zone or an administrator may write the same name at the same time."""
+        if not self._rules.sends_meshes and key not in self._changed and len(self.guards) < _GUARDS_MAX:
+            stored = self._view.get(*key)
+            self.guards.append(Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version))
 
     def _begin_mtls_rollout(self, stored: Resource, mesh: Resource) -> None:
         """Running proxies of this zone switch mTLS in steps."""

@@ -4,6 +4,8 @@
     owns(stored)                whether the sender decides about a stored resource
     is_copy(stored)             whether it came from the sender; others are never deleted without the operator's consent
     stored_as(copy, stored)     the resource to store, why it is refused, or None if nothing changes
+    charge(new, size, reader)   the last step before `new` is stored: why the sender may not have it, or None
+    release(key, reader)        the sender no longer has a resource
 
 `kds.received_copies` applies these rules to what arrived.
 Source: what Kuma 2.14.3 and 3.0 send each other (tests/kds/recordings).
@@ -13,18 +15,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import Protocol
 
 import msgspec
 
+from kds.budget import Budget
+from kds.permissions import permissions_of
+from kds.rules.outgoing import may_travel
 from kds.rules.receiver import KINDS_REMOVED_IN_3_0, Refused
+from kds.rules.zone_fields import FIELDS, label_fault, name_fault, stamped
+from mesh.formats.dns_names import is_1123_subdomain
 from mesh.kinds.base import Kds
 from mesh.kinds.mesh import Mesh, MeshServices
-from mesh.kinds.proxies.dataplane import Dataplane
-from mesh.kinds.proxies.zoneproxy import ZoneEgress, ZoneIngress
+from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import ORIGIN, ZONE, ZONE_TAG, Resource
+from mesh.resource import K8S_NAMESPACE, Resource, ResourceKey
 
 MESH_FIELDS_3_0 = ("skip_creating_initial_policies",)
 """What a Mesh of Kuma 3.0 has."""
@@ -41,6 +47,8 @@ class IncomingRules(Protocol):
     def owns(self, stored: Resource) -> bool: ...
     def is_copy(self, stored: Resource) -> bool: ...
     def stored_as(self, copy: Resource, stored: Resource | None) -> Resource | Refused | None: ...
+    def charge(self, new: Resource, size: int, reader: Reader) -> Refused | None: ...
+    def release(self, key: ResourceKey, reader: Reader) -> None: ...
 
 
 class FromGlobal:
@@ -69,7 +77,8 @@ class FromGlobal:
     def owns(self, stored: Resource) -> bool:
         """See the module. A zone with a Global cannot write some kinds: all resources of these are Global's."""
         kind = KINDS[stored.kind]
-        return bool(kind.kds & _TO_ZONES) and (stored.origin == "global" or not kind.writable_on_zone)
+        is_of_global = stored.origin == "global" or not kind.writable_on_zone
+        return bool(kind.kds & _TO_ZONES) and is_of_global and may_travel(stored)
 
     def is_copy(self, stored: Resource) -> bool:
         """See the module. Others were written here, before the zone joined."""
@@ -80,16 +89,28 @@ class FromGlobal:
         kind = KINDS[copy.kind]
         if not kind.kds & _TO_ZONES:
             return Refused(copy.key, f"Global does not decide about the kind {copy.kind}")
+        if fault := _scope_fault(copy):
+            return Refused(copy.key, fault)
+        if not may_travel(copy):
+            return Refused(copy.key, "is an internal record or key, which each control plane has for itself")
         if copy.origin != "global" and kind.writable_on_zone:
             return Refused(copy.key, 'has no label "kuma.io/origin: global"')
         if isinstance(copy.spec, Mesh):
             copy = replace(copy, spec=self._with_line(copy.spec, stored))
         if stored is None:
             return copy
-        if not self.owns(stored) and stored.spec != copy.spec:
+        # An equal resource passes to Global when a zone joins, but never a service or ingress of this zone.
+        if not self.owns(stored) and (stored.spec != copy.spec or Kds.GLOBAL_TO_ZONES not in kind.kds):
             return Refused(copy.key, "this zone has another resource of that name")
         new = replace(copy, status=stored.status)
         return None if (new.labels, new.spec) == (stored.labels, stored.spec) else new
+
+    def charge(self, new: Resource, size: int, reader: Reader) -> Refused | None:
+        """See the module. Global has no budget."""
+        return None
+
+    def release(self, key: ResourceKey, reader: Reader) -> None:
+        """See the module."""
 
     def _with_line(self, mesh: Mesh, stored: Resource | None) -> Mesh:
         """The mesh with the line that it has here; Kuma does not know that field.
@@ -112,12 +133,20 @@ class FromGlobal:
 
 
 class FromZone:
-    """How Global stores what it receives from a zone. zone: the authenticated name of the sender."""
+    """How Global stores what it receives from a zone, on one connection (kds/rules/zone_fields.py).
+
+    zone: the authenticated name of the sender. any_name: an administrator imports the copies under the names that
+    another Global gave them.
+    """
 
     sends_meshes = False
 
-    def __init__(self, zone: str) -> None:
+    def __init__(self, zone: str, *, any_name: bool = False) -> None:
         self.zone = zone
+        self._any_name = any_name
+        self._budget = Budget(
+            zone, lambda reader: (each for kind in FIELDS for each in self.owned(kind, reader))
+        )
 
     def owned(self, kind: str, reader: Reader) -> Iterator[Resource]:
         """See the module."""
@@ -136,12 +165,15 @@ class FromZone:
 
     def stored_as(self, copy: Resource, stored: Resource | None) -> Resource | Refused | None:
         """See the module."""
-        if Kds.ZONE_TO_GLOBAL not in KINDS[copy.kind].kds:
+        if copy.kind not in FIELDS:
             return Refused(copy.key, f"zones do not decide about the kind {copy.kind}")
-        if stored is not None and not self.owns(stored):
+        if fault := _scope_fault(copy) or label_fault(copy):
+            return Refused(copy.key, fault)
+        new = stamped(copy, self.zone)
+        if stored is not None and not self.owns(stored) and not _has_priority(new, stored):
             return Refused(copy.key, f"the name belongs to {_owner(stored)}")
-        labels = {**copy.labels, ORIGIN: "zone", ZONE: self.zone}
-        new = replace(copy, labels=labels, spec=_in_zone(copy.spec, self.zone))
+        if not self._any_name and (fault := name_fault(new)):
+            return Refused(copy.key, fault)
         if stored is not None and (new.labels, new.spec, new.status) == (
             stored.labels,
             stored.spec,
@@ -150,31 +182,48 @@ class FromZone:
             return None
         return new
 
+    def charge(self, new: Resource, size: int, reader: Reader) -> Refused | None:
+        """See the module."""
+        if new.mesh and not permissions_of(reader, self.zone).allows_mesh(new.mesh):
+            return Refused(
+                new.key, f"the zone is not allowed in this mesh; see `raftmesh zone status {self.zone}`"
+            )
+        fault = self._budget.charge(new, size, reader)
+        return Refused(new.key, fault) if fault else None
+
+    def release(self, key: ResourceKey, reader: Reader) -> None:
+        """See the module."""
+        self._budget.release(key, reader)
+
 
 def _owner(stored: Resource) -> str:
     return f"zone {stored.zone}" if stored.origin == "zone" else "Global"
 
 
-def _in_zone(spec: Any, zone: str) -> Any:
-    """A spec whose fields name the zone that it came from, where they name one."""
-    if isinstance(spec, ZoneIngress):
-        services = tuple(_tagged(service, zone) for service in spec.available_services)
-        return msgspec.structs.replace(spec, zone=zone, available_services=services)
-    if isinstance(spec, ZoneEgress):
-        return msgspec.structs.replace(spec, zone=zone)
-    if isinstance(spec, Dataplane) and spec.networking is not None:
-        networking = msgspec.structs.replace(
-            spec.networking,
-            inbound=tuple(_tagged(inbound, zone) for inbound in spec.networking.inbound),
-            gateway=_tagged(spec.networking.gateway, zone),
-        )
-        return msgspec.structs.replace(spec, networking=networking)
-    return spec
+def _scope_fault(copy: Resource) -> str:
+    if KINDS[copy.kind].scope == "global":
+        return f"mesh: must be empty, a {copy.kind} is in no mesh" if copy.mesh else ""
+    return "" if is_1123_subdomain(copy.mesh.replace("_", "a")) else "mesh: must be the name of a mesh"
 
 
-def _tagged(tagged: Any, zone: str) -> Any:
-    """The same with the zone in its tags, if these name one."""
-    tags = tagged.tags if tagged is not None else None
-    if not tags or tags.get(ZONE_TAG, zone) == zone:
-        return tagged
-    return msgspec.structs.replace(tagged, tags={**tags, ZONE_TAG: zone})
+def _has_priority(new: Resource, stored: Resource) -> bool:
+    """Whether a copy displaces that of another zone with the same name.
+
+    Names are hashes, which a zone can steer with a namespace or with the end of a long name. The copy that had less
+    freedom wins, so that no zone can take a name first. Between equals, the stored one stays.
+    """
+    if stored.origin != "zone" or not stored.zone or name_fault(new):
+        return False
+    if name_fault(stored):  # an earlier release accepted any name
+        return True
+    if _place(new) == _place(stored):  # such as zone `east` with namespace `2`, and zone `east2`
+        return len(new.zone) > len(stored.zone)
+    return _is_steerable(stored) and not _is_steerable(new)
+
+
+def _place(copy: Resource) -> str:
+    return copy.zone + copy.labels.get(K8S_NAMESPACE, "")
+
+
+def _is_steerable(copy: Resource) -> bool:
+    return bool(copy.labels.get(K8S_NAMESPACE)) or len(copy.display_name) > HASHED_NAME_CHARS_MAX

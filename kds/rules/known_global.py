@@ -42,7 +42,7 @@ class FromKnownGlobal(FromGlobal):
 
     def stored_as(self, copy: Resource, stored: Resource | None) -> Resource | Refused | None:
         """See the module."""
-        if copy.name == CLUSTER_ID and stored is not None:
+        if copy.key == (IDENTITY, "", CLUSTER_ID) and stored is not None:
             if stored.origin != "global":
                 return copy  # the zone had an identity of its own before it joined
             self.is_known = self.is_accepted or stored.spec == copy.spec

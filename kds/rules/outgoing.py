@@ -18,13 +18,14 @@ from typing import Any, Protocol
 import msgspec
 
 from kds.permissions import permissions_of
-from kds.rules import producers, token_keys
+from kds.rules import producers, sharing, token_keys
 from kds.rules.receiver import HASH_SUFFIX, PRODUCER_POLICIES, Abilities, Outgoing, Receiver, Withheld
 from kds.rules.rewriting import rewritten
 from kds.rules.sources import Sources
+from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
 from mesh.kinds.zone import Zone
-from mesh.naming import hashed_name
+from mesh.naming import copy_name, hashed_name
 from mesh.reader import Reader
 from mesh.redaction import redacted
 from mesh.registry import KINDS
@@ -34,12 +35,9 @@ from mesh.view import Changes, View
 SYNC = "kuma.io/kds-sync"
 CLUSTER_ID = "kuma-cluster-id"
 _GRACE_PERIOD = "kuma.io/deletion-grace-period-started-at"
-# Secrets of one control plane, which no other may have.
-_NOT_SENT = frozenset({"envoy-admin-ca", "admin-user-token", "inter-cp-ca", "user-token-revocations"})
-_NOT_SENT_PREFIXES = ("user-token-signing-key", "zone-link-")
-# They may contain private keys. Global only shows a zone's resources of these kinds, so it needs no key.
-_WITH_INLINE_KEYS = frozenset({"MeshIdentity", "MeshExternalService", "MeshGateway"})
-_SHARED_KINDS = tuple(kind.name for kind in KINDS.values() if Kds.TO_OTHER_ZONES in kind.kds)
+# Secrets of one control plane, which no other may have or set.
+_LOCAL = frozenset({"envoy-admin-ca", "admin-user-token", "inter-cp-ca"})
+_LOCAL_PREFIXES = ("user-token-signing-", "user-token-revocations", "zone-link-")
 # No zone gets these kinds, and no copy for a zone of raftmesh depends on them.
 UNSHARED_KINDS = frozenset(
     kind.name for kind in KINDS.values() if not {Kds.GLOBAL_TO_ZONES, Kds.TO_OTHER_ZONES} & set(kind.kds)
@@ -90,13 +88,13 @@ class ToZone:
         kinds = self.receiver.kinds
         if kinds is not None and resource.kind not in kinds:
             return Withheld(resource.key, f"the zone does not ask for the kind {resource.kind}")
-        if resource.origin == "zone" and KINDS[resource.kind].is_policy:
-            if not self._takes_policies_of_zones:
+        if resource.origin == "zone":
+            if KINDS[resource.kind].is_policy and not self._takes_policies_of_zones:
                 return Withheld(resource.key, "the zone does not take policies of other zones")
-            confined = producers.passed_on(resource, reader)
-            if isinstance(confined, Withheld):
-                return confined
-            resource = confined
+            shared = sharing.passed_on(resource, reader, self.receiver.name)
+            if isinstance(shared, Withheld):
+                return shared
+            resource = shared
         if resource.kind == "MeshTrust" and self.receiver.is_kuma and self._makes_trust(resource, reader):
             reason = "the zone has made one of this name for a MeshIdentity of that name; rename one"
             return Withheld(resource.key, reason)
@@ -105,21 +103,21 @@ class ToZone:
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
         """See the module. Enabling or disabling a zone affects all that it shares."""
         yield from self.sources.affected(before, after, changes)
-        yield from producers.affected(before, after, changes)
+        yield from sharing.affected(before, after, changes, self.receiver.name)
         name = self.receiver.name
         if permissions_of(before, name).meshes != permissions_of(after, name).meshes:
             for kind in KINDS.keys() - UNSHARED_KINDS:
                 yield from (source.key for source in self.sources.all(kind, after))
         for key in changes.keys:
             if key.kind == "Zone" and _is_enabled(before, key.name) != _is_enabled(after, key.name):
-                for kind in _SHARED_KINDS:
+                for kind in SHARED_KINDS:
                     yield from after.lookup("by_zone", kind, key.name)
             if key.kind in ("MeshIdentity", "MeshTrust"):
                 yield from (trust.key for trust in after.list("MeshTrust", key.mesh))
 
     def _travels(self, resource: Resource, reader: Reader) -> bool:
         kind = KINDS[resource.kind]
-        if resource.labels.get(SYNC) == "disabled" or not _may_leave(resource):
+        if resource.labels.get(SYNC) == "disabled" or not may_travel(resource):
             return False
         if resource.origin != "zone":
             return Kds.GLOBAL_TO_ZONES in kind.kds
@@ -140,7 +138,7 @@ class ToZone:
         provider = identity.spec.provider if identity is not None else None
         if provider is not None and provider.type == "Bundled":
             return provider.bundled is None or provider.bundled.mesh_trust_creation != "Disabled"
-        made = hashed_name(trust.mesh, _name_in_zone(trust), zone=self.receiver.name)
+        made = hashed_name(trust.mesh, copy_name(trust), zone=self.receiver.name)
         return reader.get("MeshTrust", trust.mesh, made) is not None
 
 
@@ -189,7 +187,7 @@ def _copy_for_zone(resource: Resource, abilities: Abilities, hashes_names: bool)
     if isinstance(copy, Withheld):
         return copy
     if kind.hashed_name and hashes_names:
-        name, labels = _name_in_zone(copy), {DISPLAY_NAME: copy.display_name, **copy.labels, ORIGIN: "global"}
+        name, labels = copy_name(copy), {DISPLAY_NAME: copy.display_name, **copy.labels, ORIGIN: "global"}
     else:
         name, labels = copy.name, _labelled(copy, "global")
     return _copied(copy, name, labels, copy.spec, _no_status(resource.kind))
@@ -199,9 +197,10 @@ def _copy_for_global(
     resource: Resource, zone: str, abilities: Abilities, name_parts: tuple[str, str]
 ) -> Resource | Withheld:
     display_name, namespace = name_parts
-    if resource.kind in _WITH_INLINE_KEYS:
-        resource = redacted(resource, stays_valid=True)
-    labels = {DISPLAY_NAME: display_name, **resource.labels, ORIGIN: "zone", ZONE: zone}
+    resource = redacted(resource, stays_valid=True)  # Global only shows what may hold keys, so it needs none
+    labels = {**resource.labels, DISPLAY_NAME: display_name, ORIGIN: "zone", ZONE: zone}
+    if namespace:  # an insight has that of its proxy, and Global computes the name from the labels
+        labels[K8S_NAMESPACE] = namespace
     labels.pop(_GRACE_PERIOD, None)
     name = hashed_name(resource.mesh, display_name, zone=zone, namespace=namespace)
     copy = _copied(resource, name, labels, _without_generations(resource.spec), resource.status)
@@ -224,12 +223,6 @@ def _name_parts(resource: Resource) -> tuple[str, str]:
     return resource.display_name, resource.labels.get(K8S_NAMESPACE, "")
 
 
-def _name_in_zone(resource: Resource) -> str:
-    """The name of the copy that a zone gets."""
-    display_name, namespace = _name_parts(resource)
-    return hashed_name(resource.mesh, display_name, zone=resource.zone, namespace=namespace)
-
-
 @cache
 def _no_status(kind_name: str) -> Any:
     kind = KINDS[kind_name]
@@ -248,11 +241,12 @@ def _without_generations(spec: Any) -> Any:
 # --- facts ----------------------------------------------------------------------------------
 
 
-def _may_leave(resource: Resource) -> bool:
+def may_travel(resource: Resource) -> bool:
+    """Whether it is no internal record or key of one cluster. Those are neither sent nor accepted."""
     if resource.kind == "Config":
         return resource.name == CLUSTER_ID
     if resource.kind == "GlobalSecret":
-        return resource.name not in _NOT_SENT and not resource.name.startswith(_NOT_SENT_PREFIXES)
+        return resource.name not in _LOCAL and not resource.name.startswith(_LOCAL_PREFIXES)
     return True
 
 

@@ -12,7 +12,7 @@ from functools import lru_cache
 
 import msgspec
 
-from kds.permissions import PERMISSIONS, permissions_of
+from kds.permissions import permissions_of
 from kds.rules.receiver import Withheld
 from mesh.documents.plain_values import plain
 from mesh.policy import producers
@@ -68,19 +68,11 @@ def _confined(policy: Resource) -> producers.Json:
     return producers.confined(Meta(*policy.key, policy.labels), plain(policy.spec))
 
 
-def held_back(reader: Reader, zone: str) -> Iterator[Withheld]:
-    """The producer policies of a zone that Global does not pass on, with the reasons."""
-    found = (passed_on(policy, reader) for policy in _of_zone(reader, zone))
-    return (each for each in found if isinstance(each, Withheld))
-
-
 def affected(before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-    """The keys of the producer policies for which `passed_on` may have another result after a change."""
+    """The keys of the producer policies for which `passed_on` may have another result after a change of targets."""
     zones = set()
     for key in changes.keys:
-        if key.kind == "Config" and key.name.startswith(PERMISSIONS):
-            zones.add(key.name.removeprefix(PERMISSIONS))
-        elif key.kind in producers.TARGET_KINDS:
+        if key.kind in producers.TARGET_KINDS:
             was, now = before.get(*key), after.get(*key)
             if _as_target(was) != _as_target(now):
                 shared = (each.zone for each in (was, now) if each is not None)

@@ -47,6 +47,10 @@ def is_1035_label(text: str) -> bool:
     return len(text) <= LABEL_NAME_CHARS_MAX and _LABEL_1035_RE.fullmatch(text) is not None
 
 
+def is_1123_label(text: str) -> bool:
+    return len(text) <= LABEL_NAME_CHARS_MAX and _LABEL_1123_RE.fullmatch(text) is not None
+
+
 def is_1123_subdomain(text: str) -> bool:
     return len(text) <= NAME_CHARS_MAX and _SUBDOMAIN_1123_RE.fullmatch(text) is not None
 

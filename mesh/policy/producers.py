@@ -10,7 +10,7 @@ evaluates one (`mesh.policy.matching.proxy.item_of`), because its Global may run
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mesh.naming import parse_service_tag
@@ -19,18 +19,22 @@ from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
 
 Json = dict[str, Any]
 
-KINDS = frozenset(
-    {
-        "MeshCircuitBreaker",
-        "MeshHTTPRoute",
-        "MeshHealthCheck",
-        "MeshLoadBalancingStrategy",
-        "MeshRetry",
-        "MeshTCPRoute",
-        "MeshTimeout",
-    }
+_OF_HEALTH_CHECKS = (
+    "interval timeout unhealthyThreshold healthyThreshold initialJitter intervalJitter intervalJitterPercent "
+    "healthyPanicThreshold failTrafficOnPanic alwaysLogHealthCheckFailures noTrafficInterval tcp http grpc "
+    "reuseConnection"
 )
-"""The kinds that only affect calls to their target. MeshAccessLog is missing: it writes files and calls collectors."""
+SETTINGS: Mapping[str, Sequence[str]] = {
+    "MeshCircuitBreaker": ("connectionLimits", "outlierDetection"),
+    "MeshHTTPRoute": ("filters", "backendRefs"),
+    "MeshHealthCheck": _OF_HEALTH_CHECKS.split(),
+    "MeshLoadBalancingStrategy": ("localityAwareness", "loadBalancer", "hashPolicies"),
+    "MeshRetry": ("tcp", "http", "grpc"),
+    "MeshTCPRoute": ("backendRefs",),
+    "MeshTimeout": ("connectionTimeout", "idleTimeout", "http"),
+}
+"""The kinds, and the fields of their `default`, that only affect the calls to the target. Left out are MeshAccessLog
+and `eventLogPath`, which make proxies write files or call collectors."""
 TARGET_KINDS = ("MeshService", "MeshHTTPRoute")
 # A policy that selects a gateway or a route applies to all its traffic, whatever `to` says.
 _TOP_KINDS = ("Mesh", "MeshSubset", "MeshService", "MeshServiceSubset", "Dataplane")
@@ -46,7 +50,7 @@ def confined(policy: Meta, spec: Mapping[str, Any]) -> Json:
 
     Raises NotConfined.
     """
-    if policy.kind not in KINDS:
+    if policy.kind not in SETTINGS:
         raise NotConfined(f"a {policy.kind} of a zone does not apply in other zones; write it on Global")
     if not policy.namespace or not spec.get("to") or spec.get("from") or spec.get("rules"):
         raise NotConfined("spec: a producer policy must have a namespace and 'to', and no 'from' or 'rules'")
@@ -83,8 +87,8 @@ def _field(policy: Meta, field: str, value: Any, path: str) -> Any:
         return _backend(policy, value, path)
     if field == "backendRefs":
         return [_backend(policy, each, f"{path}[{n}]") for n, each in enumerate(value)]
-    if field == "eventLogPath":
-        raise NotConfined(f"{path}: would write a file on the hosts of other zones; remove it")
+    if field == "default" and (others := sorted(value.keys() - SETTINGS[policy.kind])):
+        raise NotConfined(f"{path}.{others[0]}: would affect the hosts of other zones; remove it")
     if field in _HEADER_FIELDS and any("%" in text for text in _header_values(value)):
         raise NotConfined(f"{path}: a value with '%' would send data of the calling proxy; remove it")
     return _value(policy, value, path)

@@ -38,7 +38,7 @@ def message(*copies: Resource, complete: bool = False, removed: tuple[ResourceKe
 def test_a_complete_list_adds_updates_and_deletes() -> None:
     stored = view(MESH, timeout("a"), timeout("b"), timeout("c"), timeout("d", "west"))
     sent = message(timeout("a"), timeout("b", seconds=9), timeout("e"), complete=True)
-    copies = ReceivedCopies(FromZone("east"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
     judgement = copies.judge(stored, sent)
     assert {(key.name, new is None) for key, new, _ in judgement.changes} == {("b", False), ("e", False)}
     assert not copies.retry(stored, "MeshTimeout").changes
@@ -50,7 +50,7 @@ def test_a_complete_list_adds_updates_and_deletes() -> None:
 
 def test_a_name_of_another_zone_is_refused_and_kept() -> None:
     stored = view(MESH, timeout("a", "west"))
-    copies = ReceivedCopies(FromZone("east"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
     judgement = copies.judge(stored, message(timeout("a"), complete=True))
     assert not judgement.changes
     assert "west" in judgement.refused[0].reason
@@ -61,7 +61,9 @@ def test_a_name_of_another_zone_is_refused_and_kept() -> None:
 def test_an_invalid_copy_is_refused_and_the_stored_one_kept() -> None:
     invalid = replace(timeout("a"), name="A_b")
     stored = view(MESH, timeout("b"))
-    judgement = ReceivedCopies(FromZone("east")).judge(stored, message(invalid, timeout("b"), complete=True))
+    judgement = ReceivedCopies(FromZone("east", any_name=True)).judge(
+        stored, message(invalid, timeout("b"), complete=True)
+    )
     assert not judgement.changes
     assert judgement.refused[0].name == "A_b"
 
@@ -69,12 +71,12 @@ def test_an_invalid_copy_is_refused_and_the_stored_one_kept() -> None:
 def test_what_is_stored_of_an_unreadable_copy_is_kept() -> None:
     stored = view(MESH, timeout("a"), timeout("b"))
     sent = Message("MeshTimeout", [timeout("a")], is_complete=True, unreadable=[timeout("b").key])
-    assert ReceivedCopies(FromZone("east")).judge(stored, sent).changes == ()
+    assert ReceivedCopies(FromZone("east", any_name=True)).judge(stored, sent).changes == ()
 
 
 def test_an_empty_list_is_held_until_the_operator_allows_it() -> None:
     stored = view(MESH, timeout("a"), timeout("b"), timeout("c"))
-    copies = ReceivedCopies(FromZone("east"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
     judgement = copies.judge(stored, message(complete=True))
     assert not judgement.changes
     assert judgement.held is not None
@@ -112,7 +114,7 @@ def test_deletions_that_look_like_a_loss(
 def test_what_was_held_stays_held_on_the_next_connection() -> None:
     """By now the peer has a new resource, so that not all are missing."""
     stored = view(MESH, timeout("a"), timeout("b"), timeout("new"))
-    copies = ReceivedCopies(FromZone("east"), held=("MeshTimeout",))
+    copies = ReceivedCopies(FromZone("east", any_name=True), held=("MeshTimeout",))
     assert not copies.judge(stored, message(timeout("new"), complete=True)).changes
     held = settled(copies, stored)["MeshTimeout"].held
     assert held is not None
@@ -123,7 +125,7 @@ def test_what_was_held_stays_held_on_the_next_connection() -> None:
 
 
 def test_a_copy_waits_for_its_mesh() -> None:
-    copies = ReceivedCopies(FromZone("east"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
     judgement = copies.judge(view(), message(timeout("a"), complete=True))
     assert "default" in judgement.refused[0].reason
     assert list(copies.waiting()) == ["MeshTimeout"]
@@ -159,7 +161,7 @@ def settled(copies: ReceivedCopies, stored: View) -> dict[str, Judgement]:
 
 def test_the_last_resource_of_a_kind_is_deleted_when_all_kinds_are_listed() -> None:
     stored = view(MESH, timeout("a"), retry("r"))
-    copies = ReceivedCopies(FromZone("east"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
     assert copies.judge(stored, message(complete=True)) == Judgement()
     copies.judge(stored, Message("MeshRetry", [retry("r")], is_complete=True))
     (change,) = settled(copies, stored)["MeshTimeout"].changes
@@ -170,7 +172,7 @@ def test_the_last_resource_of_a_kind_is_deleted_when_all_kinds_are_listed() -> N
 def test_several_kinds_that_became_empty_are_held() -> None:
     """A peer that has lost its store has one resource of many kinds less, not many of one kind."""
     stored = view(MESH, timeout("a"), retry("r"))
-    copies = ReceivedCopies(FromZone("east"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
     copies.judge(stored, message(complete=True))
     assert copies.judge(stored, Message("MeshRetry", [], is_complete=True)).held is not None
     assert all(judgement.held for judgement in settled(copies, stored).values())
@@ -180,7 +182,7 @@ def test_several_kinds_that_became_empty_are_held() -> None:
 
 def test_a_loss_in_one_kind_holds_the_deletions_of_the_others() -> None:
     stored = view(MESH, retry("r"), retry("s"), *(timeout(f"t{number}") for number in range(20)))
-    copies = ReceivedCopies(FromZone("east"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
     assert copies.judge(stored, Message("MeshRetry", [retry("r")], is_complete=True)) == Judgement()
     assert copies.judge(stored, message(timeout("t0"), complete=True)).held is not None
     held = settled(copies, stored)["MeshRetry"].held

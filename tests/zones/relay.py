@@ -24,7 +24,8 @@ from kds.kuma.messages import (
     parse,
     serialize,
 )
-from mesh.resource import DISPLAY_NAME
+from mesh.naming import hashed_name
+from mesh.resource import DISPLAY_NAME, ZONE
 from tests.kds.record import METHODS, OPTIONS
 
 _ANSWER_S = 90.0
@@ -133,10 +134,12 @@ def adding(beside: str, **changes: Callable[[Any], object]) -> Callable[[Any], N
             return
         for name, change in changes.items():
             resource = parse(KumaResource, original.resource.value)
-            resource.meta.name = resource.meta.labels[DISPLAY_NAME] = name
+            meta = resource.meta
+            meta.labels[DISPLAY_NAME] = name
+            meta.name = hashed_name(meta.mesh, name, zone=meta.labels.get(ZONE, ""))
             change(resource)
             packed = {"type_url": original.resource.type_url, "value": serialize(resource)}
-            entry = type(original)(name=f"{name}.{resource.meta.mesh}", version=name, resource=packed)
+            entry = type(original)(name=f"{meta.name}.{meta.mesh}", version=name, resource=packed)
             response.resources.insert(0, entry)
 
     return add

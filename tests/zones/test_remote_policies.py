@@ -12,6 +12,7 @@ import pytest
 from kds.link_status import record
 from kds.permissions import PERMISSIONS, Permissions
 from mesh.documents.codec import decode
+from mesh.naming import hashed_sni, identifier_of, kri_of
 from mesh.policy.matching.proxy import item_of, proxy_of
 from tests.xds.envoy.explained import causes, reasons
 from tests.xds.envoy.worlds import node
@@ -172,3 +173,72 @@ def test_the_server_name_of_a_service_in_a_namespace(identity: bool) -> None:
     sni = destinations(zones.config("west", "web", MESH))[FAR]["sni"]
     assert sni.endswith(".cart.demo.80.shop.ms")
     assert sni in server_names(zones.config("east", "ingress", proxy_type="ingress"))
+
+
+def test_a_third_zone_does_not_disturb_the_way_to_a_service() -> None:
+    """Envoy refuses a listener with two chains for one server name, and weights whose sum exceeds 32 bits."""
+    zones = linked(
+        west=[{"type": "ZoneEgress", "name": "egress", "networking": {"address": "10.2.8.1", "port": 1}}]
+    )
+    cluster = zones.zones["west"].cluster
+    (cart,) = (
+        each for each in cluster.view.list("MeshService") if kri_of(each) == "kri_msvc_shop_east_demo_cart_"
+    )
+    in_north = {"kuma.io/origin": "global", "kuma.io/zone": "north"}
+    offer = {
+        "mesh": MESH,
+        "instances": 2**32 - 1,
+        "tags": {"kuma.io/service": "cart", "kuma.io/protocol": "http"},
+    }
+    ingress = documents.ingress("north", "10.3.9.1", "203.0.113.3") | {"zone": "north", "labels": in_north}
+    named = documents.ingress("named", "10.3.9.2", "north.example.com") | {
+        "zone": "north",
+        "labels": in_north,
+    }
+    added = [
+        replace(
+            cart,
+            name="cart-0",
+            labels={**cart.labels, **in_north},
+            status=None,
+            created_ms=cart.created_ms + 1,
+        ),
+        *(decode(each | {"availableServices": [offer]}) for each in (ingress, named)),
+        decode({"type": "Config", "name": "address-of.north.example.com", "config": "127.0.0.1"}),
+    ]
+    cluster.write({each.key: each for each in added})
+
+    egress = zones.config("west", "egress", proxy_type="egress")
+    chains = [chain for each in egress["Listener"].values() for chain in each["filterChains"]]
+    names = [name for chain in chains for name in chain.get("filterChainMatch", {}).get("serverNames", ())]
+    assert len(names) == len(set(names))
+    (endpoint,) = server_names(egress)[hashed_sni(identifier_of(cart), 80)]
+    assert " east " in endpoint
+    by_tags = destinations(zones.config("west", "web", MESH))["cart"]["endpoints"]
+    assert sorted(each.split()[2] for each in by_tags) == [
+        "10.2.0.4:80",
+        "203.0.113.1:30001",
+        "203.0.113.3:30001",
+    ]
+    assert sum(int(each.split()[3]) for each in by_tags) < 2**32
+
+
+def test_a_local_service_keeps_a_host_name_that_another_zone_claimed_first() -> None:
+    generator = {
+        "selector": {"meshService": {"matchLabels": NAMESPACE}},
+        "template": "{{ .DisplayName }}.internal",
+    }
+    zones = linked([{"type": "HostnameGenerator", "name": "plain", "spec": generator}])
+    zone = zones.zones["west"]
+    later = [
+        replace(each, created_ms=2**40)
+        for each in zone.cluster.view.list("MeshService")
+        if each.zone == "west"
+    ]
+    zone.cluster.write({each.key: each for each in later})
+    zones.settle()
+    services = zone.cluster.view.list("MeshService")
+    owners = [
+        each.zone for each in services if "cart.internal" in [at.hostname for at in each.status.addresses]
+    ]
+    assert owners == ["west"]

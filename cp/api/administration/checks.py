@@ -32,9 +32,10 @@ from cp.settings.schema import Config
 from cp.settings.shared import flat, shared_settings
 from cp.version import version
 from cp.write.denied_traffic import denies_everything, warning
-from kds.link_status import HOLDER, holder_of, links
+from kds.budget import EXCEEDED
+from kds.link_status import HOLDER, LinkStatus, holder_of, links
 from kds.permissions import WITHOUT_TOKEN
-from kds.rules.producers import held_back
+from kds.rules.sharing import held_back
 from kds.rules.token_keys import is_private
 from kds.takeover import is_of_earlier_release, why_refused
 from mesh.documents.codec import rfc3339
@@ -254,7 +255,21 @@ def link_checks(config: Config, reader: Reader) -> Iterator[Check]:
             yield Check("zones", "warning", f"the link of {link.zone} holds {count} deletions; {remedy}")
         else:
             yield Check("zones", "ok", f"the link of {link.zone} is connected")
-        if config.mode == "global" and (policies := list(held_back(reader, link.zone))):
-            first = f"{policies[0].key.kind} {policies[0].key.name}: {policies[0].reason}"
-            count = len(policies)
-            yield Check("zones", "warning", f"{count} producer policies of {link.zone} stay there; {first}")
+        if config.mode == "global":
+            yield from _containment(reader, link)
+
+
+def _containment(reader: Reader, link: LinkStatus) -> Iterator[Check]:
+    """What Global does not take from a zone, or does not pass on."""
+    more = f"see `raftmesh zone status {link.zone}`"
+    if kept := list(held_back(reader, link.zone)):
+        first = f"{kept[0].key.kind} {kept[0].key.name}: {kept[0].reason}"
+        yield Check(
+            "zones",
+            "warning",
+            f"other zones do not get {len(kept)} resources of {link.zone}; {first}; {more}",
+        )
+    if over := [each for each in link.problems if each.side == "here" and each.reason.startswith(EXCEEDED)]:
+        yield Check(
+            "zones", "error", f"{over[0].kind} {over[0].name} of {link.zone} {over[0].reason}; {more}"
+        )

@@ -85,7 +85,7 @@ class _Takeover:
         )
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                judgement = await CopyWriter(zone, FromZone(zone), to).write(message)
+                judgement = await CopyWriter(zone, FromZone(zone, any_name=True), to).write(message)
         except TimeoutError:
             raise Problem(
                 503, TITLE, f"the log did not accept the resources within {TIMEOUT_S:g} s"

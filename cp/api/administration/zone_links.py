@@ -40,7 +40,7 @@ from kds.link_status import (
     record,
 )
 from kds.permissions import PERMISSIONS, WITHOUT_TOKEN, Permissions, permissions_of
-from kds.rules.producers import held_back
+from kds.rules.sharing import held_back
 from kds.takeover import CONFIRMED, TAKEOVER, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.reader import Reader
@@ -136,8 +136,8 @@ class _ZoneLinks:
 
 
 def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
-    """The record, and what the operator decided about the link. Policies of the zone that Global does not pass on count
-    as withheld."""
+    """The record, and what the operator decided about the link. Resources of the zone that Global does not pass on
+    count as withheld."""
     kept = [link_status.Problem(*each.key, each.reason) for each in held_back(view, link.zone)]
     problems = (*link.problems, *kept[:PROBLEMS_MAX])
     link = msgspec.structs.replace(link, withheld=link.withheld + len(kept), problems=problems)

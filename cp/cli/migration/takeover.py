@@ -40,7 +40,8 @@ from cp.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address
 from cp.cli.resources.apply import reason_headers
 from cp.cli.resources.rollback import confirmed
 from cp.cli.terminal import Progress, print_coloured
-from mesh.resource import ResourceKey
+from kds.rules.producers import PRODUCER
+from mesh.resource import POLICY_ROLE, ResourceKey
 
 FOLLOW_INTERVAL_S = 5.0
 
@@ -238,7 +239,14 @@ def _more_lines(takeover: Takeover) -> Iterator[str]:
             f"zones will delete {len(refused)} resources when they move, which cannot be copied (see above); correct "
             "them at the source first"
         )
+    for zone in (move.zone for move in takeover.moves if _has_producers(takeover, move.zone)):
+        yield f"zone {zone} has producer policies, and stays allowed to (`raftmesh zone allow --producer-policies`)"
     yield from zone_lines(takeover.moves)
+
+
+def _has_producers(takeover: Takeover, zone: str) -> bool:
+    copies = takeover.found.copies.get(zone, ())
+    return any((each.get("labels") or {}).get(POLICY_ROLE) == PRODUCER for each in copies)
 
 
 def _copied_lines(copied: Copied) -> Iterator[str]:
@@ -273,6 +281,8 @@ def _write(
         permissions: dict[str, Any] = {"signingKeys": True} if move.needs_signing_keys else {}
         if takeover.found.own_secrets and move.there.is_kuma:
             permissions["ownSecrets"] = takeover.found.own_secrets
+        if _has_producers(takeover, move.zone):
+            permissions["producerPolicies"] = True
         if permissions:
             target.call("PUT", f"{path}/permissions", body=permissions, headers=headers)
         target.call("PUT", f"{path}/takeover", body={}, headers=headers)

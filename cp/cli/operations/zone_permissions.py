@@ -20,6 +20,7 @@ _SWITCHES = (
         "separateCalls",
         "accept its calls over several connections, from an HTTP/2 load balancer",
     ),
+    ("--local-addresses", "localAddresses", "pass loopback addresses of its ingresses on to other machines"),
 )
 
 
@@ -42,6 +43,10 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--all-meshes", action="store_const", const=[], dest="meshes", help=text)
     for flag, _, text in _SWITCHES:
         parser.add_argument(flag, action=argparse.BooleanOptionalAction, help=text)
+    text = "store at most so many of its resources (default 100000); other zones get at most a tenth of that"
+    parser.add_argument("--max-resources", type=int, metavar="N", help=text)
+    text = "store at most so many bytes of them (default 268435456); other zones get at most a 32nd of that"
+    parser.add_argument("--max-bytes", type=int, metavar="N", help=text)
 
 
 def changes(args: argparse.Namespace) -> dict[str, Any]:
@@ -53,6 +58,9 @@ def changes(args: argparse.Namespace) -> dict[str, Any]:
         "producerPolicies": args.producer_policies,
         "signingKeys": args.signing_keys,
         "separateCalls": args.separate_calls,
+        "localAddresses": args.local_addresses,
+        "maxResources": args.max_resources,
+        "maxBytes": args.max_bytes,
     }
     found = {name: value for name, value in given.items() if value is not None}
     if not found:
@@ -70,6 +78,7 @@ def lines(permissions: Mapping[str, Any]) -> Iterator[str]:
     networks = ", ".join(permissions["from"]) or "any address"
     yield f"connects:    {'without' if permissions['withoutToken'] else 'with'} a token, from {networks}"
     yield f"meshes:      {', '.join(permissions['meshes']) or 'all'}"
+    yield f"budget:      {permissions['maxResources']} resources, {permissions['maxBytes']} bytes"
     if allowed := [flag for flag, name, _ in _SWITCHES if permissions[name]]:
         yield f"allowed:     {' '.join(allowed)}"
 

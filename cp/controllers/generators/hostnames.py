@@ -1,8 +1,9 @@
 """Host names that HostnameGenerators give to destinations, and how collisions are resolved.
 
 A host name belongs to one destination of a mesh. If several claim it, a generator of the zone takes precedence
-over one of Global, then the older one, then the first by name; among the destinations of
-one generator, the older takes precedence. The status of the others reports the collision.
+over one of Global, then a MeshService of another zone comes last, then the older generator wins, then the first by
+name; among the destinations of one generator, the older takes precedence. The status of the others reports the
+collision.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ class Given(NamedTuple):
     generator: str
     hostname: str
     problem: str
-    precedence: tuple[bool, int, str, int]
+    precedence: tuple[bool, bool, int, str, int]
 
 
 class Names(NamedTuple):
@@ -63,6 +64,9 @@ def given_names(ctx: Context, kind: str, mesh: str, name: str) -> tuple[Given, .
     if service is None:
         return ()
     found = []
+    is_foreign = (
+        kind == "MeshService" and service.origin == "global"
+    )  # another zone must not take a local name
     for generator in ctx.list("HostnameGenerator"):
         if not selects(generator, service, service.labels):
             continue
@@ -71,7 +75,13 @@ def given_names(ctx: Context, kind: str, mesh: str, name: str) -> tuple[Given, .
             hostname = render(generator, service, service.zone)
         except TemplateError as error:
             problem = str(error)
-        precedence = (generator.origin != "zone", generator.created_ms, generator.name, service.created_ms)
+        precedence = (
+            generator.origin != "zone",
+            is_foreign,
+            generator.created_ms,
+            generator.name,
+            service.created_ms,
+        )
         found.append(Given(generator.name, hostname, problem, precedence))
     return tuple(found)
 
@@ -86,7 +96,7 @@ def owner_of(ctx: Context, mesh: str, hostname: str) -> ResourceKey:
 @derivation
 def owners(ctx: Context, mesh: str) -> dict[str, ResourceKey]:
     """All host names of a mesh, with their owners."""
-    best: dict[str, tuple[tuple[bool, int, str, int], ResourceKey]] = {}
+    best: dict[str, tuple[tuple[bool, bool, int, str, int], ResourceKey]] = {}
     for kind in SELECTORS:
         for name in names_in(ctx, kind, mesh):
             for given in given_names(ctx, kind, mesh, name):

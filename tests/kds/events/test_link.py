@@ -15,8 +15,9 @@ from chaos.stored_resources import resource
 from cp.view.history import History
 from kds.events import client, server
 from kds.events.link import Link
-from kds.events.position import key_of
+from kds.events.position import key_of, read
 from kds.link_status import ALLOWED, OTHER_GLOBAL, Allowed, record
+from kds.permissions import PERMISSIONS, Permissions
 from kds.port import CallRefused
 from kds.rules.outgoing import CLUSTER_ID
 from tests.kds.events.clusters import MESH, TestCluster, cluster, dataplane, difference, timeout
@@ -163,3 +164,20 @@ async def test_a_mesh_that_was_created_again_gets_what_the_zone_has_in_it() -> N
             await one.write(delete=[MESH, *one.live.view.list("Dataplane")])
             await one.write(MESH)
             one.live.history = History(one.live.view)
+
+
+async def test_what_exceeded_the_budget_arrives_when_it_is_raised() -> None:
+    """No event brings it again, so the next connection compares."""
+    async with cluster("east") as zone, cluster("global") as one, served(one) as channel:
+        await one.write(MESH)
+        for limit in (1, 2):
+            await one.write(resource(record(PERMISSIONS + "east", Permissions(max_resources=limit))))
+            link = zone.link("east", is_global=False)
+            running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+            if limit == 1:
+                await eventually(lambda: read(one.live.view, "east")[0].cluster)
+                await zone.write(dataplane("a"), dataplane("b"))
+                await eventually(lambda: read(one.live.view, "east")[0].over_budget)
+            await eventually(lambda limit=limit: one.live.view.count("Dataplane") == limit)
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)

@@ -12,7 +12,7 @@ from chaos.stored_resources import resource
 from chaos.virtual_time import run
 from kds.events import frames
 from kds.events.frames import Change, Commit, Frame, Hello, ProtocolError, Resume, encoded
-from kds.events.limits import SILENCE_S, WINDOW_BYTES
+from kds.events.limits import SILENCE_S, UNPROCESSED_BYTES_MAX, WINDOW_BYTES
 from kds.events.receiver import Superseded
 from kds.events.session import Session, Silent
 from mesh.resource import ResourceKey
@@ -247,3 +247,16 @@ def test_a_process_that_did_not_run_blames_nobody() -> None:
                     said(one, float(second))
 
     run(work())
+
+
+@pytest.mark.parametrize(
+    ("counted", "reason"), [(True, "more events than the window"), (False, "does not count")]
+)
+def test_a_peer_that_ignores_the_window_is_disconnected(counted: bool, reason: str) -> None:
+    async def floods(zone: TestCluster, one: Session) -> None:
+        data = message(Commit(7, (Change("MeshTimeout", "default", "t", b" " * 200_000),)), counted=counted)
+        with pytest.raises(ProtocolError, match=reason):
+            for _ in range(UNPROCESSED_BYTES_MAX // len(data) + 1):
+                one.received(data, 0.0)
+
+    receiving(floods)

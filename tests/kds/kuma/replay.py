@@ -212,7 +212,8 @@ class Subscriber:
     def __init__(self, rpc: str, zone: str, store: Store) -> None:
         node = make_node(zone, instance=f"{zone}-1", version="2.14.3")
         self.session = SubscribingSession(node, FROM_GLOBAL if rpc == DOWN else FROM_ZONES)
-        self.copies = ReceivedCopies(FromGlobal() if rpc == DOWN else FromZone(zone))
+        is_scripted = zone == "mini"  # that client made up its names; Kuma computes them
+        self.copies = ReceivedCopies(FromGlobal() if rpc == DOWN else FromZone(zone, any_name=is_scripted))
         self.store = store
         self.answers: list[Answer] = []
         self.held: dict[str, Held] = {}

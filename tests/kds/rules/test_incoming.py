@@ -104,8 +104,8 @@ def test_a_zone_keeps_the_status_that_it_computed() -> None:
 def test_global_stores_the_status() -> None:
     stored = resource("MeshService", EAST, spec={"ports": [{"port": 80}]}, status={})
     ready = resource("MeshService", EAST, spec={"ports": [{"port": 80}]}, status={"tls": {"status": "Ready"}})
-    assert FromZone("east").stored_as(ready, stored) == ready
-    assert FromZone("east").stored_as(ready, ready) is None
+    assert FromZone("east", any_name=True).stored_as(ready, stored) == ready
+    assert FromZone("east", any_name=True).stored_as(ready, ready) is None
 
 
 TAGS = {"kuma.io/service": "web", "kuma.io/zone": "west"}
@@ -144,7 +144,7 @@ TAGS = {"kuma.io/service": "web", "kuma.io/zone": "west"}
     ],
 )
 def test_a_zone_cannot_speak_for_another(kind: str, sent: dict[str, Any], stored: dict[str, Any]) -> None:
-    new = FromZone("east").stored_as(resource(kind, WEST, **sent), None)
+    new = FromZone("east", any_name=True).stored_as(resource(kind, WEST, **sent), None)
     assert isinstance(new, Resource)
     assert new.labels == EAST
     assert {name: to_document(new)[name] for name in stored} == stored

@@ -10,9 +10,9 @@ import pytest
 from kds.link_status import record
 from kds.permissions import PERMISSIONS, Permissions
 from kds.rules.outgoing import ToZone
-from kds.rules.producers import held_back
 from kds.rules.receiver import Outgoing, Receiver, Withheld
 from kds.rules.sent import changed_copies
+from kds.rules.sharing import held_back
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.documents.plain_values import plain

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from mesh.proxies.host_addresses import ip_of
+from mesh.proxies.local_addresses import is_local
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.encode import socket_endpoint_frame
 from xds.engine import Context, derivation
@@ -30,6 +31,8 @@ from xds.envoy.inputs.facts import Pairs, destination, mesh_facts, protocol_of
 
 # Envoy adds the weights of a locality up in 32 bits.
 WEIGHT_FACTOR_MAX = 5040
+# Other zones choose their numbers of instances. Envoy would reject all endpoints, also the local ones, beyond that.
+REMOTE_WEIGHTS_MAX = 1 << 30
 
 
 @derivation
@@ -39,6 +42,16 @@ def zone_enabled(ctx: Context, zone: str) -> bool:
     return resource is None or resource.spec.enabled is not False
 
 
+def _advertised_ip(ctx: Context, address: str) -> str:
+    """The IP address for one that a zone advertises; "" without one.
+
+    Global checks addresses (kds/rules/sharing.py), but cannot know what a name means here. So a name that does not look
+    local must not lead to this host.
+    """
+    ip = ip_of(ctx, address)
+    return "" if is_local(ip) and not is_local(address) else ip
+
+
 @derivation
 def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int], ...]:
     """The distinct (address, port) pairs through which a mesh in another zone is reached."""
@@ -46,7 +59,7 @@ def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int],
         return ()
     found: dict[tuple[str, int], None] = {}
     for resource in ctx.list("MeshZoneAddress", mesh):
-        if resource.zone == zone and (address := ip_of(ctx, resource.spec.address)):
+        if resource.zone == zone and (address := _advertised_ip(ctx, resource.spec.address)):
             found[address, resource.spec.port] = None
     if not found:
         found.update(dict.fromkeys((address, port) for address, port, _, _ in ingresses(ctx, zone)))
@@ -72,7 +85,7 @@ def ingresses(
             (service.mesh, tuple(sorted((service.tags or {}).items())), service.instances)
             for service in resource.spec.available_services
         )
-        if address := ip_of(ctx, networking.advertised_address):
+        if address := _advertised_ip(ctx, networking.advertised_address):
             at = address, networking.advertised_port
             found.append((*at, resource.name, services, resource.modified_ms))
             if services:  # a new one has none yet
@@ -252,8 +265,9 @@ def service_endpoints_for_zone(
     addresses = Counter(zone for zone, _, _ in {(each.zone, each.address, each.port) for each in remote})
     factor = min(math.lcm(*addresses.values()), WEIGHT_FACTOR_MAX)
     local = selected_endpoints(ctx, mesh, Selector(tags=tags, weight=factor))
+    weight_max = REMOTE_WEIGHTS_MAX // max(len(remote), 1)
     weighted = (
-        each._replace(weight=max(each.weight * factor // addresses[each.zone], 1)).endpoint()
+        each._replace(weight=min(max(each.weight * factor // addresses[each.zone], 1), weight_max)).endpoint()
         for each in remote
     )
     return (*local, *weighted)
@@ -262,7 +276,9 @@ def service_endpoints_for_zone(
 @derivation
 def remote_service_endpoints(ctx: Context, mesh: str, tags: Pairs, zone: str) -> tuple[Endpoint, ...]:
     """The zone ingresses through which an egress reaches inbounds with the given tags in other zones."""
-    return tuple(remote.endpoint() for remote in _remote_service(ctx, mesh, tags, zone))
+    remote = tuple(_remote_service(ctx, mesh, tags, zone))
+    weight_max = REMOTE_WEIGHTS_MAX // max(len(remote), 1)
+    return tuple(each._replace(weight=min(each.weight, weight_max)).endpoint() for each in remote)
 
 
 @derivation

@@ -87,7 +87,8 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool) -> Exits:
         chains.append(Chain(naming.sni_of_tags(dict(tags), mesh), name))
         query = remote_service_assignment.query(name, mesh, tags, zone)
         items[name] = (Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query))
-    for kind, stored in destinations(ctx, mesh):
+    # Hashed server names have no zone. The oldest service keeps its name, so that no zone takes it from another.
+    for kind, stored in sorted(destinations(ctx, mesh), key=lambda each: _created_ms(ctx, mesh, *each)):
         facts = destination(ctx, kind, mesh, stored) if kind != "MeshExternalService" else None
         if facts is None or (kind == "MeshService" and facts.zone in ("", zone)):
             continue
@@ -98,6 +99,12 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool) -> Exits:
             query = remote_assignment.query(name, kind, mesh, stored, port.number, zone)
             items[name] = (Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query))
     return tuple(chains), tuple(item for both in items.values() for item in both)
+
+
+@derivation
+def _created_ms(ctx: Context, mesh: str, kind: str, name: str) -> int:
+    resource = ctx.get(kind, mesh, name)
+    return 0 if resource is None else resource.created_ms
 
 
 @derivation

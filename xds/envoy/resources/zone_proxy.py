@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from itertools import groupby
 
 from mesh import naming
 from mesh.policy.metadata import with_section
@@ -43,7 +44,9 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     draft["enable_reuse_port"] = wrapped(value.reuse_port)
     draft["stat_prefix"] = value.name
     hcm.add_tls_inspector(draft)
-    draft["filter_chains"] = [_chain(value, chain) for chain in value.chains] or [_nothing(value)]
+    # It also refuses two with one server name, which services of different zones may have. The first one gets it.
+    chains = (next(same) for _, same in groupby(value.chains, key=lambda chain: chain.sni))
+    draft["filter_chains"] = [_chain(value, chain) for chain in chains] or [_nothing(value)]
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
 
 

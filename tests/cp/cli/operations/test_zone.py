@@ -101,6 +101,9 @@ async def test_a_zone_without_a_token_needs_its_networks(on_global: Api, cli: Cl
         "signingKeys": False,
         "separateCalls": True,
         "ownSecrets": [],
+        "localAddresses": False,
+        "maxResources": 100_000,
+        "maxBytes": 256 << 20,
     }
 
 

@@ -1,0 +1,102 @@
+"""What of a zone's resources Global passes on to other zones, beside policies (kds/rules/producers.py).
+
+- One source for each name. The name of a copy is a short hash of values that zones choose, so two resources may have
+  the same. Global's own resource then has priority.
+- A loopback or link-local address would make the proxies of other zones connect to their own hosts. It is only passed
+  on between zones that both connect to Global from its own machine, or if the operator allows it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kds.link_status import HOLDER, holder_of
+from kds.permissions import PERMISSIONS, permissions_of
+from kds.rules import producers, zone_fields
+from kds.rules.policies_3_0 import INBOUND_PART
+from kds.rules.receiver import Withheld
+from kds.rules.zone_fields import Rule
+from mesh.indexes import SHARED_KINDS
+from mesh.naming import copy_name
+from mesh.proxies.local_addresses import is_local, is_loopback
+from mesh.reader import Reader
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import Changes, View
+
+_WITH_ADDRESS = tuple(kind for kind, rows in zone_fields.FIELDS.items() if Rule.ADDRESS in rows.values())
+
+
+def passed_on(resource: Resource, reader: Reader, receiver: str) -> Resource | Withheld:
+    """A resource of a zone as the zone `receiver` may get it, or why it does not."""
+    zone = resource.zone
+    permissions = permissions_of(reader, zone)
+    if (permitted := permissions.part_of(resource)) is None:
+        return Withheld(resource.key, f"zone {zone} is not allowed in the mesh {resource.mesh}")
+    if other := _other_source(resource, reader):
+        return Withheld(resource.key, f"its copy would have the same name as that of {other}; rename it")
+    if KINDS[resource.kind].is_policy:
+        return producers.passed_on(resource, reader)
+    for address in filter(is_local, zone_fields.values(resource, Rule.ADDRESS)):
+        is_apart = _is_remote(reader, zone) or _is_remote(reader, receiver)
+        if is_apart and not permissions.local_addresses:
+            remedy = f"advertise another one, or run `raftmesh zone allow {zone} --local-addresses`"
+            reason = (
+                f"the address {address} would lead the proxies of other zones to their own hosts; {remedy}"
+            )
+            return Withheld(resource.key, reason)
+    return zone_fields.for_other_zones(permitted)
+
+
+def held_back(reader: Reader, zone: str) -> Iterator[Withheld]:
+    """What a zone offers to others and no other zone gets, with the reasons."""
+    for kind in sorted(SHARED_KINDS - {"MeshService"}):  # those are many, and have no rule of their own
+        for resource in filter(None, (reader.get(*key) for key in reader.lookup("by_zone", kind, zone))):
+            if resource.origin != "zone" or (
+                KINDS[kind].is_policy and not producers.is_of_producer(resource)
+            ):
+                continue
+            if isinstance(found := passed_on(resource, reader, zone), Withheld):
+                yield found
+            elif service := next(zone_fields.reserved_services(resource), ""):
+                reason = (
+                    f"the service {service[:80]!r} is left out, because proxies reserve that name; rename it"
+                )
+                yield Withheld(resource.key, reason)
+
+
+def affected(before: View, after: View, changes: Changes, receiver: str) -> Iterator[ResourceKey]:
+    """The keys of the resources for which `passed_on` may have another result after a change."""
+    yield from producers.affected(before, after, changes)
+    for key in changes.keys:
+        if key.kind in SHARED_KINDS:
+            for name in {copy_name(each) for each in (before.get(*key), after.get(*key)) if each is not None}:
+                yield from (each for each in after.lookup("by_copy_name", *key[:2], name) if each != key)
+        elif key.kind == "Config" and key.name.startswith(PERMISSIONS):
+            zone = key.name.removeprefix(PERMISSIONS)
+            yield from (each for kind in SHARED_KINDS for each in after.lookup("by_zone", kind, zone))
+        elif key.kind == "Config" and key.name.startswith(HOLDER):
+            zone = key.name.removeprefix(HOLDER)
+            if _is_remote(before, zone) != _is_remote(after, zone):
+                with_address = (each for kind in _WITH_ADDRESS for each in after.list(kind))
+                yield from (each.key for each in with_address if zone in (receiver, each.zone))
+
+
+def _other_source(resource: Resource, reader: Reader) -> str:
+    """The owner of another resource that has the right to the name of this one's copy; "" if there is none."""
+    if KINDS[resource.kind].is_policy and resource.display_name.endswith(INBOUND_PART):
+        return "the inbound part of a policy"  # which is not stored (kds/rules/sources.py)
+    name = copy_name(resource)
+    keys = reader.lookup("by_copy_name", resource.kind, resource.mesh, name)
+    sources = filter(None, (reader.get(*key) for key in keys))
+    first = min(
+        sources, key=lambda each: (each.origin == "zone", each.name != name, each.name), default=resource
+    )
+    if first.key == resource.key:
+        return ""
+    return f"{first.name!r} of " + (f"zone {first.zone}" if first.origin == "zone" else "Global")
+
+
+def _is_remote(reader: Reader, zone: str) -> bool:
+    address = holder_of(reader, zone).address
+    return bool(address) and not is_loopback(address)
