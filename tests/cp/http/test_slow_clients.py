@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
@@ -14,9 +15,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cp.api.app import create_app
+from cp.auth.tokens import USER, issue, user_claims
 from cp.http.slow_clients import ClientTimeouts, Deadlines, Site
 from tests.cp.api.resources.test_crud import T1, TIMEOUT
-from tests.cp.conftest import Api
+from tests.cp.conftest import Api, ApiFactory
 from xds.limits import CALL_CPU_S
 from xds.server.budgets import CpuBudget, MemoryBudget
 
@@ -168,14 +170,11 @@ async def test_unfinished_heads_stay_within_the_budget_of_their_address(api: Api
             writer.close()
 
 
-async def test_forged_tokens_are_charged_to_their_address(api: Api) -> None:
+async def test_forged_tokens_are_charged_to_their_address(make_api: ApiFactory) -> None:
     """The budget pays for a few, and is not refilled during the test."""
-    valid = (
-        await api.call(
-            "POST", "/tokens/user", {"name": "a", "groups": ["mesh-system:admin"], "validFor": "1h"}
-        )
-    ).text
-
+    api = await make_api(RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true")
+    await until(lambda: USER.exist(api.worker.live.view))
+    valid = issue(api.worker.live.view, USER, user_claims("a", ["mesh-system:admin"]), int(time.time()), 3600)
     async with served(api) as (port, timeouts):
         timeouts.cpu = CpuBudget(share=1e-9, burst_s=5 * CALL_CPU_S)
         user, stranger = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
