@@ -15,6 +15,7 @@ from cp.write.lost_identities import advice
 from mesh.health import permissions
 from mesh.health.troubles import CODES
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.proxies.external_access import is_unreachable
 from mesh.resource import ResourceKey
 from mesh.view import View
 
@@ -37,6 +38,12 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
             else result.key.kind == PERMISSION
         )
         added = list(advice(result.resource, after)) if result.resource is not None else []
+        if (
+            result.key.kind == "MeshExternalService"
+            and result.resource
+            and is_unreachable(after, result.resource)
+        ):
+            added.append(f"no proxy can reach it; {CODES['no-egress'][1]}")
         if may_deny and mesh not in warned and denies_everything(mesh, after):
             warned.add(mesh)
             added.append(warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else ""))

@@ -14,6 +14,7 @@ from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
+from mesh.proxies.external_access import DIRECT, DIRECT_FROM, is_unreachable
 from mesh.reader import Reader
 
 Severity = Literal["error", "warning"]
@@ -35,6 +36,11 @@ CODES: dict[str, tuple[Severity, str]] = {
     "certificate-expired": ("error", _RENEW),
     "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
     "permission-by-tags": ("error", "replace `from` with `rules` that name the SPIFFE IDs of the clients"),
+    "no-egress": (
+        "error",
+        f'start an egress, or allow direct connections with the label {DIRECT_FROM}SERVICE: "true" for each client, '
+        f'or {DIRECT}: "true" for all',
+    ),
     "clients-turned-away": (
         "error",
         "give these clients a proxy, or let them in with a MeshTLS that has the mode Permissive",
@@ -133,6 +139,14 @@ def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Trou
     if credential.binding == "none":
         message = "has an unbound token, with which it can claim the identity and traffic of other services"
         yield trouble("unbound-token", subject, message, f"token id {credential.id}")
+
+
+def unreachable_external_services(reader: Reader) -> Iterator[Trouble]:
+    """The MeshExternalServices that have no egress, and allow no direct connections."""
+    for mesh in reader.list("Mesh"):
+        for service in reader.list("MeshExternalService", mesh.name):
+            if is_unreachable(reader, service):
+                yield trouble("no-egress", (*service.key, service.zone), "is unreachable: it has no egress")
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Trouble]:

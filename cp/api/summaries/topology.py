@@ -36,6 +36,7 @@ from mesh.health.troubles import (
     trouble,
     troubles_of,
     unenforced_policies,
+    unreachable_external_services,
 )
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
@@ -131,6 +132,8 @@ class _Handlers:
                     else ()
                 ),
                 *expiration_troubles(of_resources(self._context, view), now_s),
+                *unreachable_external_services(view),
+                *ending_authorities(view, now_s),
                 *_of_cluster(config, view),
             ]
         )

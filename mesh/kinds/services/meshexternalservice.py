@@ -121,7 +121,9 @@ class Tls(Model):
 
 
 class MeshExternalService(Model):
-    """A destination outside the mesh, reached through the zone's egress."""
+    """A destination outside the mesh, reached through the zone's egress. With the label `raftmesh.io/direct: "true"`
+    all proxies connect to it themselves, and get its client key; with `direct.raftmesh.io/SERVICE: "true"` those of one
+    service."""
 
     match: Match
     extension: Extension | None = None

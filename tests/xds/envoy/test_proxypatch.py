@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
+from chaos.stored_resources import resource
+from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
 from xds.engine import Derivation
 from xds.envoy import observability, resources
 from xds.envoy.messages.json_patch import PatchError, apply, merged
@@ -276,3 +277,29 @@ def test_each_derivation_of_a_resource_that_can_be_patched_has_an_origin_or_is_l
     found = {value for module in modules for value in vars(module).values() if isinstance(value, Derivation)}
     made = {each for each in found if each.name.endswith(("_cluster", "_listener", "_routes"))}
     assert {each.name for each in made - ORIGINS.keys()} == WITHOUT_ORIGIN
+
+
+def test_a_patch_that_does_not_fit_keeps_no_outdated_permission() -> None:
+    def permission(action: str) -> dict[str, Any]:
+        return policy(
+            "MeshTrafficPermission",
+            "p",
+            from_=[{"targetRef": {"kind": "Mesh"}, "default": {"action": action}}],
+        )
+
+    removal = [{"op": "remove", "path": "/noSuchField"}]
+    broken = patch(
+        {"listener": {"operation": "Patch", "match": {"origin": "inbound"}, "jsonPatches": removal}}
+    )
+    view = view_of([mesh(mtls=MTLS), WEB, permission("Allow")])
+    source = DerivedConfigSource(view)
+    stream = source.connect(node("web"), lambda deltas: None)
+    for document, listens in ((broken, True), (permission("Deny"), False)):
+        added = resource(document)
+        view, changed = view.with_changes(view.index + 1, [(added.key, added)])
+        source.advance(view, changed)
+        assert source.failures
+        assert (
+            any(name.startswith("inbound") for name in rendered(stream.snapshot()).get(LISTENER, ()))
+            == listens
+        )

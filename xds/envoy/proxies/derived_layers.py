@@ -11,6 +11,12 @@ from typing import Any
 
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.edges import Edges, with_edge, without_edge
+from xds.envoy import policies
+from xds.envoy.identity import permissions
+from xds.envoy.model.inbound import Inbound
+from xds.envoy.model.transparent_proxy import Passthrough
+from xds.envoy.model.zone_proxy import ZoneListener
+from xds.envoy.plans.patched import patched_resource
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.resource_layers import Change, Layer, Name
 from xds.types import Delta, Encoded, Snapshot
@@ -18,11 +24,25 @@ from xds.types import Delta, Encoded, Snapshot
 log = logging.getLogger(__name__)
 
 
+def _access(query: Query) -> object:
+    """All that decides which clients a listener admits; None for other resources."""
+    inner: Any = query.args[0] if query.derivation is patched_resource else query
+    match inner.args[0] if inner.args else None:
+        case Inbound() as inbound:
+            return inbound.security, dict(inbound.rules).get(permissions.KIND), policies.permissive(inbound)
+        case Passthrough() as passthrough:
+            return passthrough.ports, passthrough.closed
+        case ZoneListener() as listener:
+            return {chain.permissions for chain in listener.chains}
+    return None
+
+
 class DerivedLayers:
     """groups: layers that many proxies share, by the query for their items. pending: the changes to be sent, by proxy.
 
     deleted: results that do not exist any more, kept because plans that are not applied yet may refer to them.
-    failures: derivations that failed, with the error; their previous results stay in effect.
+    failures: derivations that failed, with the error; their previous results stay in effect, unless a listener would
+    go on admitting clients by outdated rules.
     """
 
     def __init__(self, engine: Engine) -> None:
@@ -84,6 +104,11 @@ class DerivedLayers:
             resource = self.value(query)
             if query not in self.failures:
                 self._put(layer, name, resource, change)
+            elif name in removed and _access(removed[name]) != _access(query):
+                log.error(
+                    "configuration of proxies: %s is removed, as its permissions cannot be updated", name[1]
+                )
+                self._put(layer, name, None, change)
         for name, query in removed.items():
             self._release(layer, name, query)
             if name not in layer.queries and layer.drop(name):

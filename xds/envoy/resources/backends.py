@@ -16,6 +16,8 @@ import msgspec
 from mesh import naming
 from mesh.policy.matching.destination import resolve_backend
 from mesh.policy.metadata import Meta, with_section
+from mesh.proxies.coverage import has_issuing_identity
+from mesh.proxies.external_access import is_open_to_all
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
@@ -33,7 +35,7 @@ from xds.envoy.inputs.facts import (
     pairs,
 )
 from xds.envoy.inputs.localities import ClientLocality
-from xds.envoy.inputs.other_zones import other_zones, remote_protocols, zone_egresses
+from xds.envoy.inputs.other_zones import other_zones, remote_protocols
 from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.model.external_service import External
@@ -77,6 +79,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     gateway: for a builtin gateway, the tags of its listener, which has its own clusters. zone_first: prefer endpoints
     of the own zone even without a policy. kafka: whether Envoy supports the protocol. is_3_0: the rules of Kuma 3.0
     apply. latency: load reports contain that of requests. log_dirs: in which policies may write logs.
+    direct: the external services that name it as a client that connects to them itself.
     """
 
     mesh: str
@@ -99,6 +102,7 @@ class Profile(msgspec.Struct, frozen=True, cache_hash=True):
     is_3_0: bool = False
     latency: bool = False
     log_dirs: tuple[str, ...] = ()
+    direct: tuple[str, ...] = ()
 
 
 def cluster_name(facts: Destination, port: DestinationPort, profile: Profile) -> str:
@@ -264,19 +268,28 @@ def _client_tags(profile: Profile, policies: KindConfigs, protocol: str) -> Pair
 
 
 def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str, ...] | None:
-    """The identities of the servers for an external service: the egresses that verify clients. None if the sidecar
-    connects to it itself, because there is no egress, and neither the mesh nor the service demands one."""
-    if profile.security is None:
+    """The identities of the servers for an external service: the egresses that verify clients, whether or not there
+    are any. None if the sidecar connects to it itself."""
+    if _is_direct(ctx, profile, facts):
         return None
-    if profile.security.spiffe:
+    if profile.security is not None and profile.security.spiffe:
         ids = egress_ids(ctx, profile.mesh, profile.zone)
         if ids or not profile.security.has_mesh_ca:
             return ids
-    settings = mesh_facts(ctx, profile.mesh)
-    demanded = facts.zone not in ("", profile.zone) or (settings is not None and settings.zone_egress)
-    if demanded or zone_egresses(ctx, profile.zone):
-        return _zone_egress_ids(profile.mesh)
-    return None
+    return _zone_egress_ids(profile.mesh)
+
+
+def _is_direct(ctx: Context, profile: Profile, facts: Destination) -> bool:
+    """Whether a client may connect to an external service, and neither the mesh nor the service demands an egress."""
+    settings, service = mesh_facts(ctx, profile.mesh), ctx.get(facts.kind, facts.mesh, facts.name)
+    if settings is None or service is None:
+        return False
+    if profile.security is not None and (settings.zone_egress or facts.zone not in ("", profile.zone)):
+        return False
+    is_plain = profile.security is None and (
+        settings.sends_plain or not has_issuing_identity(ctx, profile.mesh)
+    )
+    return facts.name in profile.direct or is_open_to_all(ctx, service, is_plain=is_plain)
 
 
 def _zone_egress_ids(mesh: str) -> tuple[str, ...]:
@@ -287,8 +300,7 @@ def _zone_egress_ids(mesh: str) -> tuple[str, ...]:
 def _direct_items(
     ctx: Context, profile: Profile, facts: Destination, port: DestinationPort, policies: KindConfigs
 ) -> tuple[Item, ...]:
-    """The resources for an external service without an egress: without identities, the sidecar connects to it
-    directly."""
+    """The resources for an external service to which the sidecar connects itself."""
     external = External(
         name=cluster_name(facts, port, profile),
         mesh=profile.mesh,

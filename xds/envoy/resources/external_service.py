@@ -112,6 +112,14 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
             missing,
         )
         return None
+    ca = verification.ca_cert if verification is not None else None
+    if ca is not None and not any(each.strip() for each in certificates(ctx, external.mesh, ca).values()):
+        log.warning(
+            "MeshExternalService %s in mesh %s is not sent to proxies: its caCert contains no certificate",
+            external.service,
+            external.mesh,
+        )
+        return None
     endpoints = resource.spec.endpoints or ()
     static = all(_is_address(endpoint.address) for endpoint in endpoints)
     draft = cluster.base(external.name, "STATIC" if static else "STRICT_DNS")

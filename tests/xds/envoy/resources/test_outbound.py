@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from mesh.health.troubles import unreachable_external_services
 from mesh.naming import hashed_sni, identify
 from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -191,13 +192,13 @@ def test_endpoints_are_in_the_locality_of_their_zone(kind: str, address: tuple[s
         ({}, True, {("10.0.0.8", 10002)}),
         ({"zoneEgress": True}, True, {("10.0.0.8", 10002)}),
         ({"zoneEgress": True}, False, set()),
-        ({}, False, None),
+        ({}, False, set()),
     ],
 )
 def test_external_services_are_reached_through_an_egress_if_there_is_one(
-    routing: Json, egress: bool, exits: set[tuple[str, int]] | None
+    routing: Json, egress: bool, exits: set[tuple[str, int]]
 ) -> None:
-    """None: directly. A mesh that demands an egress lets nothing out without one."""
+    """Nothing leaves a mesh with mTLS because its egress is gone."""
     outbound = {"port": 10004, "backendRef": {"kind": "MeshExternalService", "name": "api", "port": 80}}
     documents = [
         mesh(mtls=MTLS, routing=routing),
@@ -207,9 +208,6 @@ def test_external_services_are_reached_through_an_egress_if_there_is_one(
     source = DerivedConfigSource(view_of(documents, "z"), zone="z")
     found = rendered(source.connect(node("web"), lambda deltas: None).snapshot())
     cluster = found[CLUSTER]["default_api__z_extsvc_80"]
-    if exits is None:
-        assert cluster["type"] == "STATIC" and "transportSocket" not in cluster
-        return
     assert cluster["type"] == "EDS" and "transportSocket" in cluster
     addresses = [
         endpoint["endpoint"]["address"]["socketAddress"]
@@ -217,6 +215,36 @@ def test_external_services_are_reached_through_an_egress_if_there_is_one(
         for endpoint in locality["lbEndpoints"]
     ]
     assert {(each["address"], each["portValue"]) for each in addresses} == exits
+
+
+@pytest.mark.parametrize(
+    ("settings", "label", "has_key", "is_direct"),
+    [
+        ({"mtls": MTLS}, "", True, False),
+        ({"mtls": MTLS}, "direct.raftmesh.io/other", True, False),
+        ({"mtls": MTLS}, "direct.raftmesh.io/web", True, True),
+        ({"mtls": MTLS}, "raftmesh.io/direct", True, True),
+        ({"mtls": MTLS, "routing": {"zoneEgress": True}}, "raftmesh.io/direct", True, False),
+        ({}, "", False, True),
+        ({}, "", True, False),
+        ({"routing": {"defaultForbidMeshExternalServiceAccess": True}}, "", False, False),
+    ],
+)
+def test_only_named_clients_connect_directly_and_get_the_key(
+    settings: Json, label: str, has_key: bool, is_direct: bool
+) -> None:
+    service = external("http") | {"labels": {label: "true"} if label else {}}
+    if has_key:
+        pair = {"clientCert": {"inlineString": "certificate"}, "clientKey": {"inlineString": "the-marker"}}
+        service["spec"]["tls"] = {"enabled": True, "verification": pair}
+    outbound = {"port": 10004, "backendRef": {"kind": "MeshExternalService", "name": "api", "port": 80}}
+    view = view_of(
+        [mesh(**settings), dataplane("web", 8080, networking={"outbound": [outbound]}), service], "z"
+    )
+    found = rendered(DerivedConfigSource(view, zone="z").connect(node("web"), lambda deltas: None).snapshot())
+    assert (found[CLUSTER]["default_api__z_extsvc_80"]["type"] == "STATIC") == is_direct
+    assert ("the-marker" in str(found)) == (has_key and is_direct)
+    assert bool(list(unreachable_external_services(view))) == (not label and not is_direct)
 
 
 def test_redirected_outbounds_are_not_bound() -> None:

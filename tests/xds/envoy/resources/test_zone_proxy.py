@@ -18,6 +18,7 @@ PEM = root().certificate.decode()
 DOMAIN = f"default.{ZONE}.mesh.local"
 READY = {"conditions": [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]}
 EXTERNAL_KRI = f"kri_extsvc_default_{ZONE}__paypal_443"
+DIRECT = {"labels": {"raftmesh.io/direct": "true"}}
 SNI = f"sni.extsvc.default.{ZONE}.paypal.443"
 
 
@@ -165,8 +166,14 @@ def test_a_service_whose_secret_is_missing_is_left_out(field: str, caplog: pytes
     if field == "clientKey":
         verification["clientCert"] = {"inlineString": "-"}
     service = external(tls={"enabled": True, "verification": verification})
-    assert f"default_paypal__{ZONE}_extsvc_443" not in config("web", service)[CLUSTER]
+    assert f"default_paypal__{ZONE}_extsvc_443" not in config("web", service | DIRECT)[CLUSTER]
     assert "paypal" in caplog.text and "lost" in caplog.text
+
+
+def test_a_service_whose_ca_is_empty_is_left_out() -> None:
+    verification = {"mode": "SkipSAN", "caCert": {"inlineString": root().key.decode()}}
+    service = external(tls={"enabled": True, "verification": verification})
+    assert f"default_paypal__{ZONE}_extsvc_443" not in config("web", service)[CLUSTER]
 
 
 def test_without_identities_the_sidecar_goes_out_itself() -> None:
@@ -182,7 +189,7 @@ def test_without_identities_the_sidecar_goes_out_itself() -> None:
 
 
 def outside(**tls: Any) -> dict[str, Any]:
-    found = config("web", external(tls={"enabled": True, **tls}))
+    found = config("web", external(tls={"enabled": True, **tls}) | DIRECT)
     socket: dict[str, Any] = found[CLUSTER][f"default_paypal__{ZONE}_extsvc_443"]["transportSocket"]
     context: dict[str, Any] = socket["typedConfig"]
     return context

@@ -1,0 +1,50 @@
+"""Which proxies connect to a MeshExternalService themselves, instead of through an egress (docs/adr/0064).
+
+Such a proxy gets the service's client key, and no egress checks its permission. So the service has to name it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.reader import Reader
+from mesh.resource import Resource
+
+DIRECT = "raftmesh.io/direct"
+"""With the value "true" on a MeshExternalService: all proxies of its mesh connect to it."""
+DIRECT_FROM = "direct.raftmesh.io/"
+"""The same for the proxies of one service, whose name follows."""
+
+
+def opened_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:
+    """The sorted names of the external services whose labels name one of a proxy's services."""
+    found = (
+        reader.lookup("by_label", "MeshExternalService", mesh, DIRECT_FROM + each, "true")
+        for each in services
+    )
+    return tuple(sorted({key.name for keys in found for key in keys}))
+
+
+def is_open_to_all(reader: Reader, service: Resource, *, is_plain: bool) -> bool:
+    """Whether every proxy may connect to a service: by its label, or if it has no client key and the mesh has no mTLS,
+    which an egress needs. is_plain: the mesh has none, or is switching it on or off."""
+    mesh = reader.get("Mesh", "", service.mesh)
+    routing = mesh.spec.routing if mesh is not None else None
+    if routing is not None and routing.default_forbid_mesh_external_service_access:
+        return False
+    verification = service.spec.tls.verification if service.spec.tls is not None else None
+    has_key = verification is not None and verification.client_key is not None
+    return service.labels.get(DIRECT) == "true" or (is_plain and not has_key)
+
+
+def is_unreachable(reader: Reader, service: Resource) -> bool:
+    """Whether no proxy may connect to a service, and there is no egress that could."""
+    mesh = service.mesh
+    has_ca = has_mesh_ca(reader, mesh)
+    is_plain = not has_ca and not has_issuing_identity(reader, mesh)
+    is_named = any(key.startswith(DIRECT_FROM) and value == "true" for key, value in service.labels.items())
+    if is_named or is_open_to_all(reader, service, is_plain=is_plain):
+        return False
+    listeners = reader.lookup("by_label", "Dataplane", mesh, "kuma.io/listener-zoneegress", "enabled")
+    return is_plain or not (listeners or (has_ca and reader.list("ZoneEgress", "")))
