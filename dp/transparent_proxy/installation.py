@@ -95,13 +95,13 @@ def without_dns_loop(settings: Settings) -> Settings:
     return msgspec.structs.replace(settings, redirect=msgspec.structs.replace(redirect, dns=dns))
 
 
-def rules_as_text(settings: Settings, uid: int, *, keeps_open: bool = False) -> dict[Family, str]:
-    """The rules as input of iptables-restore. keeps_open: see Host."""
+def rules_as_text(settings: Settings, uid: int, *, hardened: bool = False) -> dict[Family, str]:
+    """The rules as input of iptables-restore. hardened: see Host."""
     servers = name_servers(settings.redirect.dns.resolv_config_path) if settings.redirect.dns.enabled else []
     comments = not settings.comments.disabled
     return {
         family: restore_text(
-            Rules(settings, Host(uid, servers, keeps_open=keeps_open), family).tables(), comments=comments
+            Rules(settings, Host(uid, servers, hardened=hardened), family).tables(), comments=comments
         )
         for family in FAMILIES[settings.ip_family_mode]
     }
@@ -158,7 +158,7 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
         raise CannotInstall("neither iptables nor nft works here; install the package iptables or nftables")
     if family == "ipv6":
         _add_pass_address()
-    host = Host(uid, servers, has_docker_dns=packet_filter.has_docker_dns, keeps_open=True)
+    host = Host(uid, servers, has_docker_dns=packet_filter.has_docker_dns, hardened=True)
     rules = Rules(settings, host, family)
     if settings.redirect.dns.enabled and not rules.redirects_dns:
         log.warning("%s: resolv.conf has no name server, so DNS queries are not redirected", family)

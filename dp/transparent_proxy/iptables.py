@@ -44,6 +44,8 @@ def conditions(rule: Rule) -> Iterator[str]:
         yield f"! -d {rule.not_destination}"
     if rule.arriving_at:
         yield f"-i {rule.arriving_at}"
+    if rule.not_arriving_at:
+        yield f"! -i {rule.not_arriving_at}"
     if rule.leaving_by:
         yield f"-o {rule.leaving_by}"
     if rule.sport:
@@ -58,6 +60,8 @@ def conditions(rule: Rule) -> Iterator[str]:
         yield f"-m owner ! --uid-owner {rule.not_owner}"
     if rule.is_open:
         yield "! --syn"
+    if rule.is_local:
+        yield "-m addrtype --dst-type LOCAL"
     if rule.state:
         yield f"-m conntrack --ctstate {rule.state}"
 

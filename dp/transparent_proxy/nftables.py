@@ -59,6 +59,10 @@ def _conditions(rule: Rule, ip: str) -> Iterator[str]:
         yield f"{ip} daddr != {rule.not_destination}"
     if rule.arriving_at:
         yield f'iifname "{rule.arriving_at.replace("+", "*")}"'
+    if rule.not_arriving_at:
+        yield f'iifname != "{rule.not_arriving_at}"'
+    if rule.is_local:
+        yield "fib daddr type local"
     if rule.leaving_by:
         yield f'oifname "{rule.leaving_by}"'
     if rule.sport:

@@ -33,16 +33,16 @@ class Host:
     """What the rules of one family depend on.
 
     uid: of the user that runs the proxy. name_servers: of resolv.conf, of any family. loopback: the interface.
-    has_docker_dns: whether Docker answers DNS queries through a chain of its own. keeps_open: whether connections
-    that are open already stay as they are. A host that did not track connections before would redirect them in
-    mid-stream, the operator's SSH session among them.
+    has_docker_dns: whether Docker answers DNS queries through a chain of its own. hardened: with the rules that
+    Kuma lacks. Connections that are open already stay as they are: a host that did not track connections before would
+    redirect them in mid-stream, the operator's SSH session among them. And other hosts reach only inbound listeners.
     """
 
     uid: int
     name_servers: Sequence[str] = ()
     loopback: str = "lo"
     has_docker_dns: bool = False
-    keeps_open: bool = False
+    hardened: bool = False
 
 
 class Rules:
@@ -104,7 +104,13 @@ class Rules:
                 arriving_at=interface,
                 at_top=True,
             )
-        yield Rule(INBOUND, "requests from outside", "tcp", at_top=is_at_top)
+        # Envoy picks a listener by the destination, also one that is meant for this host's own requests.
+        yield Rule(INBOUND, "requests from outside", "tcp", is_local=self._host.hardened, at_top=is_at_top)
+        for _, network in networks if self._host.hardened else ():
+            if network.version == int(self._family[-1]):
+                yield Rule(
+                    INBOUND, "requests to containers", "tcp", destination=str(network.network), at_top=True
+                )
 
     def _output(self) -> Iterator[Rule]:
         if self._settings.log.enabled:
@@ -195,7 +201,7 @@ class Rules:
             yield Rule(TO_OUTBOUND, "all other requests")
 
     def _open(self) -> Iterator[Rule]:
-        if self._host.keeps_open:
+        if self._host.hardened:
             yield Rule("RETURN", "connections that are open already", "tcp", is_open=True)
 
     # --- connection tracking --------------------------------------------------------------
@@ -228,6 +234,13 @@ class Rules:
         table = Table("mangle")
         if self._settings.drop_invalid_packets:
             table.add("PREROUTING", Rule("DROP", "invalid packets", state="INVALID"))
+        for each in (self._redirect.inbound, self._redirect.outbound) if self._host.hardened else ():
+            why, loopback = "only redirected traffic may reach Envoy's ports", self._host.loopback
+            if each.enabled:
+                table.add(
+                    "PREROUTING",
+                    Rule("DROP", why, "tcp", not_arriving_at=loopback, dport=each.port, is_local=True),
+                )
         return table
 
     # --- parts ----------------------------------------------------------------------------

@@ -223,6 +223,14 @@ async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_applicatio
         await other.stop()
 
 
+async def test_only_traffic_for_the_host_itself_is_redirected_to_its_inbounds(site: Site) -> None:
+    for program in ("iptables-save", "ip6tables-save"):
+        lines = (await asyncio.to_thread(site.server.run, program)).splitlines()
+        (jump,) = [each for each in lines if each.endswith("-j KUMA_MESH_INBOUND")]
+        assert "--dst-type LOCAL" in jump
+        assert len([each for each in lines if each.endswith("-j DROP")]) == 2, "the two ports of Envoy"
+
+
 async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> None:
     """Each request looks the name up, and opens a connection."""
     script = f"while :; do curl -s -o /dev/null -m 20 -w '%{{http_code}}\\n' {BACKEND}; done"

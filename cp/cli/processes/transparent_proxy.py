@@ -222,7 +222,7 @@ def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: 
     ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
     settings = without_dns_loop(with_open_ssh(settings, ports))
     if settings.dry_run:
-        for family, text in rules_as_text(settings, uid, keeps_open=True).items():
+        for family, text in rules_as_text(settings, uid, hardened=True).items():
             print(f"### {family.replace('ip', 'IP')} ###\n\n{text}")
         return
     _require_root()
@@ -273,6 +273,6 @@ def _store_firewalld(settings: Settings, uid: int) -> None:
             f"storeFirewalld: {path.parent} does not exist; install firewalld, or leave the option out"
         )
     text = firewalld.direct_xml(
-        rules_as_text(settings, uid, keeps_open=True), path.read_text() if path.exists() else ""
+        rules_as_text(settings, uid, hardened=True), path.read_text() if path.exists() else ""
     )
     path.write_text(text)
