@@ -13,8 +13,8 @@ class Rule:
     """What matches all conditions that are set goes to `target`: a chain, or one of iptables' targets with its options.
 
     why: an explanation for whoever lists the rules. sport, dport: a port. dports: several, as iptables writes them:
-    `53,3000:5000`. owner: a UID or a range of UIDs. is_open: only packets that open no connection. is_local: only packets for
-    an address of this host. at_top: before the rules that others have made.
+    `53,3000:5000`. owner: a UID or a range of UIDs. is_open: only packets that open no connection. is_local: only
+    packets for an address of this host. at_top: before the rules that others have made.
     """
 
     target: str

@@ -133,7 +133,6 @@ class _Handlers:
                 ),
                 *expiration_troubles(of_resources(self._context, view), now_s),
                 *unreachable_external_services(view),
-                *ending_authorities(view, now_s),
                 *_of_cluster(config, view),
             ]
         )

@@ -18,6 +18,7 @@ from dataclasses import replace
 from itertools import combinations
 from typing import Any
 
+from mesh.formats.go_templates import TemplateError
 from mesh.policy.matching.destination import resolve
 from mesh.policy.merging.inbound import from_entries, inbound_rules
 from mesh.policy.merging.subset import (
@@ -30,7 +31,7 @@ from mesh.policy.merging.subset import (
 )
 from mesh.policy.values import MESH, Entry, Item, TargetRef, target_of
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
-from mesh.proxies.identity import services_of
+from mesh.proxies.identity import services_of, trust_domain
 from mesh.resource import WORKLOAD
 from xds.engine import Context, derivation
 from xds.envoy.identity.server_identities import identities_of
@@ -207,12 +208,20 @@ def _aliases(ctx: Context, mesh: str, zone: str, proxies: Iterable[str], service
     found = {_of_proxy(ctx, mesh, name, zone) for name in proxies}
     for facts in (destination(ctx, "MeshService", mesh, name) for name in services):
         if facts is not None and facts.zone not in ("", zone):
-            ids = (
-                value if kind == "SpiffeID" else f"spiffe://{mesh}/{value}"
-                for kind, value in facts.identities
-            )
-            found.add(tuple(ids))
+            own = _domains_of(ctx, mesh, facts.zone)
+            old = (f"spiffe://{mesh}/{value}" for kind, value in facts.identities if kind == "ServiceTag")
+            found.add((*old, *(value for _, value in facts.identities if value.startswith(own))))
     return tuple(sorted(found))
+
+
+@derivation
+def _domains_of(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
+    """The prefixes of the IDs of another zone. It could otherwise list the ID of any proxy, and get that denied."""
+    domains = {f"{mesh}.{zone}.mesh.local"}
+    for identity in ctx.list("MeshIdentity", mesh):
+        with contextlib.suppress(TemplateError):
+            domains |= set() if identity.zone else {trust_domain(replace(identity, status=None), zone)}
+    return tuple(f"spiffe://{domain}/" for domain in sorted(domains))
 
 
 @derivation

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from chaos.stored_resources import unvalidated
 from tests.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, identified, rules
 from tests.xds.envoy.worlds import dataplane, mesh_service, policy
 
@@ -164,3 +165,15 @@ def test_a_denial_names_what_certificates_contain(target: Json) -> None:
     service = mesh_service("visitors", identities=[{"type": "ServiceTag", "value": "guest"}])
     sidecar = Sidecar(service | {"labels": {"trusted": "no"}}, by_tags((MESH, "Allow"), (target, "Deny")))
     assert [admits(sidecar, old(name, version="1")) for name in ("guest", "other")] == [False, True]
+
+
+def test_another_zone_names_the_new_ids_of_its_own_clients_only() -> None:
+    ids = [f"spiffe://default.{zone}.mesh.local/guest" for zone in ("west", "north")]
+    identities = [
+        {"type": "ServiceTag", "value": "guest"},
+        *({"type": "SpiffeID", "value": each} for each in ids),
+    ]
+    labels = {"kuma.io/origin": "global", "kuma.io/zone": "west", "kuma.io/display-name": "guest"}
+    copy: Any = unvalidated(mesh_service("guest-1", identities=identities) | {"labels": labels})
+    sidecar = identified(copy, by_id(allow=EVERYBODY, deny=[("Exact", "spiffe://default/guest")]))
+    assert [admits(sidecar, [each]) for each in ids] == [False, True]

@@ -10,7 +10,7 @@ from mesh.health.troubles import unreachable_external_services
 from mesh.naming import hashed_sni, identify
 from tests.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, mesh_service, node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
-from xds.types import CLUSTER, ENDPOINT, LISTENER
+from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET
 
 Json = dict[str, Any]
 HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
@@ -243,7 +243,7 @@ def test_only_named_clients_connect_directly_and_get_the_key(
     )
     found = rendered(DerivedConfigSource(view, zone="z").connect(node("web"), lambda deltas: None).snapshot())
     assert (found[CLUSTER]["default_api__z_extsvc_80"]["type"] == "STATIC") == is_direct
-    assert ("the-marker" in str(found)) == (has_key and is_direct)
+    assert (SECRET in found or "the-marker" in str(found)) == (has_key and is_direct)
     assert bool(list(unreachable_external_services(view))) == (not label and not is_direct)
 
 

@@ -219,7 +219,7 @@ def test_who_is_not_checked_may_check_us() -> None:
     own = {"clientCert": {"inlineString": "CERT"}, "clientKey": {"inlineString": "KEY"}}
     context = outside(verification={"mode": "SkipAll", **own})["commonTlsContext"]
     (secret,) = context["tlsCertificateSdsSecretConfigs"]
-    found = config("web", external(tls={"enabled": True, "verification": own}))
+    found = config("web", external(tls={"enabled": True, "verification": own}) | DIRECT)
     certificate = found[SECRET][secret["name"]]["tlsCertificate"]
     assert certificate == {
         "certificateChain": {"inlineBytes": "Q0VSVA=="},
