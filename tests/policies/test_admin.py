@@ -98,7 +98,13 @@ async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
             "endpoints": [{"address": HOST, "port": external.sockets[0].getsockname()[1]}],
             "tls": {"enabled": True, "verification": {"mode": "SkipAll", **pair}},
         }
-        await mesh.put("meshexternalservices", "MeshExternalService", "bank", spec=spec)
+        await mesh.put(
+            "meshexternalservices",
+            "MeshExternalService",
+            "bank",
+            spec=spec,
+            labels={"raftmesh.io/direct": "true"},
+        )
         inbound, port = free_ports(2)
         outbound = {"port": port, "backendRef": {"kind": "MeshExternalService", "name": "bank", "port": 443}}
         tags = {"kuma.io/service": "caller"}
