@@ -59,3 +59,16 @@ def test_a_variable_with_an_invalid_choice_is_refused(monkeypatch: pytest.Monkey
     arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1"]
     with pytest.raises(BadInput, match="--proxy-type 'gateway': must be one of dataplane"):
         options_from(build_parser("dp").parse_args(arguments))
+
+
+def test_the_directory_for_logs_holds_nothing_else(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def directory(*flags: str) -> str:
+        arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1", *flags]
+        return options_from(build_parser("dp").parse_args(arguments)).access_log_dir
+
+    monkeypatch.setenv("LOGS_DIRECTORY", str(tmp_path))
+    assert directory() == str(tmp_path)
+    with pytest.raises(BadInput, match="use a directory that has only logs"):
+        directory("--cache-dir", str(tmp_path / "cache"))
+    with pytest.raises(BadInput, match="is not a directory"):
+        directory("--access-log-dir", str(tmp_path / "absent"))
