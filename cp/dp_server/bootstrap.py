@@ -57,7 +57,7 @@ CP_ADDRESSES_MAX = 64
 ADMIN_SOCKET_SINCE = (2, 14)
 
 TOKEN_REQUIRED = (
-    "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token --mesh MESH --name NAME "
+    "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
     "--valid-for 720h > FILE` (for a ZoneIngress or ZoneEgress: `generate zone-token`) and start the proxy with "
     "--dataplane-token-file=FILE"
 )
