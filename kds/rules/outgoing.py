@@ -30,6 +30,7 @@ from mesh.reader import Reader
 from mesh.redaction import redacted
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, Resource, ResourceKey
+from mesh.signing_secrets import TOKEN_KEY
 from mesh.view import Changes, View
 
 SYNC = "kuma.io/kds-sync"
@@ -37,7 +38,12 @@ CLUSTER_ID = "kuma-cluster-id"
 _GRACE_PERIOD = "kuma.io/deletion-grace-period-started-at"
 # Secrets of one control plane, which no other may have or set.
 _LOCAL = frozenset({"envoy-admin-ca", "admin-user-token", "inter-cp-ca"})
-_LOCAL_PREFIXES = ("user-token-signing-", "user-token-revocations", "zone-link-")
+_LOCAL_PREFIXES = (
+    "user-token-signing-",
+    "user-token-revocations",
+    "zone-link-",
+    "zone-token-signing-key-local-",
+)
 # No zone gets these kinds, and no copy for a zone of raftmesh depends on them.
 UNSHARED_KINDS = frozenset(
     kind.name for kind in KINDS.values() if not {Kds.GLOBAL_TO_ZONES, Kds.TO_OTHER_ZONES} & set(kind.kds)
@@ -247,6 +253,8 @@ def may_travel(resource: Resource) -> bool:
         return resource.name == CLUSTER_ID
     if resource.kind == "GlobalSecret":
         return resource.name not in _LOCAL and not resource.name.startswith(_LOCAL_PREFIXES)
+    if resource.kind == "Secret":  # the key with which a zone signs its own dataplane tokens
+        return not resource.name.startswith(f"{TOKEN_KEY}-{resource.mesh}-local-")
     return True
 
 

@@ -299,7 +299,11 @@ def test_no_key_in_free_text_leaves_a_zone() -> None:
 
 
 def of_global(kind: str, name: str, mesh: str = "") -> Resource:
-    body = {"Config": {"config": "true"}, "GlobalSecret": {"data": "YQ=="}}.get(kind, BODIES.get(kind, {}))
+    body = (
+        {"data": "YQ=="}
+        if kind.endswith("Secret")
+        else {"Config": {"config": "true"}, **BODIES}.get(kind, {})
+    )
     found = decode({"type": kind, "name": name, "labels": {"kuma.io/origin": "global"}, **body})
     return replace(found, mesh=mesh or found.mesh)
 
@@ -315,6 +319,8 @@ def of_global(kind: str, name: str, mesh: str = "") -> Resource:
         of_global("GlobalSecret", "admin-user-token"),
         of_global("GlobalSecret", "envoy-admin-ca"),
         of_global("GlobalSecret", "zone-link-token"),
+        of_global("GlobalSecret", "zone-token-signing-key-local-2"),
+        of_global("Secret", "dataplane-token-signing-key-default-local-2"),
         of_global("Dataplane", "web"),
         of_global("Dataplane", "kuma-cluster-id"),
         of_global("Mesh", "default", mesh="default"),
