@@ -100,8 +100,8 @@ class CopyWriter:
 
     def _note(self, problems: Iterable[Problem]) -> None:
         for each in problems:
-            *key, reason = bounded(each.kind, each.mesh, each.name, each.reason)
-            self.refused[ResourceKey(*key)] = Problem(*key, reason, each.side)
+            kind, mesh, name, reason = bounded(each.kind, each.mesh, each.name, each.reason)
+            self.refused[ResourceKey(kind, mesh, name)] = Problem(kind, mesh, name, reason, each.side)
         for oldest in list(islice(self.refused, max(len(self.refused) - PROBLEMS_KEPT, 0))):
             del self.refused[oldest]
 

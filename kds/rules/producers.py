@@ -70,7 +70,7 @@ def _confined(policy: Resource) -> producers.Json:
 
 def affected(before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
     """The keys of the producer policies for which `passed_on` may have another result after a change of targets."""
-    zones = set()
+    zones: set[str] = set()
     for key in changes.keys:
         if key.kind in producers.TARGET_KINDS:
             was, now = before.get(*key), after.get(*key)

@@ -197,7 +197,8 @@ def _at(value: Any, steps: tuple[str, ...], edit: Callable[[Any], Any]) -> Any:
     if steps[0] == "[]":
         items = tuple(_at(each, steps[1:], edit) for each in value)
         return value if all(new is old for new, old in zip(items, value, strict=True)) else items
-    name = _attributes(type(value))[steps[0]]
+    struct: Any = type(value)
+    name = _attributes(struct)[steps[0]]
     new = _at(old := getattr(value, name), steps[1:], edit)
     return value if new is old else msgspec.structs.replace(value, **{name: new})
 
