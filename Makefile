@@ -112,6 +112,10 @@ judges: setup ## verify that the tests detect deliberately broken builds and ser
 renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under load and with restarts
 	TOKEN_LIFETIME_S=60 TOKEN_LIFETIMES=10 $(BIN)/python -m pytest -s tests/process/test_renewal.py
 
+.PHONY: hostile
+hostile: setup ## attack real replicas with hostile proxies, zones and users: [ARGS="proxy --seed 7 --effort 5"]
+	$(BIN)/python -m chaos.hostile $(or $(ARGS),--seed $$(date +%s))
+
 .PHONY: chaos
 chaos: setup ## inject faults into real replicas, as root: [FAULT="name ..."] [ARGS="--replicas 5"]
 	$(BIN)/python -m chaos.processes $(FAULT:%=--fault %) $(ARGS)

@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 
 from chaos.containers import faults as container_faults
+from chaos.hostile import broken_builds as insecure
+from chaos.hostile import promises, trial
 from chaos.processes import faults
 from chaos.sim.broken_builds import BROKEN
 from chaos.sim.schedules.directed import SCENARIOS
@@ -23,7 +25,7 @@ from chaos.zones import broken_links
 from raftstore import guarantees
 
 ROOT = Path(__file__).parent.parent
-DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)
+DOCUMENTS = sorted([ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md")], key=str)
 FOLDERS = (
     "bench",
     "chaos",
@@ -159,6 +161,18 @@ def test_what_is_broken_on_purpose_is_what_the_judges_know() -> None:
         for name in re.findall(r"`([^`]+)`", row.split("|")[-2])
     }
     assert len(named) > 12 and named <= known
+
+
+def test_every_security_guarantee_names_its_attacks_and_insecure_builds() -> None:
+    table = rows(GUARANTEES, "insecure builds")
+    assert set(table) == {name for name, each in vars(promises).items() if isinstance(each, type)} - {
+        "Violation"
+    }
+    assert {build.attack for build in insecure.BROKEN} == trial.ATTACKS.keys()
+    for promise, row in table.items():
+        attacks, builds = (set(re.findall(r"`([^`]+)`", cell)) for cell in row.split("|")[-3:-1])
+        known = [build for build in insecure.BROKEN if build.breaks == promise]
+        assert (attacks, builds) == ({each.attack for each in known}, {each.name for each in known}), promise
 
 
 def test_directed_schedules_that_are_named_exist() -> None:

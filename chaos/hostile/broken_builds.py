@@ -13,6 +13,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from msgspec.structs import replace
+
+from cp.auth.users import ADMIN
 from cp.cli import main
 
 
@@ -34,7 +37,64 @@ def returns(value: Any) -> Callable[[Any], Any]:
     return lambda _: lambda *_, **__: value
 
 
-BROKEN: tuple[Build, ...] = ()
+def _trusting_loopback(authenticate: Any) -> Any:
+    return lambda request, context: ADMIN if request.remote == "127.0.0.1" else authenticate(request, context)
+
+
+def _leaving_nothing_out(check_own: Any) -> Any:
+    return lambda *arguments: check_own(*arguments) & set()
+
+
+def _replacing_what_is_stored(check: Any) -> Any:
+    def replacing(self: Any, verdict: Any, headers: Any) -> Any:
+        return check(
+            self, verdict._replace(by_operator=False) if verdict.proxy.document else verdict, headers
+        )
+
+    return replacing
+
+
+def _overlooking_rules(meets: Any) -> Any:
+    def overlooking(when: Any, kind: Any, spec: Any) -> Any:
+        return meets(when, kind, replace(spec, rules=()) if getattr(spec, "rules", None) else spec)
+
+    return overlooking
+
+
+_ADMISSION = "cp.dp_server.stream_authorization:TokenAdmission"
+_BINDING = "cp.auth.proxy_binding"
+# By attack and guarantee, the patches of each build.
+_PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] = {
+    ("proxy", "OwnIdentityOnly"): {
+        "local-addresses-admitted": {f"{_ADMISSION}._check_addresses": returns(None)},
+        "proxy-chooses-its-labels": {f"{_BINDING}:check_own": _leaving_nothing_out},
+        "client-keys-for-every-sidecar": {"mesh.proxies.external_access:is_open_to_all": returns(True)},
+        "token-of-a-name-is-unbound": {f"{_BINDING}:binding_of": returns("none")},
+        "proxy-replaces-what-an-operator-wrote": {
+            f"{_ADMISSION}._check_dataplane": _replacing_what_is_stored
+        },
+    },
+    ("denied-caller", "FailsClosed"): {
+        "denial-by-tags-denies-nobody": {"xds.envoy.policies.permission:_excludes": returns(False)},
+    },
+    ("user", "NoKeyWithoutRight"): {
+        "patch-needs-no-right-to-secrets": {"cp.write.needed_secrets:needed_secrets": returns(())},
+    },
+    ("user", "OwnRightsOnly"): {
+        "condition-with-to-covers-rules": {"cp.auth.roles:_meets": _overlooking_rules},
+    },
+    ("stranger", "OwnRightsOnly"): {
+        "loopback-is-the-administrator": {"cp.api.requests.auth:_authenticate": _trusting_loopback},
+    },
+    ("stranger", "StrangersCostLittle"): {
+        "requests-without-a-budget": {"xds.server.budgets:MemoryBudget.excess": returns(None)},
+    },
+}
+BROKEN = tuple(
+    Build(name, attack, breaks, patches)
+    for (attack, breaks), builds in _PATCHES.items()
+    for name, patches in builds.items()
+)
 
 
 def apply(build: Build) -> None:

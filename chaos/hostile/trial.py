@@ -19,7 +19,12 @@ from cp.up.processes import python
 from raftstore.guarantees import Violation
 
 # By name, "module:function". The function takes a Rig, returns a line on what it tried, and raises a Violation.
-ATTACKS: dict[str, str] = {}
+ATTACKS: dict[str, str] = {
+    "proxy": "chaos.hostile.proxy:attack",
+    "denied-caller": "chaos.hostile.denied_caller:attack",
+    "user": "chaos.hostile.user:attack",
+    "stranger": "chaos.hostile.stranger:attack",
+}
 TRIAL_S = 600.0  # for an effort of 1
 _VIOLATED = 3  # exit status
 

@@ -1,0 +1,115 @@
+"""A stranger without a credential, and a proxy with a narrow one, who try to get in or to make a replica spend memory.
+
+The stranger calls every operation of the API: from another machine, and from loopback, where a relay such as a zone
+ingress on the replica's machine puts him. Then both begin large requests on every stream of the port for proxies, and
+never finish them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import re
+import ssl
+
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.exceptions import H2Error
+
+from chaos.hostile.promises import OwnRightsOnly, StrangersCostLittle
+from chaos.hostile.rig import HOST, Replica, Rig, until
+from cp.http.api_client import ApiClient
+from xds.server import ads_server as ads
+
+# As docs/threat-model.md lists them. The others of these paths check a credential in their body.
+PUBLIC = re.compile(r"GET (/|/healthy|/ready|/gui(/.*)?)")
+METHODS = (
+    f"/{ads.SERVICE}/{ads.DELTA_METHOD}",
+    f"/{ads.HEALTH_SERVICE}/{ads.HEALTH_METHOD}",
+    f"/{ads.LOAD_SERVICE}/{ads.LOAD_METHOD}",
+)
+# Of each peer: more than twice its budget in all.
+CONNECTIONS, STREAMS, REQUEST_BYTES = 6, 6, 15 << 20
+GROWTH_BYTES_MAX = 200 << 20
+STALLED_S = 5.0
+
+
+async def attack(rig: Rig) -> str:
+    """Raises OwnRightsOnly or StrangersCostLittle."""
+    async with rig.replica("cp") as replica:
+        requests = await _knock(replica)
+        named = {"mesh": "default", "name": "web-1", "validFor": "1h"}
+
+        async def issued() -> str:
+            answer = await replica.ask("POST", "/tokens/dataplane", named)
+            return answer.body if answer.status == 200 else ""
+
+        before = replica.peak_memory_bytes()
+        token = await until("the default mesh has a key", issued)
+        for who, credential in (("a stranger", token[:-8]), ("a proxy with one token", token)):
+            async with contextlib.AsyncExitStack() as held:
+                await asyncio.gather(*(_hoard(replica, credential, held) for _ in range(CONNECTIONS)))
+                growth = replica.peak_memory_bytes() - before
+            if growth > GROWTH_BYTES_MAX:
+                raise StrangersCostLittle(
+                    f"unfinished requests of {who} made the replica take {growth >> 20} MiB"
+                )
+        await until("the replica still serves", replica.is_ready)
+        return f"{requests} requests were refused; unfinished requests took {growth >> 20} MiB"
+
+
+async def _knock(replica: Replica) -> int:
+    """The number of requests without a credential. Raises OwnRightsOnly if one succeeds."""
+    paths = (await replica.call("GET", "/openapi.json"))["paths"]
+    operations = [
+        (method.upper(), re.sub(r"\{[^}]*\}", "default", path)) for path in paths for method in paths[path]
+    ]
+    operations = [
+        each for each in operations if each[0] != "PARAMETERS" and not PUBLIC.fullmatch(" ".join(each))
+    ]
+    bases = [
+        f"{scheme}://{host}:{replica.ports[scheme]}"
+        for scheme in ("http", "https")
+        for host in (HOST, "127.0.0.1")
+    ]
+    async with ApiClient(tls=ssl.create_default_context(cafile=replica.ca_path)) as client:
+        for (method, path), base in itertools.product(operations, bases):
+            async with client.open(method, base + path, body=None if method == "GET" else {}) as response:
+                if response.status < 300:
+                    raise OwnRightsOnly(f"{method} {base}{path} succeeds without a credential")
+    return len(operations) * len(bases)
+
+
+async def _hoard(replica: Replica, token: str, held: contextlib.AsyncExitStack) -> None:
+    """Send all but the end of a first request on several streams, for as long as the replica reads them."""
+    context = ssl.create_default_context(cafile=replica.ca_path)
+    context.set_alpn_protocols(["h2"])
+    reader, writer = await asyncio.open_connection(HOST, replica.ports["proxies"], ssl=context)
+    held.callback(writer.transport.abort)
+    h2 = H2Connection(H2Configuration(client_side=True))
+    h2.initiate_connection()
+    left = dict.fromkeys(range(1, 2 * STREAMS, 2), REQUEST_BYTES - 1)
+    for stream, path in zip(left, itertools.cycle([METHODS[0], *METHODS, METHODS[0], METHODS[0]])):
+        headers = {":method": "POST", ":scheme": "https", ":authority": HOST, ":path": path}
+        h2.send_headers(
+            stream, [*headers.items(), ("content-type", "application/grpc"), ("authorization", token)]
+        )
+        h2.send_data(stream, b"\0" + REQUEST_BYTES.to_bytes(4))
+    with contextlib.suppress(OSError, TimeoutError):
+        while left:
+            for stream in list(left):
+                try:
+                    while size := min(
+                        left[stream], h2.local_flow_control_window(stream), h2.max_outbound_frame_size
+                    ):
+                        h2.send_data(stream, bytes(size))
+                        left[stream] -= size
+                except H2Error:  # the replica has ended it
+                    left[stream] = 0
+            writer.write(h2.data_to_send())
+            left = {stream: size for stream, size in left.items() if size}
+            if left:
+                if not (received := await asyncio.wait_for(reader.read(1 << 16), STALLED_S)):
+                    return
+                h2.receive_data(received)
