@@ -27,6 +27,7 @@ from typing import Protocol, cast
 
 from aiohttp import web
 
+from cp.auth.tokens import TOKEN_CHARS_MAX
 from cp.dp_server import strangers
 from cp.http.address_limit import PerAddress, descriptors
 from cp.http.slow_clients import ClientTimeouts, Connection, address_of, timed
@@ -40,6 +41,8 @@ PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 # Go's ReadHeaderTimeout of Kuma's dp-server: a connection that sends nothing is closed.
 FIRST_BYTES_TIMEOUT_S = 5.0
 HANDSHAKE_TIMEOUT_S = 10.0
+# A header may hold a token.
+HEADER_BYTES_MAX, HEADERS_MAX = TOKEN_CHARS_MAX + 64, 64
 KEEPALIVE_S = 15.0
 
 # Timeout for the last bytes of ended streams to reach the proxies.
@@ -93,7 +96,12 @@ class DpServer:
         self._grpc = grpc
         self._tls = tls
         self._runner = web.AppRunner(
-            app, access_log=None, keepalive_timeout=KEEPALIVE_S, auto_decompress=False
+            app,
+            access_log=None,
+            keepalive_timeout=KEEPALIVE_S,
+            auto_decompress=False,
+            max_field_size=HEADER_BYTES_MAX,
+            max_headers=HEADERS_MAX,
         )
         self.strangers = strangers.Strangers()
         self._first_bytes_timeout = first_bytes_timeout

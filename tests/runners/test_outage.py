@@ -230,10 +230,7 @@ async def test_proxies_restart_without_a_control_plane(cp: str, tmp_path: Path) 
         control_plane(cp, tmp_path, api, backends) as plane,
         contextlib.AsyncExitStack() as stack,
     ):
-        async with aiohttp.request(
-            "DELETE", f"{plane.api}/meshes/default/meshretries/mesh-retry-all-default"
-        ) as done:
-            assert done.status == 200
+        await api.delete(plane.api, "/meshes/default/meshretries/mesh-retry-all-default")
         proxies = []
         for number, name in enumerate(("web", "backend"), 50):
             flags = ["--keep-envoy", "--cache-dir", str(tmp_path / name / "cache")]

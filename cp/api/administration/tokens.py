@@ -101,6 +101,9 @@ class _Tokens:
         body = _Body(await read_object(request, INVALID))
         valid_s, token_valid_s = body.duration("validFor"), body.duration("tokenValidFor")
         uses, prefix = body.count("uses", USES_MAX), body.matching("namePrefix", NAME_PREFIX)
+        for field, seconds in (("validFor", valid_s), ("tokenValidFor", token_valid_s)):
+            if seconds < 1 and body.text(field):
+                body.fault(field, "must be at least 1s")
         if valid_s > VALID_S_MAX:
             body.fault("validFor", f"must be at most {VALID_S_MAX // 3600}h")
         if body.text("name") or body.flag("unbound"):

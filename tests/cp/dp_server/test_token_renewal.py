@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cp.auth.tokens import issue, new_key, sign
+from cp.auth.tokens import CLAIMS_BYTES_MAX, issue, new_key, sign
 from dp.credentials.renewal import Outcome, Renewer
 from dp.options import Options
 from dp.ports import free_ports
@@ -28,7 +28,7 @@ async def test_a_token_is_renewed_although_a_control_plane_is_away(
     worker, (keys, claims), now_s = endpoints.api.worker, CLIENTS[client], int(time.time())
     urls = tuple(f"https://localhost:{port}" for port in (*free_ports(1), worker.ports["dpServer.port"]))
     renewer = Renewer(Options(urls, "", "", ca_cert=endpoints.certificate.read_bytes()))
-    old = issue(worker.live.view, keys, claims, now_s - 400, 600)
+    old = issue(worker.live.view, keys, claims | {"Long": "x" * CLAIMS_BYTES_MAX}, now_s - 400, 600)
     new = await renewer.renew(old)
     assert new.outcome is Outcome.VALID and new.text != old and 0 < new.renew_in_s <= 300 < new.expires_in_s
     assert await endpoints.outcome("/bootstrap", new.text) == "OK"

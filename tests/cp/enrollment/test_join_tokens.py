@@ -219,6 +219,7 @@ async def test_records_are_deleted_after_their_join_token(
         {"uses": True},
         {"uses": 10**6},
         {"validFor": "1000h"},
+        {"tokenValidFor": "0s"},
         {"namePrefix": "Web/"},
         {"namePrefix": 1},
         {"name": "web-1", "mesh": "default", "dataplane": None},
