@@ -24,8 +24,6 @@ from raftstore.private_files import write_private
 
 log = logging.getLogger("raftmesh.dp")
 
-_TEXTS = ("source", "token", "secret")
-
 
 @dataclass(frozen=True, slots=True, repr=False)
 class State:
@@ -62,7 +60,8 @@ class StateFile:
         for place in self._places:
             try:
                 kept = json.loads(_read(place))
-                found.append(State(*(str(kept[each]) for each in _TEXTS), float(kept["saved_s"])))
+                source, token, secret = (str(kept[each]) for each in ("source", "token", "secret"))
+                found.append(State(source, token, secret, float(kept["saved_s"])))
             except FileNotFoundError:
                 continue
             except (OSError, ValueError, TypeError, KeyError) as error:
