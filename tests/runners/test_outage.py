@@ -18,6 +18,7 @@ from typing import Any
 import aiohttp
 import jwt
 import pytest
+import yaml
 
 from cp.http.api_client import FAILURES
 from cp.up.client import Api
@@ -207,7 +208,11 @@ async def envoy_needs_no_runner_and_the_next_one_catches_up(world: World) -> Non
 
 async def a_new_token_counts_and_a_revoked_one_does_not(world: World) -> None:
     path = world.web.home / "token"
-    old, new = path.read_text(), await world.api.dataplane_token(world.plane.api, "default", "web")
+    document = yaml.safe_load(path.with_name("dataplane.yaml").read_text())
+    old, new = (
+        path.read_text(),
+        await world.api.dataplane_token(world.plane.api, "default", "", dataplane=document),
+    )
     await world.change_route("route-3")
     async with world.no_request_fails():
         path.write_text(new)
