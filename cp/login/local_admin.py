@@ -81,7 +81,7 @@ class LocalAdmin:
     def new_code(self, token: str, expires_s: int, *, is_reusable: bool) -> str:
         """The code of a link that signs a browser in with a user token, or with "" as the administrator."""
         link = _Link(token, expires_s, "" if is_reusable else os.urandom(16).hex())
-        return self._links.encrypt(msgspec.json.encode(link)).decode()
+        return self._links.encrypt(msgspec.json.encode(link)).decode().rstrip("=")  # terminals cut that off
 
     def redeem(self, code: str, now_s: float) -> str:
         """The token for the browser that presents a code. Raises InvalidLink, and OSError (of the disk)."""
@@ -125,6 +125,6 @@ def is_local(token: str) -> bool:
 
 def _decrypted(key: Fernet, text: str) -> bytes | None:
     try:
-        return key.decrypt(text)
+        return key.decrypt(text + "=" * (-len(text) % 4))
     except (InvalidToken, ValueError):
         return None
