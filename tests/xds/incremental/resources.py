@@ -158,7 +158,8 @@ def external(endpoints: list[Json], protocol: str = "http", **spec: Any) -> Json
     return made | {"status": {"vip": {"ip": "242.0.0.1"}}}
 
 
-TLS_OUT: Json = {"tls": {"enabled": True, "verification": {"mode": "Secured", "serverName": "paypal.test"}}}
+OWN: Json = {"clientCert": {"secret": "edge-cert"}, "clientKey": {"secret": "edge-cert"}}
+TLS_OUT: Json = {"tls": {"enabled": True, "verification": {"serverName": "paypal.test", **OWN}}}
 EXTERNAL: Variants = (
     external(
         [{"address": "paypal.test", "port": 443}, {"address": "backup.test", "port": 443, "priority": 1}],

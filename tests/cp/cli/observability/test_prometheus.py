@@ -26,6 +26,7 @@ from cp.up.processes import Process
 from cp.up.proxies import make_service
 from cp.up.scenario import ScenarioFailed, until
 from dp.ports import free_ports
+from tests.cp.auth.endpoints import store
 from tests.cp.conftest import ApiFactory
 from tests.cp.external.servers import environ_with, mesh_with
 from tests.policies.test_refusals import BROKEN
@@ -116,10 +117,16 @@ def install(directory: Path, cluster: Cluster, global_port: int) -> None:
 
 @pytest.fixture
 async def world(tmp_path: Path, make_api: ApiFactory) -> AsyncIterator[World]:
-    """The authority of the mesh ends in ten days, and a global control plane has a zone that never connects."""
+    """The authority of the mesh ends in ten days, and a global control plane has a zone that never connects,
+    and a proxy whose token has expired."""
     top = await make_api(RAFTMESH_MODE="global", **environ_with(corp={"command": ["/bin/false"]}))
     await top.put("/meshes/default", mesh_with("command"))
     await top.put("/zones/east", {"type": "Zone", "name": "east"})
+    insight = {
+        "subscriptions": [{"connectTime": "2026-01-01T00:00:00Z"}],
+        "metadata": {"credential": {"expires": 1}},
+    }
+    await store(top, {"type": "DataplaneInsight", "mesh": "default", "name": "old", **insight})
     ports = iter(free_ports(23))
     cluster = Cluster(tmp_path, ["a", "b", "c"], ports, {"traffic": {"reportInterval": "1s"}})
     services = [
@@ -189,8 +196,11 @@ def firing(alert: str, labels: str = 'control_plane="default"') -> str:
 async def test_every_query_has_data_and_faults_fire_alerts(world: World, tmp_path: Path) -> None:
     await world.until_data('sum(up{job="raftmesh-proxies"}) == 2', "sum(mesh_traffic_requests_total) > 0")
     await world.until_data(firing("AuthorityExpiresSoon"), firing("ZoneDisconnected", 'zone="east"'))
+    await world.until_data(firing("TokenExpiresSoon", 'control_plane="global"'))
     # The disk is that of the machine, and a busy one has elections.
-    await world.until_data('absent(ALERTS{alertname!~".*(Authority|ZoneDisconnected|Disk|Elections).*"})')
+    await world.until_data(
+        'absent(ALERTS{alertname!~".*(Authority|Token|ZoneDisconnected|Disk|Elections).*"})'
+    )
 
     patch = {"appendModifications": [{"cluster": {"operation": "Add", "value": BROKEN}}]}
     await world.put(
