@@ -47,6 +47,7 @@ def single(default: Json, top: Json = MESH) -> Json:
 
 
 SPIFFE = {"type": "Exact", "value": "spiffe://default.near.mesh.local/workload/web"}
+OLD_IDS = [{"spiffeID": {"type": each, "value": "spiffe://default/web"}} for each in ("Exact", "Prefix")]
 FILE = {"type": "File", "file": {"path": "/tmp/log", "format": {"type": "Plain", "plain": "%RESPONSE_CODE%"}}}
 OTEL_LOG = {"type": "OpenTelemetry", "openTelemetry": {"endpoint": "collector.test:4317"}}
 REF_LOG = {
@@ -208,7 +209,8 @@ SPECS: dict[str, tuple[Json, ...]] = {
         from_({"action": "Deny"}, WEB, V2),
         rules({"allow": [{"spiffeID": SPIFFE}]}),
         rules(
-            {"deny": [{"spiffeID": SPIFFE}], "allow": [{"spiffeID": SPIFFE | {"type": "Prefix"}}]}, SERVERS
+            {"deny": [{"spiffeID": SPIFFE}, *OLD_IDS], "allow": [{"spiffeID": SPIFFE | {"type": "Prefix"}}]},
+            SERVERS,
         ),
     ),
     "MeshHealthCheck": (
