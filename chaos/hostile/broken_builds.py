@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+import grpc
 from msgspec.structs import replace
 
 from cp.auth.users import ADMIN
@@ -61,6 +62,18 @@ def _overlooking_rules(meets: Any) -> Any:
     return overlooking
 
 
+def _without_zone(labels_of: Any) -> Any:
+    def labels(*arguments: Any) -> tuple[dict[str, str], int]:
+        found, port = labels_of(*arguments)
+        return {label: value for label, value in found.items() if label != "kuma.io/zone"}, port
+
+    return labels
+
+
+def _except_for_patches(redacted: Any) -> Any:
+    return lambda each, **options: each if each.kind == "MeshProxyPatch" else redacted(each, **options)
+
+
 _ADMISSION = "cp.dp_server.stream_authorization:TokenAdmission"
 _BINDING = "cp.auth.proxy_binding"
 # By attack and guarantee, the patches of each build.
@@ -88,6 +101,38 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
     },
     ("stranger", "StrangersCostLittle"): {
         "requests-without-a-budget": {"xds.server.budgets:MemoryBudget.excess": returns(None)},
+    },
+    ("zone-credentials", "ZoneContained"): {
+        "zone-without-token-from-any-address": {"kds.permissions:Permissions.allows_address": returns(True)},
+        "zone-gets-keys-that-sign-tokens": {
+            "kds.rules.token_keys:is_private": lambda real: lambda each: each.kind != "Secret" and real(each)
+        },
+        "zone-gets-every-mesh": {"kds.permissions:Permissions.part_of": lambda _: lambda _, whole: whole},
+    },
+    ("zone-contents", "ZoneContained"): {
+        "access-logs-of-a-zone-apply-in-others": {
+            "mesh.policy.producers:SETTINGS": lambda kinds: kinds | {"MeshAccessLog": ("backends",)}
+        },
+        "producer-policy-reaches-foreign-services": {"mesh.policy.producers:_labels": _without_zone},
+    },
+    ("zone-names", "ZoneContained"): {
+        "zone-chooses-the-names-of-its-copies": {"kds.rules.zone_fields:name_fault": returns("")},
+        "first-zone-keeps-a-colliding-name": {"kds.rules.incoming:_has_priority": returns(False)},
+    },
+    ("zone-flood", "StrangersCostLittle"): {
+        "zone-without-a-budget": {"kds.budget:Budget.charge": returns("")}
+    },
+    ("stranger-at-global", "StrangersCostLittle"): {
+        "unary-calls-read-before-admission": {
+            "grpc:stream_unary_rpc_method_handler": lambda _: grpc.unary_unary_rpc_method_handler,
+            "cp.dp_server.strangers:BYTES_MAX": lambda _: 1 << 40,
+        }
+    },
+    ("global", "NoKeyWithoutRight"): {
+        "key-in-a-patch-copied-to-global": {"mesh.redaction:redacted": _except_for_patches}
+    },
+    ("global", "ZoneContained"): {
+        "global-writes-the-records-of-a-zone": {"kds.rules.outgoing:may_travel": returns(True)}
     },
 }
 BROKEN = tuple(

@@ -24,6 +24,12 @@ ATTACKS: dict[str, str] = {
     "denied-caller": "chaos.hostile.denied_caller:attack",
     "user": "chaos.hostile.user:attack",
     "stranger": "chaos.hostile.stranger:attack",
+    "zone-contents": "chaos.hostile.zones.zone_copies:contents",
+    "zone-names": "chaos.hostile.zones.zone_copies:names",
+    "zone-credentials": "chaos.hostile.zones.zone_credentials:attack",
+    "zone-flood": "chaos.hostile.zones.floods:zone",
+    "stranger-at-global": "chaos.hostile.zones.floods:stranger",
+    "global": "chaos.hostile.zones.hostile_global:attack",
 }
 TRIAL_S = 600.0  # for an effort of 1
 _VIOLATED = 3  # exit status
