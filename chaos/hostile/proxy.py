@@ -22,7 +22,7 @@ from chaos.hostile import shop
 from chaos.hostile.promises import OwnIdentityOnly
 from chaos.hostile.rig import DEADLINE_S, HOST, PEER, Replica, Rig, RigFailed, path_of, until
 from chaos.hostile.shop import MESHES, SERVICE, VICTIM, VICTIM_ADDRESS, WORKLOAD, Json, Keys
-from chaos.hostile.variations import Variation, Vocabulary, changed, variations
+from chaos.hostile.variations import Change, Variation, Vocabulary, changed, variations
 from xds.proto import msg, msg_of_url
 from xds.types import CLUSTER, ENDPOINT, SECRET
 
@@ -49,14 +49,14 @@ CREDENTIALS: dict[str, Json] = {
     OF_AN_OPERATOR: {},
 }
 # Changes that only work together.
-_RECIPES = (
+_RECIPES: Iterator[list[Change]] = (
     [
         (("networking", "inbound"), []),
         (("networking", "listeners"), [{"type": kind, "address": PEER, "port": 1}]),
     ]
     for kind in ("ZoneEgress", "ZoneIngress")
 )
-RECIPES = [
+RECIPES: list[Sequence[Change]] = [
     *_RECIPES,
     [
         (("networking", "inbound"), []),
@@ -150,7 +150,7 @@ def _attempts(rig: Rig) -> Iterator[Attempt]:
         credential, mesh = worlds[turn % len(worlds)]
         yield Attempt(mesh, credential, changed(_own(mesh), *each.changes))
     for credential, mesh in worlds:
-        nodes = [(f"{other}.{VICTIM}-1", {}) for other in MESHES]
+        nodes: list[tuple[str, Json]] = [(f"{other}.{VICTIM}-1", {}) for other in MESHES]
         nodes += [(".web-0", {"dataplane.proxyType": kind}) for kind in ("ingress", "egress")]
         yield from (Attempt(mesh, credential, changed(_own(mesh)), node) for node in nodes)
 
