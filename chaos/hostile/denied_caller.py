@@ -14,7 +14,7 @@ import yaml
 
 from chaos.hostile import shop
 from chaos.hostile.promises import FailsClosed
-from chaos.hostile.rig import HOST, Replica, Rig, RigFailed, path_of, until
+from chaos.hostile.rig import HOST, WITH_PARENT, Replica, Rig, RigFailed, path_of, until
 from chaos.hostile.shop import SERVICE, Json
 from cp.up.processes import Process, python
 from dp.ports import free_ports
@@ -123,7 +123,9 @@ async def _proxy(rig: Rig, replica: Replica, document: Json, port: int) -> Async
     command += ["--dataplane-token-file", f"{files}.token", "--ca-cert-file", str(replica.ca_path)]
     command += ["--cp-address", f"https://{HOST}:{replica.ports['proxies']}", "--concurrency", "1"]
     process = Process(
-        files.name, [*command, "--readiness-port", str(free_ports(1)[0])], files.with_suffix(".log")
+        files.name,
+        [*WITH_PARENT, *command, "--readiness-port", str(free_ports(1)[0])],
+        files.with_suffix(".log"),
     )
 
     async def listens() -> bool:

@@ -33,6 +33,8 @@ HOST, PEER = "10.77.0.1", "10.77.0.66"
 SIDE_DOOR, STRANGER = "10.77.0.2", "10.77.0.99"
 DEADLINE_S = 60.0
 POLL_S = 0.02
+# Before a command: it ends when its parent is killed.
+WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 PORTS = ("http", "https", "proxies", "zones", "diagnostics", "monitoring")
 
 
@@ -148,7 +150,7 @@ class Rig:
         path.write_text(yaml.safe_dump(_merged(self._settings(name, ports), settings or {})))
         program = ("chaos.hostile.broken_builds", self.build) if self.build and is_broken else ("cp.cli",)
         command = python(*program, "cp", "run", "--config", str(path))
-        process = Process(name, command, self.directory / f"{name}.log")
+        process = Process(name, [*WITH_PARENT, *command], self.directory / f"{name}.log")
         claims = user_claims("operator", ["mesh-system:admin"])
         token = sign(self._key, "rig", claims, int(time.time()), 86_400)
         await process.start()

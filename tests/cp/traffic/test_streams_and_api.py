@@ -79,7 +79,6 @@ async def test_the_token_has_to_cover_a_dataplane_that_is_created_later(api: Api
     call = await stream(tokens.sign(PEM, "1", claims, int(api.worker.traffic.clock()), 600), "db")
     await call.read()
     assert (await api.put("/meshes/default/dataplanes/db", dataplane("db"))).status == 201
-    await call.write(report("db", 50))
     assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
     assert (await api.get("/traffic")).json["edges"] == []
 

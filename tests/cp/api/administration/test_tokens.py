@@ -193,7 +193,7 @@ async def test_a_page_of_another_site_is_not_the_administrator(api: Api, headers
 
 
 async def test_localhost_need_not_be_the_administrator(make_api: ApiFactory) -> None:
-    api = await make_api(KUMA_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN="false")
+    api = await make_api(RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN="false")
     assert (await api.get("/who-am-i")).status == 401
     refused = await api.get("/meshes", headers={"Authorization": "Bearer nonsense"})
     assert (refused.status, refused.json["title"]) == (401, "Invalid authentication data")
