@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 
 from cp.auth import ready_roles, roles
+from cp.auth.proxy_binding import is_foreign_name
 from cp.auth.rights import Right
 from cp.auth.roles import ROLE_KINDS, Edit, Rules
 from cp.auth.users import ADMIN, ADMIN_GROUP, ANONYMOUS, AUTHENTICATED, SYSTEM, UNAUTHENTICATED, User
@@ -150,6 +151,11 @@ class Access:
             service = (tags or {})[SERVICE_TAG][0]
             if not f"{name}-".startswith(f"{service}-"):
                 raise denied(user, f'{what} for the name "{name}", which must begin with "{service}-"')
+            if is_foreign_name(self._live.view, mesh, name, set((tags or {})[SERVICE_TAG])):
+                raise denied(
+                    user,
+                    f'{what} for the name "{name}", which is of another service or selected by a resource',
+                )
 
     def authorize_user_token(self, user: User, wanted: User) -> None:
         """Authorize generating a token for `wanted`: it must not grant more than the user has.

@@ -144,6 +144,15 @@ def check_stored(
     if not set(found.types) <= set(bound.types):
         raise InvalidToken(f"the stored Dataplane is of type {' and '.join(found.types)}; {_REMEDY}")
     _check_services(found.services, bound.services)
+    # Without a service, only labels and tags tell whose it is. A name does if an administrator chose it, which is
+    # certain only for a token without a service.
+    is_unknown = not found.services and (bound.services or not is_named)
+    is_covered = found.pairs <= bound.pairs and bool(found.pairs) == bool(bound.pairs)
+    if is_unknown and not is_covered:
+        raise InvalidToken(
+            f"the stored Dataplane {stored.name!r} has no service, and other labels or tags than the token; "
+            "choose another name, or remove that proxy"
+        )
 
 
 def check_new(claims: Claims, binding: Binding, sent: Resource, left_out: set[Pair], reader: Reader) -> None:
@@ -162,18 +171,21 @@ def check_new(claims: Claims, binding: Binding, sent: Resource, left_out: set[Pa
     if binding == "none" or claims.get("Name"):
         return
     services = _description(claims).services if binding == "dataplane" else _services(claims)
-    said = _services_in(sent.name)
-    is_foreign = any(
-        reader.lookup("dataplane_by_service", sent.mesh, each) or reader.get("MeshService", sent.mesh, each)
-        for each in said
-    )
-    if not said & services and (
-        is_foreign or reader.lookup("by_selected", sent.mesh, DISPLAY_NAME, sent.name)
-    ):
+    if is_foreign_name(reader, sent.mesh, sent.name, services):
         raise InvalidToken(
             f"the name {sent.name!r} belongs to another service, or a resource selects it; "
             "choose another name, or generate a token for this one"
         )
+
+
+def is_foreign_name(reader: Reader, mesh: str, name: str, services: set[str]) -> bool:
+    """Whether the name of a proxy says none of these services, but says another one or is selected by a resource."""
+    said = _services_in(name)
+    is_of_other = any(
+        reader.lookup("dataplane_by_service", mesh, each) or reader.get("MeshService", mesh, each)
+        for each in said
+    )
+    return not said & services and bool(is_of_other or reader.lookup("by_selected", mesh, DISPLAY_NAME, name))
 
 
 def _check_claims(claims: Claims, binding: Binding, dataplane: Resource, reader: Reader) -> None:

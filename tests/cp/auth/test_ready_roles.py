@@ -184,7 +184,13 @@ async def test_an_owner_neither_takes_over_nor_deletes_the_policy_of_another(mak
 
 async def test_tokens_secrets_and_operations(make_api: ApiFactory) -> None:
     api = await started(make_api)
-    await apply(api, secret("default"), secret("other"))
+    audit = {
+        "type": "MeshService",
+        "mesh": "default",
+        "name": "backend-audit",
+        "spec": {"ports": [{"port": 80}]},
+    }
+    await apply(api, secret("default"), secret("other"), audit)
 
     def token(*services: str, mesh: str = "default", **more: Any) -> tuple[str, str, Json]:
         tags = {"kuma.io/service": list(services)} if services else {}
@@ -200,6 +206,7 @@ async def test_tokens_secrets_and_operations(make_api: ApiFactory) -> None:
             (OWNER, OF_BACKEND),
         ),
         (token("backend", name="payments-1"), (OWNER,)),
+        (token("backend", name="backend-audit-1"), (OWNER,)),
         (("POST", "/tokens/join", token("backend")[2]), (OWNER, OF_BACKEND)),
         (("POST", "/tokens/join", token("backend", namePrefix="backend")[2]), (OWNER,)),
         (("POST", "/tokens/join", token("payments")[2]), (OWNER,)),

@@ -359,3 +359,19 @@ def test_one_token_registers_a_limited_number_of_proxies_and_bytes() -> None:
         assert not await plane.refusal(claims(service="web"), sidecar("web-8"))
 
     play(story, RAFTMESH_DP_SERVER_LIMITS_PROXIES_PER_TOKEN="3")
+
+
+@pytest.mark.parametrize("labels", [{"app": "bank"}, {}])
+@pytest.mark.parametrize(("by_operator", "any_name"), [(False, True), (False, False), (True, False)])
+def test_a_token_for_a_service_does_not_take_a_proxy_without_one(
+    labels: Json, by_operator: bool, any_name: bool
+) -> None:
+    async def story(plane: Plane) -> None:
+        other, own = proxy("web-bank", inbound=[{"port": 80}]) | {"labels": labels}, sidecar("web-bank")
+        if by_operator:
+            await plane.put(other)
+        wire = await plane.connect(bound(other, any_name=True), other)
+        assert "has no service" in await plane.refusal(bound(own, any_name=any_name), own)
+        assert wire.ends == [] and plane.stored()[0].spec.services == ()
+
+    play(story)
