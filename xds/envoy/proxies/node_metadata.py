@@ -30,11 +30,8 @@ def client_of(
     """The facts about a node in a zone. shadow: derive as if shadow policies were in effect. restrict_outbound: the
     setting `defaults.restrictOutbound`. log_dirs: the setting `defaults.accessLogDirs`."""
     metadata = node.metadata
-    features = metadata.get("features")
     return Client(
-        features=frozenset(str(name) for name in features)
-        if isinstance(features, list | tuple)
-        else frozenset(),
+        features=frozenset(_texts(metadata, "features")),
         admin_address=_text(metadata, "dataplane.admin.address") or "127.0.0.1",
         admin_port=_port(metadata, REPORTED_ADMIN_PORT),
         admin_socket=_text(metadata, "dataplane.admin.socket")
@@ -60,7 +57,7 @@ def client_of(
 
 def _otel(metadata: Mapping[str, Any]) -> tuple[OtelSettings, ...]:
     sent = metadata.get("otelEnvInventory")
-    if not isinstance(sent, Mapping) or OTEL_FEATURE not in (metadata.get("features") or ()):
+    if not isinstance(sent, Mapping) or OTEL_FEATURE not in _texts(metadata, "features"):
         return ()
     layers = {name: found for name, found in sent.items() if isinstance(found, Mapping)}
     present = {
@@ -68,12 +65,12 @@ def _otel(metadata: Mapping[str, Any]) -> tuple[OtelSettings, ...]:
     }
     if not present:
         return ()
-    faults = [str(fault).partition(".") for fault in sent.get("validationErrors") or ()]
+    faults = [fault.partition(".") for fault in _texts(sent, "validationErrors")]
     return tuple(
         OtelSettings(
             signal,
             bool(present & {"shared", signal}),
-            tuple(map(str, layers.get(signal, {}).get("overrideKinds") or ())),
+            _texts(layers.get(signal, {}), "overrideKinds"),
             tuple(sorted({field for layer, _, field in faults if layer in ("shared", signal)})),
         )
         for signal in ("traces", "logs", "metrics")
@@ -100,8 +97,14 @@ def _text(metadata: Mapping[str, Any], key: str) -> str:
     return value if isinstance(value, str) else ""
 
 
+def _texts(metadata: Mapping[str, Any], key: str) -> tuple[str, ...]:
+    value = metadata.get(key)
+    return tuple(map(str, value)) if isinstance(value, list | tuple) else ()
+
+
 def _port(metadata: Mapping[str, Any], key: str) -> int:
     """A port, given as a number or a string; 0 if it is missing or invalid."""
     value = metadata.get(key)
-    text = str(int(value)) if isinstance(value, int | float) else str(value or "")
-    return int(text) if text.isdecimal() and int(text) <= 65535 else 0
+    if isinstance(value, str) and len(value) <= 5 and value.isdecimal():
+        value = int(value)
+    return int(value) if isinstance(value, int | float) and 0 <= value <= 65535 else 0

@@ -69,3 +69,11 @@ def test_readiness_is_told_at_a_port_or_a_socket() -> None:
 @pytest.mark.parametrize("port", ["many", "-1", "70000", None, [], ""])
 def test_what_is_no_port_is_none(port: Any) -> None:
     assert client(**{"dataplane.admin.port": port}).admin_port == 0
+
+
+def test_values_of_a_wrong_type_or_size_are_ignored() -> None:
+    inventory = {"shared": {"endpointPresent": True}, "logs": {"overrideKinds": 1}, "validationErrors": 1}
+    assert client(features=5, otelEnvInventory=inventory).otel == ()
+    assert client(features=["feature-otel-via-kuma-dp"], otelEnvInventory=inventory).otel
+    for port in ("9" * 5000, float("inf")):
+        assert client(**{"dataplane.admin.port": port}).admin_port == 0
