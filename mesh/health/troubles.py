@@ -53,6 +53,20 @@ CODES: dict[str, tuple[Severity, str]] = {
     "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
     "policy-without-mtls": ("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),
     "denial-of-old-id": ("warning", "add the client's new SPIFFE ID to `deny`"),
+    "policy-at-gateway": (
+        "warning",
+        "gateways accept every client; restrict them with routes or a firewall, or deny the gateway at the services",
+    ),
+    "denial-in-permissive-mode": ("warning", "use strict mode when all clients have a proxy"),
+    "denial-of-external-service": (
+        "warning",
+        "use a Dataplane with a ZoneEgress listener as the egress, which enforces permissions, or set "
+        "routing.defaultForbidMeshExternalServiceAccess",
+    ),
+    "denial-by-label": (
+        "warning",
+        "add the tag to the client's inbounds, or deny its SPIFFE ID with `rules`",
+    ),
     "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
     "tags-ignored": ("warning", "give it a token from raftmesh generate dataplane-token -f FILE"),
     "resource-ignored": (
