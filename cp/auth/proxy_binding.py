@@ -18,6 +18,7 @@ import msgspec
 
 from cp.auth.proxy_claims import GATEWAY, Claims, check_dataplane, check_workload, types_of
 from cp.auth.tokens import InvalidToken, dataplane_claims
+from mesh.proxies import identity
 from mesh.proxies.credential import Binding
 from mesh.proxies.local_addresses import local_addresses
 from mesh.proxies.self_registration import Pair, claimed
@@ -113,8 +114,11 @@ def binding_of(claims: Claims, setting: str) -> Binding:
 
 def check_own(claims: Claims, binding: Binding, dataplane: Resource, reader: Reader) -> set[Pair]:
     """Check a Dataplane that the proxy registers. Returns the labels and tags that must be left out of it."""
+    # If all inbounds with a service are ignored, the workload stands for it.
+    served = set(identity.services_of(dataplane))
     if binding == "dataplane":
         _check_equal(_description(claims), describe(dataplane, reader))
+        _check_services(served, _description(claims).services)
         return set()
     _check_claims(claims, binding, dataplane, reader)
     if binding == "none":
@@ -123,7 +127,7 @@ def check_own(claims: Claims, binding: Binding, dataplane: Resource, reader: Rea
     kind = claims.get("Type") or SIDECAR
     if {GATEWAY if each == _DELEGATED else each for each in own.types} != {kind}:
         raise InvalidToken(f"the token does not admit a proxy of type {' and '.join(own.types)}; {_REMEDY}")
-    _check_services(own.services, services)
+    _check_services(own.services | served, services)
     implied = {(key, service) for service in services for key in (SERVICE_TAG, WORKLOAD)}
     return own.pairs - _named_pairs(claims) - implied - {(DISPLAY_NAME, dataplane.name)}
 

@@ -149,7 +149,12 @@ def play(story: Callable[[Plane], Awaitable[None]], **environ: str) -> None:
 
 
 V1 = sidecar(labels={"team": "a"}, version="v1")
+OF_SHOP = sidecar(labels={WORKLOAD: "shop"})
+IGNORED = OF_SHOP["networking"]["inbound"][0] | {"state": "Ignored"}
 ADMISSIONS: list[tuple[Json, Json, str]] = [
+    (bound(OF_SHOP), OF_SHOP, ""),
+    (bound(OF_SHOP), OF_SHOP | proxy(inbound=[IGNORED, {"port": 81}]), "not the service 'shop'"),
+    (claims("web-1", "web", workload="shop"), OF_SHOP | proxy(inbound=[IGNORED]), "not the service 'shop'"),
     (claims("web-1"), sidecar(), ""),
     (claims("web"), sidecar("web"), ""),
     (claims("web-1"), proxy(inbound=[{"port": 80}]) | {"labels": {WORKLOAD: "web"}}, ""),
