@@ -114,6 +114,7 @@ class TokenAdmission:
             ignored=tuple(f"{key}={value}"[:100] for key, value in sorted(left_out)[:IGNORED_MAX]),
             overruled=is_overruled,
             renewed_for=lifetime_s(claims) if self._renews(node, token_in(headers)) else 0,
+            admits_zone="cp" in (claims.get("Scope") or ()),
         )
         if is_overruled:
             log.warning(

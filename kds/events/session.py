@@ -14,12 +14,13 @@ from kds.events.limits import BOOKMARK_S, PROBLEMS_MAX, SILENCE_S, UNPROCESSED_B
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
 from kds.link_status import bounded
-from kds.permissions import PERMISSIONS, permissions_of
+from kds.permissions import PERMISSIONS
 from kds.port import LiveViews
 from kds.rules.incoming import FromZone
 from kds.rules.known_global import FromKnownGlobal
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
+from kds.takeover import TAKEOVER
 from mesh.registry import KINDS
 from raftstore.types import Outcome, Txn
 
@@ -169,10 +170,12 @@ class Session:
             # If Global's log does not reach back, a mesh may have been deleted there and created again, without what
             # the zone has in it. The zone has not changed that, so no event would bring it back.
             self.sender.may_end = self.receiver.has_compared
-            # The zone chooses its position, and older events would be filtered by older permissions.
-            record = self._live.view.get("Config", "", PERMISSIONS + self._zone)
-            if record is not None and permissions_of(self._live.view, self._zone).meshes:
-                self.sender.oldest = record.version
+            # The zone chooses its position. Older events would be filtered by older permissions, or have Secrets that
+            # were deleted before the zone was taken over.
+            records = (
+                self._live.view.get("Config", "", each + self._zone) for each in (PERMISSIONS, TAKEOVER)
+            )
+            self.sender.oldest = max((each.version for each in records if each is not None), default=0)
 
     def _answered(self, sender: Sender, frame: Frame) -> None:
         if isinstance(frame, Applied):

@@ -80,6 +80,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),
+    "zone-token-on-proxy": (
+        "warning",
+        "give it a token from raftmesh generate zone-token --scope ingress or egress, and revoke the old one",
+    ),
     "unbound-token": (
         "warning",
         "give it a token from raftmesh generate dataplane-token -f FILE, and revoke the old one",
@@ -150,6 +154,9 @@ def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Trou
     if credential.overruled:
         message = "was written by an operator, so the different one that its proxy sent is ignored"
         yield trouble("resource-ignored", subject, message)
+    if credential.admits_zone:
+        message = "has a token with the scope cp, with which it can get the keys of all meshes from Global"
+        yield trouble("zone-token-on-proxy", subject, message, f"token id {credential.id}")
     if credential.binding == "none":
         message = "has an unbound token, with which it can claim the identity and traffic of other services"
         yield trouble("unbound-token", subject, message, f"token id {credential.id}")

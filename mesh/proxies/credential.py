@@ -20,6 +20,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     ignored: labels and tags that were left out of it, as `name=value`; at most IGNORED_MAX.
     overruled: the proxy sent another resource than the one that an operator wrote.
     renewed_for: the lifetime in seconds of a token that the runner renews, otherwise 0. Each renewal moves `expires`.
+    admits_zone: the token of a zone proxy also has the scope `cp`.
     """
 
     id: str = ""
@@ -29,6 +30,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     ignored: tuple[str, ...] = ()
     overruled: bool = False
     renewed_for: int = 0
+    admits_zone: bool = False
 
 
 def credential_in(insight: Resource | None) -> Credential:

@@ -11,6 +11,7 @@ from cp.cli.common import all_items
 from cp.cli.migration.global_source import GlobalInventory, ZoneThere
 from cp.cli.migration.kuma import at
 from cp.cli.tables import table
+from mesh.proxies.local_addresses import is_local
 
 KDS_PORT = 5685
 
@@ -94,4 +95,6 @@ def zone_address(target: Client, settings: Mapping[str, Any]) -> str:
     kds = at(settings, "multizone", "global", "kds")
     scheme = "grpc" if kds.get("tlsEnabled") is False else "grpcs"
     host = urlsplit(target.addresses[0]).hostname or "localhost"
+    if is_local(host):  # the command runs on a replica's machine, and the zone does not
+        host = "ADDRESS-OF-THIS-MACHINE"
     return f"{scheme}://{f'[{host}]' if ':' in host else host}:{kds.get('grpcPort') or KDS_PORT}"

@@ -37,6 +37,7 @@ from cp.cli.terminal import is_terminal
 from mesh.documents.codec import DEFAULT_MESH
 from mesh.formats.durations import format_s, parse_lifetime_s
 from mesh.proxies.self_registration import outline
+from mesh.proxies.types import ZONE_PROXY_TYPES
 from mesh.resource import SERVICE_TAG, Resource
 
 WITHOUT_ROLE = (
@@ -51,9 +52,14 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     actions = group.add_subparsers(dest="action", required=True, metavar="WHAT")
     _add_dataplane_token(actions)
     _add_join_token(actions)
-    zone = _token(actions, "zone-token", "a token for a zone, its proxies and control plane", zone_token)
+    zone = _token(actions, "zone-token", "a token for the ingresses and egresses of a zone", zone_token)
     zone.add_argument("--zone", default="", help="valid only for this zone")
-    zone.add_argument("--scope", action="append", default=[], help=f"of {', '.join(SCOPES)} (default: all)")
+    zone.add_argument(
+        "--scope",
+        action="append",
+        default=[],
+        help=f"of {', '.join(SCOPES)} (default: {', '.join(ZONE_PROXY_TYPES)})",
+    )
     _add_user_token(actions)
     key = actions.add_parser("signing-key", help="a key that signs tokens")
     key.add_argument(
@@ -264,7 +270,7 @@ def _lifetime_s(flag: str, text: str) -> float:
 
 
 def zone_token(args: argparse.Namespace) -> int:
-    scope = _parts(args.scope) or list(SCOPES)
+    scope = _parts(args.scope) or list(ZONE_PROXY_TYPES)
     for unknown in (each for each in scope if each not in SCOPES):
         raise CommandError(f"--scope: unknown scope {unknown!r}; allowed: {', '.join(SCOPES)}")
     return _print_token(args, "zone", {"zone": args.zone, "scope": scope}, zone_claims(args.zone, scope))

@@ -290,6 +290,16 @@ def test_a_zone_ingress_neither_names_services_nor_replaces_what_an_operator_wro
     play(story)
 
 
+@pytest.mark.parametrize("scope", [["ingress"], ["ingress", "cp"]])
+def test_a_zone_ingress_with_the_token_of_a_control_plane_is_reported(scope: list[str]) -> None:
+    async def story(plane: Plane) -> None:
+        ingress = {"type": "ZoneIngress", "name": "a", "networking": {"address": "10.0.0.1", "port": 1}}
+        await plane.connect(zone_claims("", scope), ingress)
+        assert ("zone-token-on-proxy" in plane.troubles()) == ("cp" in scope)
+
+    play(story)
+
+
 def test_a_stream_ends_when_its_dataplane_becomes_another_service() -> None:
     async def story(plane: Plane) -> None:
         wire = await plane.connect(claims(service="web"), sidecar("host-1"))

@@ -225,10 +225,11 @@ async def test_a_zone_gets_nothing_of_other_meshes(api: Api, make_api: ApiFactor
     await until(lambda: not mentions_other(view(zone)))
 
 
-async def test_a_zone_cannot_resume_from_before_its_list_of_meshes(api: Api) -> None:
+@pytest.mark.parametrize("meshes", [["default"], []])
+async def test_a_zone_cannot_resume_from_before_its_admission(api: Api, meshes: list[str]) -> None:
     position_before = view(api).index
     await api.mesh("other")
-    await allow(api, "east", meshes=["default"])
+    await allow(api, "east", meshes=meshes)
     async with grpc.aio.insecure_channel(
         f"127.0.0.1:{api.worker.ports['multizone.global.kds.grpcPort']}"
     ) as channel:

@@ -39,7 +39,7 @@ async def test_tokens_from_the_control_plane(make_api: ApiFactory, cli: Cli) -> 
     ran = await cli("generate", "zone-token", *DAY, api=api)
     assert ran.status == 0, ran.err
     claims = jwt.decode(ran.out, options={"verify_signature": False})
-    assert (claims["Zone"], claims["Scope"]) == ("", ["ingress", "egress", "cp"])
+    assert (claims["Zone"], claims["Scope"]) == ("", ["ingress", "egress"])
     ran = await cli("generate", "user-token", "--name", "jane", "--valid-for", "30d", api=api)
     claims = jwt.decode(ran.out, options={"verify_signature": False})
     assert claims["exp"] - claims["iat"] == 30 * 86_400
