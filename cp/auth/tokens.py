@@ -41,6 +41,8 @@ TOKEN_CHARS_MAX = 16_384
 CLAIMS_BYTES_MAX = 8_192  # so that a token fits into TOKEN_CHARS_MAX, with any key
 LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logging in
 LOCAL = "local"
+# On a signing key that was copied from a zone which keeps it: the name of that zone.
+KNOWN_TO_ZONE = "raftmesh.io/known-to-zone"
 _LOCAL_KEY_ID = re.compile(LOCAL + r"-([0-9]{1,20})-([0-9]{1,20})")
 
 
@@ -101,6 +103,11 @@ class Keys:
                 return []
             return [pem for serial, pem in self.local.serials(reader) if serial == int(local[1])]
         return [pem for serial, pem in (*self.serials(reader), *self.of_global(reader)) if str(serial) == kid]
+
+    def known_to_zone(self, reader: Reader, kid: str) -> str:
+        """The zone that also has the private key with this id; "" if there is none."""
+        secret = reader.get(self.kind, self.mesh, f"{self.prefix}-{kid}")
+        return secret.labels.get(KNOWN_TO_ZONE, "") if secret is not None else ""
 
     def shared_serials(self, reader: Reader) -> set[int]:
         """The serials of the private and public keys that are not local."""

@@ -123,6 +123,9 @@ def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
 def _signing_key(keys: tokens.Keys, reader: Reader) -> Iterator[Need]:
     if not keys.exist(reader):
         yield Need(f"signing key {keys.prefix}", keys.mesh, partial(_new_key, keys))
+    elif (serial := max(keys.shared_serials(reader), default=0)) and keys.known_to_zone(reader, str(serial)):
+        make = partial(_new_key, keys, serial=serial + 1)
+        yield Need(f"signing key {keys.prefix}-{serial + 1}", keys.mesh, make)
 
 
 def _local_key(config: Config, reader: Reader, mesh: str) -> Iterator[Need]:
@@ -139,8 +142,8 @@ def _new_local_key(keys: tokens.Keys, reader: Reader, now_s: float) -> list[dict
     return [tokens.key_document(keys, tokens.new_key()) | {"labels": {ORIGIN: "zone"}}]
 
 
-def _new_key(keys: tokens.Keys, reader: Reader, now_s: float) -> list[dict[str, Any]]:
-    return [tokens.key_document(keys, tokens.new_key())]
+def _new_key(keys: tokens.Keys, reader: Reader, now_s: float, serial: int = 1) -> list[dict[str, Any]]:
+    return [tokens.key_document(keys, tokens.new_key(), serial)]
 
 
 def _cluster_id(reader: Reader, now_s: float) -> list[dict[str, Any]]:

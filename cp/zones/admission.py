@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 
 from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import stream_verifier
-from cp.auth.tokens import ZONE, InvalidToken, token_in
+from cp.auth.tokens import ZONE, InvalidToken, key_id, token_in
 from cp.proxy_lifecycle.registration import wall_time
 from cp.settings.schema import Config
 from cp.view.live import LiveView
@@ -121,6 +121,11 @@ class ZoneAdmission:
             raise CallRefused(
                 "PERMISSION_DENIED",
                 f'token is signed for "{signed_for}" zone, but connected CP advertised as "{zone}"',
+            )
+        if (other := ZONE.known_to_zone(self._live.view, key_id(token))) not in ("", zone):
+            raise CallRefused(
+                "PERMISSION_DENIED",
+                f"the token's signing key is known to zone {other}; get a new token with `raftmesh zone token {zone}`",
             )
         scope = claims.get("Scope")
         if not isinstance(scope, list) or SCOPE not in scope:

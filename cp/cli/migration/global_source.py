@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from cp.auth.tokens import KNOWN_TO_ZONE
 from cp.auth.tokens import ZONE as ZONE_TOKENS
 from cp.cli.client import Client
 from cp.cli.common import all_items
@@ -93,7 +94,7 @@ def read_global(
         # Of a key for zone tokens, Global sends the public part under another name, and the zone needs that.
         kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKENS.prefix))
         kept += (f"Config//{CLUSTER_ID}",)
-        own.documents = [_of_global(each) for each in own.documents if _is_needed(each)]
+        own.documents = [_of_global(each, own.zone) for each in own.documents if _is_needed(each)]
         own.documents.append({"type": "Zone", "name": own.zone, "enabled": True})
         zones = {
             own.zone: ZoneThere(
@@ -116,8 +117,10 @@ def _is_needed(document: Document) -> bool:
     return document["type"] in KINDS_TO_COPY
 
 
-def _of_global(document: Document) -> Document:
+def _of_global(document: Document, zone: str) -> Document:
     labels = document.get("labels") or {}
+    if document["type"] == "GlobalSecret" and document["name"].startswith(ZONE_TOKENS.prefix):
+        labels = labels | {KNOWN_TO_ZONE: zone}
     return document | {"labels": {name: labels[name] for name in labels if name not in (ORIGIN, ZONE, ENV)}}
 
 

@@ -17,10 +17,12 @@ from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, unverified_claims
 from cp.dp_server.stream_authorization import TokenAdmission
 from cp.settings.loader import load
 from cp.zones import zone_side
+from cp.zones.admission import ZoneAdmission
 from cp.zones.connection import EVENTS
 from cp.zones.link_target import link_target
 from kds.events import frames, position
 from kds.link_status import HOLDER, link_of
+from kds.port import CallRefused
 from kds.rules import outgoing
 from kds.takeover import TAKEOVER
 from mesh.view import View
@@ -247,6 +249,18 @@ async def test_a_zone_cannot_resume_from_before_its_admission(api: Api, meshes: 
 
 
 # --- the zone's own token -------------------------------------------------------------------
+
+
+async def test_a_key_that_a_zone_brought_admits_no_other_zone(api: Api) -> None:
+    pem = tokens.new_key()
+    brought = tokens.key_document(ZONE, pem) | {"labels": {tokens.KNOWN_TO_ZONE: "east"}}
+    assert (await api.put(f"/global-secrets/{brought['name']}", brought)).status == 200
+    await until(lambda: ZONE.shared_serials(view(api)) == {1, 2})
+    admission = ZoneAdmission(api.worker.config, api.worker.live)
+    forged = tokens.sign(pem, "1", tokens.zone_claims("west", ["cp"]), int(time.time()), 1000)
+    with pytest.raises(CallRefused, match="known to zone east"):
+        admission.admit("west", {"authorization": forged}, "127.0.0.1")
+    assert admission.admit("west", {"authorization": zone_token(api, "west")}, "127.0.0.1")
 
 
 async def test_a_zone_renews_its_token_keeps_it_and_takes_a_replaced_file(

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from cp.auth.tokens import ZONE
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from kds.link_status import STATUS, LinkStatus, record
@@ -255,9 +256,9 @@ async def test_a_zone_that_ran_alone_brings_its_meshes_but_replaces_none_in_use(
         policy = timeout(4) | {"mesh": "default"} | of_zone
         config = {"mode": "zone", "multizone": {"zone": {"name": zone}}}
         index = {"product": "Kuma", "version": "2.14.3", "clusterId": CLUSTER}
-        source = await serve(
-            index, more={"/config": config}, Mesh=[MESH | of_zone], Secret=[secret], MeshTimeout=[policy]
-        )
+        key = {"type": "GlobalSecret", "name": "zone-token-signing-key-1", "data": data}
+        lists = {"Mesh": [MESH | of_zone], "Secret": [secret], "MeshTimeout": [policy], "GlobalSecret": [key]}
+        source = await serve(index, more={"/config": config}, **lists)
         return await cli("migrate", "kuma", "--global", "--address", source, "--yes", api=target)
 
     done = await migrate("east", "YQ==")
@@ -265,6 +266,7 @@ async def test_a_zone_that_ran_alone_brings_its_meshes_but_replaces_none_in_use(
     view = target.worker.live.view
     assert takeover_of(view, "east") == CONFIRMED and not view.list("MeshTimeout")
     assert view.get("Secret", "default", "ca").origin != "zone"
+    assert ZONE.known_to_zone(view, "1") == "east"
     sent = {name: all_copies(ToZone(Receiver(name=name)), "Secret", view).copies for name in ("east", "new")}
     assert (len(sent["east"]), len(sent["new"])) == (0, 1), "Kuma cannot store a copy of its own Secret"
     second = await migrate("west", "Yg==")
