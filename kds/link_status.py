@@ -18,6 +18,7 @@ POSITION = "zone-link-position."  # + the zone's name: the last event that was a
 ALLOWED = "zone-link-allowed-deletions."  # + the zone's name: written by the operator, deleted when used
 HOLDER = "zone-link-holder."  # + the zone's name: the connection that holds it, or held it last
 REMOVAL = "zone-removal."  # + the zone's name: it was deleted on Global; what came from it is to be removed
+TAKEOVER = "zone-link-takeover."  # + the zone's name
 REPLICA = "zone-link-replica."  # + a node id of Global: its port for zones
 REQUEST_KEY = "zone-link-request-key"  # GlobalSecret: signs the requests between replicas of Global
 _KEY_CHARS_MAX, _REASON_CHARS_MAX = 253, 1000

@@ -25,6 +25,7 @@ from msgspec import Struct
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER
+from kds.link_status import TAKEOVER
 from kds.port import CallRefused, LiveViews
 from kds.rules.outgoing import CLUSTER_ID
 from kds.submission import decided
@@ -37,7 +38,6 @@ from mesh.resource import Resource
 from raftstore.port import Store
 from raftstore.types import Absent, Guard, Key, Put, Txn, VersionIs, Write
 
-TAKEOVER = "zone-link-takeover."  # + the zone's name
 # Kuma lists all kinds within seconds, but nothing at all while it has no resource.
 LISTED_S_MAX = 60.0
 # Of the first lists of a zone without meshes, which are kept in memory until it is taken over.

@@ -14,10 +14,9 @@ from collections.abc import Iterator
 from cp.reconciliation.leadership import leads
 from cp.reconciliation.provisioning import ACTOR
 from cp.view.live import LiveView
-from kds.link_status import ALLOWED, HOLDER, POSITION, REMOVAL, STATUS
+from kds.link_status import ALLOWED, HOLDER, POSITION, REMOVAL, STATUS, TAKEOVER
 from kds.rules.incoming import FromZone
 from kds.submission import decided
-from kds.takeover import TAKEOVER
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey

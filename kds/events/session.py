@@ -13,14 +13,13 @@ from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, Protocol
 from kds.events.limits import BOOKMARK_S, PROBLEMS_MAX, SILENCE_S, UNPROCESSED_BYTES_MAX, WINDOW_BYTES
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
-from kds.link_status import bounded
+from kds.link_status import TAKEOVER, bounded
 from kds.permissions import PERMISSIONS
 from kds.port import LiveViews
 from kds.rules.incoming import FromZone
 from kds.rules.known_global import FromKnownGlobal
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
-from kds.takeover import TAKEOVER
 from mesh.registry import KINDS
 from raftstore.types import Outcome, Txn
 

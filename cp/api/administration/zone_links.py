@@ -31,6 +31,7 @@ from kds import link_status
 from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
     ALLOWED,
+    TAKEOVER,
     Allowed,
     LinkStatus,
     allowed_deletions,
@@ -41,7 +42,7 @@ from kds.link_status import (
 )
 from kds.permissions import PERMISSIONS, WITHOUT_TOKEN, Permissions, permissions_of
 from kds.rules.sharing import held_back
-from kds.takeover import CONFIRMED, TAKEOVER, takeover_of, why_refused
+from kds.takeover import CONFIRMED, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.reader import Reader
 from mesh.resource import ResourceKey

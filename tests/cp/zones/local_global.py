@@ -15,9 +15,9 @@ from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.reports import Reporter
 from kds.kuma.global_server import GlobalServer
-from kds.link_status import record
+from kds.link_status import TAKEOVER, record
 from kds.rules.outgoing import CLUSTER_ID
-from kds.takeover import CONFIRMED, TAKEOVER
+from kds.takeover import CONFIRMED
 from mesh.resource import ResourceKey
 from raftstore.service.in_memory import MemoryStore
 

@@ -21,10 +21,9 @@ from cp.zones.admission import ZoneAdmission
 from cp.zones.connection import EVENTS
 from cp.zones.link_target import link_target
 from kds.events import frames, position
-from kds.link_status import HOLDER, link_of
+from kds.link_status import HOLDER, TAKEOVER, link_of
 from kds.port import CallRefused
 from kds.rules import outgoing
-from kds.takeover import TAKEOVER
 from mesh.view import View
 from raftstore.types import Delete, Key, Txn
 from tests.cp.cli.conftest import Cli, cli  # noqa: F401
