@@ -6,6 +6,7 @@ The control plane says when a renewal is due, so the runner neither reads tokens
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import logging
 import os
@@ -15,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final
 
-from dp.control_plane import enroll
+from dp.control_plane import PATIENCE_S, enroll
 from dp.credentials.renewal import Answer, Outcome, Renewer
 from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
@@ -34,6 +35,8 @@ UNSUPPORTED_S_MAX: Final = 600.0
 ATTEMPTS_PER_LIFE: Final = 10
 # Machines that were set up together renew up to this share of the wait later.
 JITTER: Final = 0.05
+# How a control plane says why it refuses a token (cp/auth/tokens.py).
+EXPIRED: Final = "the token has expired"
 
 
 class Credential:
@@ -53,7 +56,7 @@ class Credential:
         self._life_s = 0.0  # as far as it is known
         self._backoff = Backoff(PAUSE_S_MIN, RETRY_S_MAX)
         self._reported: Outcome | None = None
-        self._unusable = ""
+        self._unusable = self._join_error = ""
 
     @property
     def remedy(self) -> str:
@@ -76,11 +79,22 @@ class Credential:
         self._state = self._kept = self._file.load()
         if not self._options.join_token_file:
             self._state = self._newest_of(self._options.token)
-        elif not self._state.token or (
-            self._replacement() and (await self._renew(self._state.token)).outcome is Outcome.REFUSED
-        ):
+        elif not self._state.token or await self._must_enroll_again():
             await self._enroll(self._options)
         return self._state.token
+
+    async def _must_enroll_again(self) -> bool:
+        """Ask about the kept token if a join token is at hand. A proxy with a cache does not wait long."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_S if self._options.cache_dir else None):
+                return bool(self._given()) and self._can_enroll_after(await self._renew(self._state.token))
+        return False
+
+    def _can_enroll_after(self, answer: Answer) -> bool:
+        """Another join token may mend any refusal; the one that was used only an expiry."""
+        if answer.outcome is not Outcome.REFUSED or not self._options.join_token_file:
+            return False
+        return bool(self._given() if EXPIRED in answer.text else self._replacement())
 
     async def start(self) -> None:
         """Obtain the token, and write it for Envoy. Raises RunnerError."""
@@ -120,6 +134,11 @@ class Credential:
 
     def _replacement(self) -> str:
         """The token in the given file if ours does not descend from it; otherwise ""."""
+        token = self._given()
+        return "" if _digest(token) == self._state.source else token
+
+    def _given(self) -> str:
+        """The token or join token in the given file; "" if it has none."""
         options = self._options
         try:
             token = token_in_file(options.token_file or options.join_token_file, "token:")
@@ -130,7 +149,7 @@ class Credential:
             self._unusable = str(error)
             return ""
         self._unusable = ""
-        return "" if _digest(token) == self._state.source else token
+        return token
 
     async def _enroll(self, options: Options) -> None:
         """Exchange the join token. The secret is saved first: a lost response costs no use. Raises RunnerError."""
@@ -183,7 +202,7 @@ class Credential:
             self._life_s = 2 * (answer.expires_in_s - answer.renew_in_s)
             self._backoff.succeeded()
             return max(PAUSE_S_MIN, answer.renew_in_s * (1 + JITTER * random.random()))
-        if answer.outcome is Outcome.REFUSED and self._options.join_token_file and self._replacement():
+        if self._can_enroll_after(answer):
             return await self._enroll_again()
         is_lasting = answer.outcome in (Outcome.IMPOSSIBLE, Outcome.UNSUPPORTED)
         pause_s = UNSUPPORTED_S_MAX if is_lasting else self._backoff.failed()
@@ -195,8 +214,11 @@ class Credential:
         try:
             await self._enroll(replace(self._options, bootstrap_timeout_s=0.0, refusals_s=0.0))
         except RunnerError as error:
-            log.error("%s", error)
+            if self._join_error != str(error):
+                log.error("%s", error)
+            self._join_error = str(error)
             return self._backoff.failed()
+        self._join_error = ""
         self._use(self._state)
         return PAUSE_S_MIN
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +14,7 @@ import pytest
 
 from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
-from cp.auth.tokens import InvalidToken, unverified_claims
+from cp.auth.tokens import InvalidToken, of_dataplanes, signed_with_newest, unverified_claims
 from cp.cli.processes.dp_host import token_to_install
 from cp.enrollment import pruning
 from cp.enrollment.join_tokens import RECORDS
@@ -183,6 +183,21 @@ async def test_a_runner_that_lost_the_response_and_restarted_takes_no_second_use
     next(plane.directory.glob("*.credential")).unlink()
     with pytest.raises(BootstrapRefused, match="all 1 uses"):
         await start()
+
+
+async def test_a_machine_whose_token_has_expired_uses_its_join_token_again(plane: Plane) -> None:
+    path = plane.directory / "join.token"
+    path.write_text(await plane.join_token())
+    options = Options(
+        (plane.url,), "web-1", "default", resource=dataplane("web-1"), skip_verify=True,
+        work_dir=plane.directory, join_token_file=str(path),
+    )  # fmt: skip
+    claims = unverified_claims(await Credential(options, state_file(options)).obtain())
+    expired = signed_with_newest(plane.api.worker.live.view, of_dataplanes("default"), {**claims, "exp": 1})
+    file = state_file(options)
+    file.save(replace(file.load(), token=expired))
+    token = await Credential(options, state_file(options)).obtain()
+    assert await plane.bootstrap(token, dataplane("web-1")) == 200
 
 
 async def test_dp_install_can_be_repeated_and_keeps_the_renewed_token(plane: Plane) -> None:
