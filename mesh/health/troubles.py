@@ -26,7 +26,7 @@ _RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
 _ROTATE = "replace it with raftmesh mesh rotate-ca"
 _REPLACE = (
     "replace its token file with a new token of raftmesh generate, or it cannot connect again after the expiry; "
-    "the new token is shown from its next connection on"
+    "restart it if it was started under an earlier release; the new token is shown from its next connection on"
 )
 CODES: dict[str, tuple[Severity, str]] = {
     "no-healthy-endpoint": ("error", "start its proxies and applications, or delete their Dataplanes"),
@@ -68,7 +68,7 @@ CODES: dict[str, tuple[Severity, str]] = {
         "add the tag to the client's inbounds, or deny its SPIFFE ID with `rules`",
     ),
     "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
-    "tags-ignored": ("warning", "give it a token from raftmesh generate dataplane-token -f FILE"),
+    "tags-ignored": ("warning", "restart it with a token from raftmesh generate dataplane-token -f FILE"),
     "resource-ignored": (
         "warning",
         "apply the proxy's file, or delete the stored resource and restart the proxy",
@@ -86,7 +86,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "unbound-token": (
         "warning",
-        "give it a token from raftmesh generate dataplane-token -f FILE, and revoke the old one",
+        "restart it with a token from raftmesh generate dataplane-token -f FILE, and only then revoke the old one",
     ),
 }
 """Severity and remedy of each code, the most urgent first."""
