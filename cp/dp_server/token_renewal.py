@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from cp.auth.renewal import NotRenewable, Renewal, obstacle, renew
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
-from cp.proxy_lifecycle.presence import insight_key
+from cp.proxy_lifecycle.presence import insight_key, registered_version
 from cp.proxy_lifecycle.registration import request_id
 from cp.reconciliation.provisioning import ACTOR
 from cp.settings.schema import Config
@@ -123,6 +123,7 @@ def _with_expiry(insight: Resource | None, token_id: str, expires_s: float) -> T
     if expires_s - (known.expires or 0) < max(known.renewed_for // 2 - 1, 1):
         return None
     metadata = {**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(replace(known, expires=expires_s))}
-    value = encode_value(Resource(*insight.key, spec=replace(insight.spec, metadata=metadata)))
+    spec = replace(insight.spec, metadata=metadata, registered_version=registered_version(insight))
+    value = encode_value(Resource(*insight.key, spec=spec))
     key = Key(*insight.key)
     return Txn((Put(key, value),), (VersionIs(key, insight.version),), ACTOR, request_id(), "token renewed")
