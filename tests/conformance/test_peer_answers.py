@@ -9,6 +9,7 @@ import importlib.util
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -32,12 +33,26 @@ START_S = 60.0
 PORTS = 6  # consecutive ones, from a base port on
 # The script replaces virtual addresses on both sides, but not in their IPv6 form.
 MAPPED = re.compile(r': "::ffff:f[0-9a-f]{3}:[0-9a-f]+" -> "::ffff:f[0-9a-f]{3}:[0-9a-f]+"\s*$')
+# The metrics listener serves only GET for its exact path (ADR 64).
+EXACT_GET = re.compile(
+    r"/Listener/kuma:metrics:prometheus/\S+/"
+    r'(normalizePath: NONE -> true|match/(headers: NONE -> .*"GET".*|path: NONE -> "\S+"|prefix: "\S+" -> MISSING))\s*$'
+)
 RAFTMESH = str(Path(sys.executable).with_name("raftmesh"))
 
 
 def test_answers(tmp_path: Path) -> None:
     cases = suite_folder("answers")
-    environ = {"RAFTMESH": RAFTMESH, "RAFTMESH_BASE_PORT": str(base_port()), "SHOW": "1000", "PATIENCE": "30"}
+    # The script passes no settings on. As in Kuma, policies may write log files anywhere.
+    program = tmp_path / "raftmesh"
+    program.write_text(f'#!/bin/sh\nRAFTMESH_DEFAULTS_ACCESS_LOG_DIRS=/ exec {shlex.quote(RAFTMESH)} "$@"\n')
+    program.chmod(0o755)
+    environ = {
+        "RAFTMESH": str(program),
+        "RAFTMESH_BASE_PORT": str(base_port()),
+        "SHOW": "1000",
+        "PATIENCE": "30",
+    }
     done = subprocess.run(
         [sys.executable, str(script("answers/run.py")), str(cases)],
         env=os.environ | environ | {"TMPDIR": str(tmp_path)},
@@ -51,7 +66,8 @@ def test_answers(tmp_path: Path) -> None:
     found = re.findall(r"^(ok  |FAIL) (\S+) ?((?:\n {7}.*)*)", done.stdout, re.MULTILINE)
     assert found, done.stdout[-4000:]
     for verdict, name, text in found:
-        faults = [line for line in text.strip("\n").splitlines() if not MAPPED.search(line)]
+        lines = text.strip("\n").splitlines()
+        faults = [line for line in lines if not MAPPED.search(line) and not EXACT_GET.search(line)]
         score.judge(name, faults if verdict == "FAIL" else [])
     score.finish()
 
