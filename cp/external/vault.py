@@ -99,7 +99,7 @@ class Vault:
                         raise ExternalError(f"{url}: the answer exceeds {ANSWER_BYTES_MAX} bytes")
             answer = msgspec.json.decode(content, type=_Answer)
         except FAILURES as error:
-            raise ExternalError(f"{url}: {why(error)}") from None
+            raise ExternalError(f"{url}: {why(error, is_replica=False)}") from None
         except (msgspec.MsgspecError, UnicodeDecodeError):
             raise ExternalError(f"{url}: status {response.status}, and not an answer of Vault") from None
         if response.status == 200:

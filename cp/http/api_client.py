@@ -136,11 +136,15 @@ async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:
             raise aiohttp.ClientPayloadError(f"event: exceeds the limit of {EVENT_BYTES_MAX} bytes")
 
 
-def why(error: Exception) -> str:
-    """The reason why a request failed, in the words of the system, e.g. "Connection refused"."""
+def why(error: Exception, *, is_replica: bool = True) -> str:
+    """The reason why a request failed, in the words of the system, e.g. "Connection refused".
+
+    is_replica: whether the server is one, so that the remedy for a certificate is a flag of the command line.
+    """
     if isinstance(error, TimeoutError):
         return "timed out"
-    if isinstance(cause := getattr(error, "certificate_error", None), ssl.SSLCertVerificationError):
+    cause = getattr(error, "certificate_error", None)
+    if is_replica and isinstance(cause, ssl.SSLCertVerificationError):
         return certificate_problem(cause)
     if isinstance(error, aiohttp.ClientConnectorError) and not isinstance(error, aiohttp.ClientSSLError):
         number = error.os_error.errno or 0

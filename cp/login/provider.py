@@ -147,7 +147,7 @@ class Provider:
                     if len(content) > RESPONSE_BYTES_MAX:
                         raise ProviderFailed(f"{url}: the response exceeds {RESPONSE_BYTES_MAX} bytes")
         except FAILURES as error:
-            raise ProviderFailed(f"{url}: {why(error)}") from error
+            raise ProviderFailed(f"{url}: {why(error, is_replica=False)}") from error
         try:
             body = msgspec.json.decode(content, type=dict[str, Any])
         except (msgspec.DecodeError, RecursionError):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from playwright.async_api import expect
+from playwright.async_api import Response, expect
 
 from bench.gui.chromium import chromium
 from bench.gui.large_mesh import EVENTS, insight, large_mesh
@@ -21,10 +21,13 @@ async def test_the_work_of_the_page_is_bounded() -> None:
         assert (await (await summary.value).json())["events"] >= EVENTS
         await user.sees(user.main, "Nothing is broken", "2000 / 2000", "16 of 200 services")
 
-        async with page.expect_response(f"**/topology?index={mesh.worker.live.index + 1}&*") as update:
-            await mesh.write(insight(1999, "no such file"))
-        assert [each["name"] for each in (await (await update.value).json())["proxies"]] == ["dp-1999"]
+        # A controller may write meanwhile, so the update is not always the first.
+        responses: list[Response] = []
+        page.on("response", lambda response: responses.append(response))
+        await mesh.write(insight(1999, "no such file"))
         await user.sees(user.on_map("service-199"), "rejects configuration")
+        updates = [await each.json() for each in responses if "/topology?index=" in each.url]
+        assert {each["name"] for update in updates for each in update["proxies"]} == {"dp-1999"}
         await user.open("map")
         await user.screenshot("large")
 

@@ -36,8 +36,7 @@ MANY = ("--ignore", str(HERE / "policies" / "test_every_field.py"))
 # What a test means Envoy to refuse: part of the test's name -> why.
 REFUSED = {
     "test_http_filters_are_added[AddLast": "a patch may do what it likes, also put a filter behind the router",
-    "test_names_versions_and_our_certificate": "the private key of the test is only some text",
-    "test_who_is_not_checked_may_check_us": "the private key of the test is only some text",
+    "test_names_versions_and_our_certificate": "the CA of the test is only some text",
 }
 # Sent, as Kuma does, to whoever does not say that their build of Envoy lacks it, as this one does.
 NO_KAFKA = "Didn't find a registered implementation for 'envoy.filters.network.kafka_broker'"
