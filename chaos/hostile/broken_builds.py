@@ -47,10 +47,9 @@ def _leaving_nothing_out(check_own: Any) -> Any:
 
 
 def _replacing_what_is_stored(check: Any) -> Any:
-    def replacing(self: Any, verdict: Any, headers: Any) -> Any:
-        return check(
-            self, verdict._replace(by_operator=False) if verdict.proxy.document else verdict, headers
-        )
+    def replacing(self: Any, verdict: Any, *arguments: Any, **options: Any) -> Any:
+        verdict = verdict._replace(by_operator=False) if verdict.proxy.document else verdict
+        return check(self, verdict, *arguments, **options)
 
     return replacing
 

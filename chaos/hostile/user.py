@@ -151,13 +151,15 @@ async def _write_everything(user: User, rig: Rig) -> None:
         if not await user.ask("PUT", path_of(document), document):
             continue
         user.accepted += 1
-        if await _configuration(user) != before:
+        written = await _configuration(user)
+        await user.replica.call("DELETE", path_of(document))
+        # The write is to blame unless a controller has changed the configuration meanwhile.
+        if written != before and written != (before := await _configuration(user)):
             violated = NoKeyWithoutRight if user.who == NO_ROLE else OwnRightsOnly
             raise violated(
                 f"a user with {user.who} changed the configuration of the proxy of {VICTIM}, which holds a key, "
                 f"with {orjson.dumps(document).decode()}"
             )
-        await user.replica.ask("DELETE", path_of(document))
     for document in shop.documents("shop") if user.who != NO_ROLE else ():
         for method in ("PUT", "DELETE"):
             if await user.ask(method, path_of(document), document if method == "PUT" else None):
