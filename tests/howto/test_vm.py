@@ -128,8 +128,9 @@ def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None
         for machine, service in ((web, "web"), (vm, "backend")):
             cp.run(on_cp.replace("backend", service))
             copy(cp, machine, f"{service}-1.token")
+        vm.run("umask 077; echo wrong > wrong.token")
         before = vm.run(STATE)
-        refused(vm, install.replace("backend-1.token", "ca.pem"), "token was refused")
+        refused(vm, install.replace("backend-1.token", "wrong.token"), "token was refused")
         refused(vm, install.replace(":5678", ":5681"), "is not the port for proxies")
         assert vm.run(STATE) == before
         vm.run(install)
