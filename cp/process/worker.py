@@ -48,13 +48,14 @@ from cp.process.garbage_collection import explain_growth, loading
 from cp.proxy_lifecycle.applied_steps import note_applied_steps
 from cp.proxy_lifecycle.connections import Connections
 from cp.proxy_lifecycle.removal import remove_departed
-from cp.reconciliation.provisioning import Provisioner
+from cp.reconciliation.provisioning import ACTOR, Provisioner
 from cp.settings.ports import Unusable
 from cp.settings.schema import Config
 from cp.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.telemetry.export import Telemetry
 from cp.traffic.metrics import TrafficMetrics
 from cp.traffic.service import Traffic
+from cp.view.cluster_version import start_at_newest
 from cp.view.live import LiveView
 from cp.view.progress import answering
 from cp.view.self_check import ViewCheck
@@ -157,6 +158,7 @@ class Worker:
             await self._serve_diagnostics(unix_sockets)
         if self.config.diagnostics.view_check_interval:
             self.background.keep("view checks", self.context.view_check.run)
+        await start_at_newest(self.store, self.live, ACTOR)
         await self.live.catch_up()
         if self.number == 0:
             open_to = list(grants(self.config, self.live.view))

@@ -22,6 +22,7 @@ from raftstore.log.disk import disk_error
 from raftstore.private_files import private_file
 from raftstore.replica.offline_recovery import start_from
 from raftstore.replica.snapshots.compaction import SHARE
+from raftstore.state.cluster_version import VERSION_KEY
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
 from raftstore.state.snapshot import Header, Snapshot, SnapshotReader, encode, header_of
@@ -119,5 +120,6 @@ def _without_members(state: State) -> State:
     record of an unused token, the reader of a backup could join the old cluster."""
     records = state.records
     for record in list(state.scan(Scope(OWN_KIND))):
-        records = records.delete(record.key)
+        if record.key != VERSION_KEY:
+            records = records.delete(record.key)
     return replace(state, records=records)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 
 from raftstore import limits
 from raftstore.codec import check_txn, join_batch
@@ -18,7 +19,7 @@ from raftstore.state.feed import Feed
 from raftstore.state.machine import StateMachine
 from raftstore.state.records import State
 from raftstore.state.subscriptions import Subscriptions
-from raftstore.types import FeedItem, Outcome, Txn
+from raftstore.types import FeedItem, Outcome, Record, Txn
 
 
 def _unix_ms() -> int:
@@ -56,6 +57,11 @@ class MemoryStore:
     @property
     def state(self) -> State:
         return self.machine.state
+
+    def begin_with(self, record: Record) -> None:
+        """Put a record into a store that has no entry and no reader yet, without using an index."""
+        self.machine.state = replace(self.state, records=self.state.records.put(record))
+        self.events.jump(0, self.state, 0)
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
         """See port.Store.submit. One transaction, one entry."""

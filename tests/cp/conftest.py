@@ -14,7 +14,10 @@ import pytest
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from cp.process.worker import Worker
 from cp.settings.loader import load
+from mesh.documents.codec import encode_value
+from mesh.features import RECORD, version_record
 from raftstore.service.in_memory import MemoryStore
+from raftstore.types import Key, Record
 
 # No other port than the API's, no default mesh: a test starts from nothing unless it says otherwise.
 ENVIRON = LOOPBACK | NO_KEYS | NO_DEFAULTS
@@ -93,6 +96,8 @@ async def make_api() -> AsyncIterator[ApiFactory]:
 
         async def make(store: MemoryStore | None = None, **environ: str) -> Api:
             store = store or MemoryStore()
+            if store.state.index == 0:  # so that the first write of a test has index 1
+                store.begin_with(Record(Key(*RECORD), encode_value(version_record()), 0, 0, 0))
             worker = Worker(load(None, ENVIRON | environ).config, store, generate=False)
             stack.push_async_callback(store.close)
             stack.push_async_callback(worker.stop)

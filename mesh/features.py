@@ -1,0 +1,52 @@
+"""The features that need a cluster version, and whether a cluster may use them yet (ADR 71).
+
+The cluster version is a number that every replica supports. It is stored in the log, and only rises: a new cluster
+starts at the newest, and an upgraded one stays at its version until `raftmesh cluster finish-upgrade`. Whatever an
+older replica would misread, ignore unsafely or fail on is a feature, and is neither stored nor issued before that.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from mesh.kinds.security.secrets import ConfigSpec
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
+
+RECORD = ResourceKey("Config", "", "cluster-version")
+# The version of a log without the record, which release 0.1.0 wrote.
+FIRST = 1
+
+
+class Feature(Enum):
+    """The cluster version that each feature needs, and the feature's name in messages."""
+
+    BOUND_TOKENS = 2, "a bound dataplane token"
+
+    def __init__(self, version: int, title: str) -> None:
+        self.version = version
+        self.title = title
+
+    def is_enabled(self, reader: Reader) -> bool:
+        """Whether all replicas have the feature. Once true, it stays true."""
+        return cluster_version(reader) >= self.version
+
+    def refusal(self, reader: Reader) -> str:
+        """Why a request for the feature is refused, with the remedy; "" if it is enabled."""
+        if self.is_enabled(reader):
+            return ""
+        return (
+            f"{self.title} needs cluster version {self.version}, and this cluster is at version "
+            f"{cluster_version(reader)}; upgrade all replicas, then run `raftmesh cluster finish-upgrade`"
+        )
+
+
+def cluster_version(reader: Reader) -> int:
+    """The cluster version in a view."""
+    record = reader.get(*RECORD)
+    return FIRST if record is None else int(record.spec.config)
+
+
+def version_record(version: int = max(feature.version for feature in Feature)) -> Resource:
+    """The record of a cluster version; by default of one that has all features."""
+    return Resource(*RECORD, spec=ConfigSpec(config=str(version)))

@@ -1,0 +1,25 @@
+"""The cluster version: the oldest version that a replica must support to take part (ADR 71).
+
+One record of the log contains it. It is also the format of the data directory and of snapshots, and the protocol of
+the hello, because release 0.1.0 knows no cluster version but refuses other formats and protocols than 1.
+"""
+
+from __future__ import annotations
+
+from raftstore.state.membership_record import OWN_KIND
+from raftstore.state.records import State
+from raftstore.types import Key, Put
+
+VERSION_KEY = Key(OWN_KIND, "", "version")
+FIRST = 1
+
+
+def version_of(state: State) -> int:
+    """The cluster version of a state; FIRST without a record."""
+    record = state.get(VERSION_KEY)
+    return FIRST if record is None else int(record.value)
+
+
+def put_version(version: int) -> Put:
+    """The write that sets the cluster version."""
+    return Put(VERSION_KEY, b"%d" % version)
