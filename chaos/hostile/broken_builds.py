@@ -7,7 +7,6 @@ Each puts a fault of an earlier version back (docs/known-faults.md).
 
 from __future__ import annotations
 
-import importlib
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -16,26 +15,19 @@ from typing import Any
 import grpc
 from msgspec.structs import replace
 
+from chaos.trials import Patches, apply, returns
 from cp.auth.users import ADMIN
 from cp.cli import main
 
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """attack: the name of the attack that must catch it. breaks: the name of the guarantee that it violates.
-
-    patches: by "module:name" or "module:Class.name", a function from the original to its replacement.
-    """
+    """attack: the name of the attack that must catch it. breaks: the name of the guarantee that it violates."""
 
     name: str
     attack: str
     breaks: str
-    patches: Mapping[str, Callable[[Any], Any]]
-
-
-def returns(value: Any) -> Callable[[Any], Any]:
-    """A patch that replaces a function with one that only returns `value`."""
-    return lambda _: lambda *_, **__: value
+    patches: Patches
 
 
 def _trusting_loopback(authenticate: Any) -> Any:
@@ -141,22 +133,6 @@ BROKEN = tuple(
 )
 
 
-def apply(build: Build) -> None:
-    """Patch this process, also in the modules that have imported a name. Raises AttributeError if one is gone."""
-    for target, patch in build.patches.items():
-        module, _, path = target.partition(":")
-        *classes, name = path.split(".")
-        owner: Any = importlib.import_module(module)
-        for each in classes:
-            owner = getattr(owner, each)
-        original = getattr(owner, name)
-        replacement = patch(original)
-        setattr(owner, name, replacement)
-        for other in list(sys.modules.values()):
-            if not classes and vars(other).get(name) is original:
-                setattr(other, name, replacement)
-
-
 if __name__ == "__main__":
-    apply(next(build for build in BROKEN if build.name == sys.argv[1]))
+    apply(next(build.patches for build in BROKEN if build.name == sys.argv[1]))
     sys.exit(main(sys.argv[2:]))

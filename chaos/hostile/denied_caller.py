@@ -14,8 +14,9 @@ import yaml
 
 from chaos.hostile import shop
 from chaos.hostile.promises import FailsClosed
-from chaos.hostile.rig import HOST, WITH_PARENT, Replica, Rig, RigFailed, path_of, until
+from chaos.hostile.rig import HOST, WITH_PARENT, Replica, Rig
 from chaos.hostile.shop import SERVICE, Json
+from chaos.trials import RigFailed, path_of, until
 from cp.up.processes import Process, python
 from dp.ports import free_ports
 

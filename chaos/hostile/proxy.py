@@ -20,9 +20,10 @@ from cryptography import x509
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.hostile import shop
 from chaos.hostile.promises import OwnIdentityOnly
-from chaos.hostile.rig import DEADLINE_S, HOST, PEER, Replica, Rig, RigFailed, path_of, until
+from chaos.hostile.rig import HOST, PEER, Replica, Rig
 from chaos.hostile.shop import MESHES, SERVICE, VICTIM, VICTIM_ADDRESS, WORKLOAD, Json, Keys
 from chaos.hostile.variations import Change, Variation, Vocabulary, changed, variations
+from chaos.trials import DEADLINE_S, RigFailed, path_of, until
 from xds.proto import msg, msg_of_url
 from xds.types import CLUSTER, ENDPOINT, SECRET
 

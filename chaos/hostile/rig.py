@@ -6,40 +6,31 @@ from STRANGER, so that a peer is on another machine as far as a replica can tell
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import shlex
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc.aio
 import yaml
 
 from chaos.commands import run
+from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.http.api_client import FAILURES, ApiClient
 from cp.http.api_response import Answer
 from cp.up.processes import Process, python
 from dp.ports import free_ports
-from mesh.registry import KINDS
 from raftstore.net.certificates import create_ca, issue
-
-T = TypeVar("T")
 
 HOST, PEER = "10.77.0.1", "10.77.0.66"
 SIDE_DOOR, STRANGER = "10.77.0.2", "10.77.0.99"
-DEADLINE_S = 60.0
-POLL_S = 0.02
 # Before a command: it ends when its parent is killed.
 WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 PORTS = ("http", "https", "proxies", "zones", "diagnostics", "monitoring")
-
-
-class RigFailed(Exception):
-    """The attack could not be carried out: that is no violation, and no success."""
 
 
 def isolated(command: Sequence[str]) -> list[str]:
@@ -50,22 +41,6 @@ def isolated(command: Sequence[str]) -> list[str]:
         steps += [f"ip route replace local {address} dev lo src {source} table local"]
     script = " && ".join(["PATH=$PATH:/usr/sbin:/sbin", *steps, f"exec {shlex.join(command)}"])
     return ["unshare", "--map-root-user", "--net", "sh", "-c", script]
-
-
-async def until(what: str, condition: Callable[[], Awaitable[T | None]], within_s: float = DEADLINE_S) -> T:
-    """The first true result of `condition`. Raises RigFailed."""
-    deadline = time.monotonic() + within_s
-    while not (result := await condition()):
-        if time.monotonic() > deadline:
-            raise RigFailed(f"not within {within_s:g} s: {what}")
-        await asyncio.sleep(POLL_S)
-    return result
-
-
-def path_of(document: Mapping[str, Any]) -> str:
-    """The path of a resource in the API."""
-    mesh = f"/meshes/{document['mesh']}" if document.get("mesh") else ""
-    return f"{mesh}/{KINDS[document['type']].path}/{document['name']}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +122,7 @@ class Rig:
         issue(certificates, name, [HOST, SIDE_DOOR, "127.0.0.1"])
         ports = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
         path = self.directory / f"{name}.yaml"
-        path.write_text(yaml.safe_dump(_merged(self._settings(name, ports), settings or {})))
+        path.write_text(yaml.safe_dump(merged(self._settings(name, ports), settings or {})))
         program = ("chaos.hostile.broken_builds", self.build) if self.build and is_broken else ("cp.cli",)
         command = python(*program, "cp", "run", "--config", str(path))
         process = Process(name, [*WITH_PARENT, *command], self.directory / f"{name}.log")
@@ -178,9 +153,3 @@ class Rig:
             "diagnostics": {"serverPort": ports["diagnostics"]},
             "monitoringAssignmentServer": {"port": ports["monitoring"]},
         }
-
-
-def _merged(base: Any, changes: Any) -> Any:
-    if not (isinstance(base, Mapping) and isinstance(changes, Mapping)):
-        return changes
-    return {**base, **{key: _merged(base.get(key), value) for key, value in changes.items()}}

@@ -16,7 +16,8 @@ from typing import Any
 import orjson
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from chaos.hostile.rig import DEADLINE_S, Replica
+from chaos.hostile.rig import Replica
+from chaos.trials import DEADLINE_S
 from cp.certificates.x509 import self_signed
 from xds.proto import msg_of_url
 from xds.types import ENDPOINT, LISTENER, SECRET

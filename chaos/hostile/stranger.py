@@ -18,7 +18,8 @@ from h2.connection import H2Connection
 from h2.exceptions import H2Error
 
 from chaos.hostile.promises import OwnRightsOnly, StrangersCostLittle
-from chaos.hostile.rig import HOST, Replica, Rig, until
+from chaos.hostile.rig import HOST, Replica, Rig
+from chaos.trials import until
 from cp.http.api_client import ApiClient
 from xds.server import ads_server as ads
 

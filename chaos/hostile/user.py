@@ -18,10 +18,11 @@ import orjson
 from chaos.fake_envoy import Connection
 from chaos.hostile import shop
 from chaos.hostile.promises import NoKeyWithoutRight, OwnRightsOnly
-from chaos.hostile.rig import Replica, Rig, RigFailed, path_of, until
+from chaos.hostile.rig import Replica, Rig
 from chaos.hostile.samples import WRITTEN, sample
 from chaos.hostile.shop import SERVICE, VICTIM, WORKLOAD, Json, Keys
 from chaos.hostile.variations import Variation, Vocabulary, changed, variations
+from chaos.trials import RigFailed, path_of, until
 from xds.types import ENDPOINT, SECRET
 
 WORDS = Vocabulary(

@@ -12,7 +12,7 @@ import random
 from collections.abc import Iterable, Iterator, Mapping
 
 from chaos.hostile.promises import NoKeyWithoutRight, ZoneContained
-from chaos.hostile.rig import HOST, Replica, Rig, RigFailed, path_of
+from chaos.hostile.rig import HOST, Replica, Rig
 from chaos.hostile.samples import PEM, WRITTEN, sample
 from chaos.hostile.variations import changed, variations
 from chaos.hostile.zones import keys
@@ -31,6 +31,7 @@ from chaos.hostile.zones.world import (
     timeout,
     until_exists,
 )
+from chaos.trials import RigFailed, path_of
 from cp.auth.tokens import new_key, public_pem
 from dp.ports import free_ports
 from mesh.registry import KINDS

@@ -11,7 +11,8 @@ import jwt
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from chaos.hostile.rig import Replica, path_of
+from chaos.hostile.rig import Replica
+from chaos.trials import path_of
 from mesh.resource import ResourceKey
 
 _BASE64 = re.compile(rb"[A-Za-z0-9+/]{24,}")

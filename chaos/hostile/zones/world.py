@@ -18,9 +18,10 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from chaos.hostile.rig import HOST, PEER, Replica, Rig, until
+from chaos.hostile.rig import HOST, PEER, Replica, Rig
 from chaos.hostile.zones.links import as_zone, metadata_of
 from chaos.hostile.zones.wire import EVENTS, Copy, End, Introduction
+from chaos.trials import until
 from mesh.naming import hashed_name
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, SERVICE_TAG, ZONE
 

@@ -12,7 +12,7 @@ import random
 from collections.abc import AsyncIterator, Iterable, Mapping
 
 from chaos.hostile.promises import ZoneContained
-from chaos.hostile.rig import Rig, RigFailed, path_of, until
+from chaos.hostile.rig import Rig
 from chaos.hostile.zones import lies
 from chaos.hostile.zones.validators import Contained, Witness, is_marked, text_of
 from chaos.hostile.zones.wire import PROTOCOLS, without_repeated_keys
@@ -35,6 +35,7 @@ from chaos.hostile.zones.world import (
     timeout,
     world,
 )
+from chaos.trials import RigFailed, path_of, until
 from mesh.resource import DISPLAY_NAME, ZONE, ResourceKey
 from xds.types import ENDPOINT, LISTENER, SECRET
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from chaos.fake_envoy import FakeEnvoy
 from chaos.hostile.promises import ZoneContained
-from chaos.hostile.rig import HOST, PEER, SIDE_DOOR, Rig, RigFailed, until
+from chaos.hostile.rig import HOST, PEER, SIDE_DOOR, Rig
 from chaos.hostile.zones import keys
 from chaos.hostile.zones.lies import marked
 from chaos.hostile.zones.links import METHODS, Metadata, as_zone, is_served, metadata_of
@@ -30,6 +30,7 @@ from chaos.hostile.zones.world import (
     proxy_token,
     world,
 )
+from chaos.trials import RigFailed, until
 from kds.kuma.messages import HEALTH_CHECK
 from kds.kuma.node import ZONE_FEATURES
 
