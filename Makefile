@@ -116,6 +116,10 @@ renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under 
 hostile: setup ## attack real replicas with hostile proxies, zones and users: [ARGS="proxy --seed 7 --effort 5"]
 	$(BIN)/python -m chaos.hostile $(or $(ARGS),--seed $$(date +%s))
 
+.PHONY: outages
+outages: setup ## put a live control plane into trouble under traffic: [ARGS="load-balancer-away --keep"]
+	$(BIN)/python -m chaos.outages $(ARGS)
+
 .PHONY: chaos
 chaos: setup ## inject faults into real replicas, as root: [FAULT="name ..."] [ARGS="--replicas 5"]
 	$(BIN)/python -m chaos.processes $(FAULT:%=--fault %) $(ARGS)
@@ -134,7 +138,7 @@ test-compose: setup
 	@$(call where_possible,$@,PYTHON=$(BIN)/python HOWTO=yes TOPOLOGY=mesh FAULT="$(COMPOSE_IN_TEST)" compose/test.sh)
 
 .PHONY: compose-test
-compose-test: setup ## inject faults into replicas in containers: [FAULT="name ..."] [TOPOLOGY=cluster-5|mesh|zones]
+compose-test: setup ## inject faults into replicas in containers: [FAULT="name ..."] [TOPOLOGY=cluster-5|mesh|zones|outages]
 	PYTHON=$(BIN)/python FAULT="$(FAULT)" TOPOLOGY=$(TOPOLOGY) compose/test.sh
 
 .PHONY: check

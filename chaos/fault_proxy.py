@@ -85,6 +85,9 @@ class FaultProxy:
                 wire.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             writer.transport.abort()
 
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return await asyncio.open_connection(*self._target)
+
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
@@ -92,7 +95,7 @@ class FaultProxy:
         self.accepted += 1
         try:
             with self._tracked(writer):
-                there, back = await asyncio.open_connection(*self._target)
+                there, back = await self._connect()
                 with self._tracked(back):
                     await asyncio.gather(self._pump(reader, back), self._pump(there, writer))
         except OSError:

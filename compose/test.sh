@@ -4,7 +4,7 @@
 # last line says why).
 #
 #   FAULT="kill-leader full-volume"   only these faults
-#   TOPOLOGY=cluster-3|cluster-5|mesh|zones
+#   TOPOLOGY=cluster-3|cluster-5|mesh|zones|outages
 #   HOWTO=yes                             test docs/howto first, on machines that systemd manages
 #
 # Works with `docker compose` (v2) and docker-compose (v1). If no image can be pulled, debootstrap creates the base
@@ -34,9 +34,9 @@ else fail "docker compose is missing: install docker-compose (Debian) or the com
 compose+=(-f "compose/$topology.yml")
 case $topology in
     cluster-3 | mesh) compose+=(-f compose/small-volumes.yml) ;;
-    cluster-5) ;;
+    cluster-5 | outages) ;;
     zones) injector=faults ;;
-    *) fail "TOPOLOGY=$topology is unknown; use cluster-3, cluster-5, mesh or zones" ;;
+    *) fail "TOPOLOGY=$topology is unknown; use cluster-3, cluster-5, mesh, zones or outages" ;;
 esac
 
 if [[ -z ${RAFTMESH_BASE:-} ]]; then
@@ -79,6 +79,13 @@ end() {
     end_daemon
 }
 trap end EXIT
+if [[ $topology == outages ]]; then
+    "$python" -m chaos.outages --prepare
+    read -ra scenarios <<<"${FAULT:-}"
+    "${compose[@]}" build >"$log" 2>&1 || { tail -20 "$log" >&2; exit 1; }
+    "${compose[@]}" run --rm -T outages "${scenarios[@]}"
+    exit
+fi
 "${compose[@]}" up -d >"$log" 2>&1 || { "${compose[@]}" logs --no-color --tail 20; tail -20 "$log"; exit 1; }
 say "started $topology"
 faults=()

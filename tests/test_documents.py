@@ -15,6 +15,8 @@ import pytest
 from chaos.containers import faults as container_faults
 from chaos.hostile import broken_builds as insecure
 from chaos.hostile import promises, trial
+from chaos.outages import promises as outage_promises
+from chaos.outages import trial as outage_trial
 from chaos.processes import faults
 from chaos.sim.broken_builds import BROKEN
 from chaos.sim.schedules.directed import SCENARIOS
@@ -173,6 +175,20 @@ def test_every_security_guarantee_names_its_attacks_and_insecure_builds() -> Non
         attacks, builds = (set(re.findall(r"`([^`]+)`", cell)) for cell in row.split("|")[-3:-1])
         known = [build for build in insecure.BROKEN if build.breaks == promise]
         assert (attacks, builds) == ({each.attack for each in known}, {each.name for each in known}), promise
+
+
+def test_every_scenario_of_an_outage_has_its_row_and_every_promise_a_broken_build() -> None:
+    scenarios = outage_trial.declared().values()
+    assert {name: row.split("|")[3].strip() for name, row in rows(FAULTS, "| scenario |").items()} == {
+        f"`{each.name}`{' *' * each.is_quick}": each.promise.__name__ for each in scenarios
+    }
+    table = rows(GUARANTEES, "that the scenarios detect")
+    documented = {name: set(re.findall(r"`([^`]+)`", row.split("|")[-2])) for name, row in table.items()}
+    assert documented == {
+        name: {build for each in scenarios if each.promise is promise for build in each.broken}
+        for name, promise in vars(outage_promises).items()
+        if isinstance(promise, type) and name != "Violation"
+    }
 
 
 def test_directed_schedules_that_are_named_exist() -> None:

@@ -16,9 +16,11 @@ removes what a killed run has left behind.
 from __future__ import annotations
 
 import contextlib
+import ctypes
+import itertools
 import json
 import os
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from types import TracebackType
 
 from chaos.commands import CommandFailed, run
@@ -53,6 +55,22 @@ class Network:
         """
         return ["nsenter", f"--net=/run/netns/{self.namespace(number)}", *command]
 
+    async def add(self) -> int:
+        """Create one more namespace, and return its number."""
+        self.size = number = self.size + 1
+        await self._connect(number)
+        return number
+
+    @contextlib.contextmanager
+    def entered(self, number: int) -> Iterator[None]:
+        """The sockets that this thread creates in the block, which must not await, belong to that namespace."""
+        with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{self.namespace(number)}") as other:
+            _enter(other.fileno())
+            try:
+                yield
+            finally:
+                _enter(own.fileno())
+
     async def __aenter__(self) -> Network:
         await remove_left_over()
         try:
@@ -76,6 +94,16 @@ class Network:
             for sender in senders:
                 if sender != receiver:
                     await self._rule(receiver, "-A", "INPUT", "-s", self.address(sender), "-j", "DROP")
+
+    async def mend(self, senders: Iterable[int], receivers: Iterable[int]) -> None:
+        """Undo one `cut`."""
+        for sender, receiver in itertools.product(senders, receivers):
+            if sender != receiver:
+                await self._rule(receiver, "-D", "INPUT", "-s", self.address(sender), "-j", "DROP")
+
+    async def unplug(self, number: int, *, undo: bool = False) -> None:
+        """Drop all that a namespace sends, as if its machine had lost power. `heal` does not undo it."""
+        await self._rule(number, "-D" if undo else "-A", "OUTPUT", "-o", DEVICE, "-j", "DROP")
 
     async def lose(self, share: float) -> None:
         """Drop each packet between replicas with probability `share`."""
@@ -181,21 +209,30 @@ class Network:
         await run("ip", "-n", hub, "link", "add", "br0", "type", "bridge")
         await run("ip", "-n", hub, "link", "set", "br0", "up")
         for number in self.numbers:
-            name = self.namespace(number)
-            await run("ip", "netns", "add", name)
-            end = ["type", "veth", "peer", "name", DEVICE, "netns", name]
-            await run("ip", "-n", hub, "link", "add", f"v{number}", *end)
-            await run("ip", "-n", hub, "link", "set", f"v{number}", "master", "br0", "up")
-            await run("ip", "-n", name, "addr", "add", f"{self.address(number)}/24", "dev", DEVICE)
-            await run("ip", "-n", name, "link", "set", DEVICE, "up")
-            await run("ip", "-n", name, "link", "set", "lo", "up")
+            await self._connect(number)
         await run("ip", "link", "add", self.tag, "type", "veth", "peer", "name", "v0", "netns", hub)
         await run("ip", "-n", hub, "link", "set", "v0", "master", "br0", "up")
         await run("ip", "addr", "add", f"{self.client_address}/24", "dev", self.tag)
         await run("ip", "link", "set", self.tag, "up")
 
+    async def _connect(self, number: int) -> None:
+        hub = f"{self.tag}-hub"
+        name = self.namespace(number)
+        await run("ip", "netns", "add", name)
+        end = ["type", "veth", "peer", "name", DEVICE, "netns", name]
+        await run("ip", "-n", hub, "link", "add", f"v{number}", *end)
+        await run("ip", "-n", hub, "link", "set", f"v{number}", "master", "br0", "up")
+        await run("ip", "-n", name, "addr", "add", f"{self.address(number)}/24", "dev", DEVICE)
+        await run("ip", "-n", name, "link", "set", DEVICE, "up")
+        await run("ip", "-n", name, "link", "set", "lo", "up")
+
     async def _remove(self) -> None:
         await remove(self.tag)
+
+
+def _enter(descriptor: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0):
+        raise OSError(ctypes.get_errno(), "cannot enter a network namespace")
 
 
 async def remove_left_over() -> None:

@@ -1,0 +1,192 @@
+"""Clusters of real replicas, each replica on a machine of its own, and what an operator does to them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from chaos.commands import run
+from chaos.outages.machines import THIS_BUILD, Machine
+from chaos.processes.namespaces import RAFT_PORT
+from chaos.trials import RigFailed, merged, path_of, until
+from cp.auth.tokens import new_key, public_pem, sign, user_claims
+from cp.http.api_client import FAILURES, ApiClient
+from cp.http.api_response import Answer
+from raftstore.net.certificates import create_ca, issue
+
+API_PORT, PROXY_PORT, KDS_PORT, DIAGNOSTICS_PORT = 5681, 5678, 5685, 5680
+START_S = 180.0
+POLL_S = 0.25
+_TOKEN_S = 400 * 86_400  # before and after now, for replicas whose clock is off
+
+
+class Replica(Machine):
+    """settings: its configuration file, which is written at each start."""
+
+    settings: dict[str, Any]
+    client: ApiClient
+
+    @property
+    def url(self) -> str:
+        return f"http://{self.address}:{API_PORT}"
+
+    @property
+    def data_dir(self) -> Path:
+        return self.directory / "data"
+
+    async def start(self, *, wait: bool = True) -> None:
+        """Start it; with `wait`, until it is ready. Raises RigFailed."""
+        path = self.directory / "config.yaml"
+        path.write_text(yaml.safe_dump(self.settings))
+        await self.launch("cp", "run", "--config", str(path))
+        if wait:
+            await self.ready()
+
+    async def ready(self) -> None:
+        """Wait until it is ready. Raises RigFailed, at once if it has ended."""
+
+        async def is_ready() -> bool:
+            if not self.process.running:
+                raise RigFailed(f"{self.name} has ended:\n{self.process.log_tail()}")
+            answer = await self.ask("GET", "/ready")
+            return answer is not None and answer.status == 200
+
+        await until(f"{self.name} is ready", is_ready, START_S, POLL_S)
+
+    async def ask(self, method: str, path: str, body: Any = None) -> Answer | None:
+        """The response of its API to the administrator; None if there is none."""
+        with contextlib.suppress(*FAILURES):
+            return await self.client.ask(method, self.url + path, body=body)
+        return None
+
+
+class Cluster:
+    """The replicas of a zone, of Global, or of a standalone control plane.
+
+    issuer: the cluster that signs the tokens of its proxies, and at which its meshes are written: itself, or Global.
+    """
+
+    def __init__(
+        self, name: str, replicas: Sequence[Replica], directory: Path, settings: Mapping[str, Any]
+    ) -> None:
+        self.name, self.replicas, self.issuer = name, list(replicas), self
+        self.ca_path = directory / "ca" / "ca.pem"  # of the ports for proxies and zones, in all clusters
+        self._peers_dir = directory / f"{name}-peers"
+        key = new_key()
+        claims = user_claims("operator", ["mesh-system:admin"])
+        self.token = sign(key, "rig", claims, int(time.time()) - _TOKEN_S, 2 * _TOKEN_S)
+        self.client = ApiClient(headers={"Authorization": f"Bearer {self.token}"}, timeout_s=30.0)
+        self._issue_for_peers()
+        for replica in replicas:
+            issue(self.ca_path.parent, replica.name, [replica.address, replica.network.client_address])
+            replica.settings = merged(self._settings(replica, public_pem(key)), settings)
+            replica.client = self.client
+
+    def _settings(self, replica: Replica, public_key: str) -> dict[str, Any]:
+        files = self.ca_path.parent / replica.name
+        raft: dict[str, Any] = {"nodeId": replica.name, "dataDir": str(replica.data_dir)}
+        if others := [each for each in self.replicas if each is not replica]:
+            peers = [f"{each.name}={each.address}:{RAFT_PORT}" for each in others]
+            raft |= {
+                "listen": f"{replica.address}:{RAFT_PORT}",
+                "peers": peers,
+                "tlsDir": str(self._peers_dir),
+            }
+            raft["electionTimeout"] = "1500ms"  # the machines share a few cores
+        return {
+            "general": {"tlsCertFile": f"{files}.pem", "tlsKeyFile": f"{files}.key"},
+            "raft": raft,
+            "apiServer": {
+                "http": {"interface": "0.0.0.0"},
+                "authn": {"tokens": {"validator": {"publicKeys": [{"kid": "rig", "key": public_key}]}}},
+            },
+            "diagnostics": {"interface": "0.0.0.0"},
+        }
+
+    def _issue_for_peers(self) -> None:
+        shutil.rmtree(self._peers_dir, ignore_errors=True)
+        create_ca(self._peers_dir)
+        for replica in self.replicas:
+            issue(self._peers_dir, replica.name, [replica.address])
+
+    async def start(self) -> None:
+        """Start the replicas that do not run, and wait until all are ready. Raises RigFailed."""
+        await asyncio.gather(*(each.start() for each in self.replicas if not each.process.running))
+
+    async def kill(self) -> None:
+        await asyncio.gather(*(each.kill() for each in self.replicas))
+
+    async def leader(self) -> Replica:
+        """The leader, once one has a quorum. Raises RigFailed."""
+
+        async def found() -> Replica | None:
+            for replica in self.replicas:
+                answer = await replica.ask("GET", "/cluster") if replica.process.running else None
+                if (
+                    answer
+                    and answer.status == 200
+                    and answer.body["role"] == "leader"
+                    and answer.body["hasQuorum"]
+                ):
+                    return replica
+            return None
+
+        return await until(f"{self.name} has a leader", found, poll_s=POLL_S)
+
+    async def followers(self) -> list[Replica]:
+        leader = await self.leader()
+        return [each for each in self.replicas if each is not leader]
+
+    async def call(self, method: str, path: str, body: Any = None) -> Any:
+        """The body of the first running replica's response that is no error of the server. Raises RigFailed."""
+
+        async def answered() -> Answer | None:
+            for replica in self.replicas:
+                answer = await replica.ask(method, path, body) if replica.process.running else None
+                if answer is not None and answer.status < 500:
+                    return answer
+            return None
+
+        answer = await until(f"{self.name} answers {method} {path}", answered, poll_s=POLL_S)
+        if answer.status >= 300:
+            raise RigFailed(f"{method} {path}: {answer.status} {answer.body}")
+        return answer.body
+
+    async def put(self, *documents: Mapping[str, Any]) -> None:
+        """Write resources. Raises RigFailed."""
+        for document in documents:
+            await self.call("PUT", path_of(document), document)
+
+    async def names(self, path: str) -> set[str]:
+        """The names in a list of the API, such as "/meshes/default/dataplanes"."""
+        return {item["name"] for item in (await self.call("GET", f"{path}?size=1000"))["items"]}
+
+    async def raftmesh(self, *arguments: str, check: bool = True, at: Replica | None = None) -> str:
+        """The output of `raftmesh ARGUMENTS` as the administrator. Raises CommandFailed, if `check`."""
+        replica = at or next(each for each in self.replicas if each.process.running)
+        environ = {"RAFTMESH_CP_ADDRESS": replica.url, "RAFTMESH_CP_TOKEN": self.token}
+        return (await run(*THIS_BUILD, *arguments, environ=environ, check=check, timeout_s=START_S)).strip()
+
+    async def backup(self) -> Path:
+        path = self._peers_dir.with_name(f"{self.name}-{time.monotonic_ns()}.backup")
+        await self.raftmesh("backup", "-o", str(path))
+        return path
+
+    async def restore(self, backup: Path | None) -> None:
+        """Kill all replicas, and replace their data with the backup, or with nothing. `start` starts them."""
+        await self.kill()
+        self._issue_for_peers()
+        voters = [f"--voter={each.name}" for each in self.replicas]
+        options = [*voters, f"--tls-dir={self._peers_dir}"] if len(voters) > 1 else []
+        for each in self.replicas:
+            shutil.rmtree(each.data_dir)
+            if backup is not None:
+                where = (f"--data-dir={each.data_dir}", f"--node-id={each.name}")
+                await run(*each.command("restore", str(backup), *where, *options))

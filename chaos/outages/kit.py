@@ -1,0 +1,64 @@
+"""What some scenarios need beside this build: a clock that can be set, and a former build.
+
+Both are made when they are first needed, in run/outages. A container has neither a compiler nor the history, so
+`python -m chaos.outages --prepare` makes them beforehand.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from chaos.commands import CommandFailed, run
+from chaos.outages.machines import Machine
+from chaos.processes import preload
+from chaos.processes.clocks import AHEAD_S, WallClock
+
+ROOT = Path(__file__).parents[2]
+DIRECTORY = Path(os.environ.get("OUTAGES_KIT", ROOT / "run" / "outages"))
+FORMER = "876d6bc1"  # the last commit before replicas agreed on a version
+
+
+class Unavailable(Exception):
+    """This machine lacks something that the scenario needs."""
+
+
+async def _made(name: str, make: Callable[[Path], Awaitable[object]]) -> Path:
+    if not (DIRECTORY / name).exists():
+        try:
+            DIRECTORY.mkdir(parents=True, exist_ok=True)
+            with tempfile.TemporaryDirectory(dir=DIRECTORY) as draft:
+                await make(Path(draft))
+                if not (DIRECTORY / name).exists():  # else another scenario was faster
+                    shutil.move(Path(draft) / name, DIRECTORY / name)
+        except (CommandFailed, OSError) as error:
+            raise Unavailable(f"cannot make {DIRECTORY / name}: {error}") from None
+    return DIRECTORY / name
+
+
+async def clock_library() -> Path:
+    """Raises Unavailable."""
+    return await _made(f"{preload.WALL_CLOCK}.so", lambda draft: preload.build(preload.WALL_CLOCK, draft))
+
+
+async def own_clock(machine: Machine) -> WallClock:
+    """Give the machine a clock of its own from its next start on, which is right until `jump`. Raises Unavailable."""
+    clock = WallClock(machine.directory / "clock")
+    clock.jump(-AHEAD_S)
+    machine.environ |= {**clock.environ, "LD_PRELOAD": str(await clock_library())}
+    return clock
+
+
+async def former_build() -> list[str]:
+    """The former build as a Machine's `program`; it runs with the dependencies of this one. Raises Unavailable."""
+
+    async def extract(draft: Path) -> None:
+        await run("git", "-C", str(ROOT), "archive", f"--prefix={FORMER}/", f"--output={draft}/tar", FORMER)
+        await run("tar", "-xf", f"{draft}/tar", "-C", str(draft))
+
+    tree = await _made(FORMER, extract)
+    return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", "cp.cli"]

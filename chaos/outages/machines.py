@@ -1,0 +1,117 @@
+"""Machines: each has a network namespace with the default ports, a directory, and one process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from chaos.fault_proxy import FaultProxy
+from chaos.processes.namespaces import Network
+from chaos.trials import until
+from cp.up.processes import Process
+
+# Before the arguments of `raftmesh`.
+THIS_BUILD = (sys.executable, "-P", "-m", "cp.cli")
+CONNECT_S = 1.0
+
+
+class Machine:
+    """program: how `raftmesh` is called, and environ: more variables for it. Both count from the next start."""
+
+    def __init__(
+        self, name: str, network: Network, number: int, directory: Path, environ: Mapping[str, str]
+    ) -> None:
+        self.name, self.network, self.number = name, network, number
+        self.address = network.address(number)
+        self.directory = directory / name
+        self.directory.mkdir()
+        self.program: Sequence[str] = THIS_BUILD
+        self.environ = {**environ, "TMPDIR": str(self.directory)}
+        self.process = Process(name, [], directory / f"{name}.log")
+        self._is_unplugged = False
+
+    def command(self, *arguments: str) -> list[str]:
+        """The command that runs `raftmesh ARGUMENTS` on this machine."""
+        variables = [f"{name}={value}" for name, value in self.environ.items()]
+        return self.network.inside(self.number, ["env", *variables, *self.program, *arguments])
+
+    def new_socket(self) -> socket.socket:
+        """A non-blocking TCP socket of this machine."""
+        with self.network.entered(self.number):
+            made = socket.socket()
+        made.setblocking(False)
+        return made
+
+    def log(self) -> str:
+        """All that its process has logged, over all starts."""
+        return self.process.log_path.read_text(errors="replace")
+
+    async def launch(self, *arguments: str) -> None:
+        """Start `raftmesh ARGUMENTS`, without waiting for it."""
+        if self._is_unplugged:
+            await self.network.unplug(self.number, undo=True)
+            self._is_unplugged = False
+        self.process.command = self.command(*arguments)
+        await self.process.start()
+
+    def pids(self, text: str = "") -> list[int]:
+        """Its processes with `text` in their command line, such as "child store", "child worker" or "envoy"."""
+        own, found = os.stat(f"/run/netns/{self.network.namespace(self.number)}").st_ino, []
+        for path in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):  # it has ended
+                line = (path / "cmdline").read_text().replace("\0", " ")
+                if line and text in line and (path / "ns/net").stat().st_ino == own:
+                    found.append(int(path.name))
+        return found
+
+    def send(self, number: signal.Signals, text: str = "") -> None:
+        """Send a signal to the processes of `pids(text)`; SIGSTOP freezes them, and SIGCONT thaws them."""
+        for pid in self.pids(text):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+    async def stop(self) -> None:
+        """Stop its process as an operator would, and wait until it has ended."""
+        await self.process.stop()
+
+    async def kill(self) -> None:
+        """kill -9 for all its processes. The kernel closes their connections."""
+
+        async def are_gone() -> bool:
+            self.send(signal.SIGKILL)
+            return not self.pids()
+
+        await until(f"the processes of {self.name} have ended", are_gone)
+        await self.process.kill()
+
+    async def die(self) -> None:
+        """Lose power: nothing is closed, and no packet is answered until the next start."""
+        await self.network.unplug(self.number)
+        self._is_unplugged = True
+        await self.kill()
+
+
+class LoadBalancer(FaultProxy):
+    """Passes each TCP connection to the next of `machines` that accepts it, at the same port."""
+
+    def __init__(self, address: str, port: int, machines: Sequence[Machine]) -> None:
+        super().__init__((machines[0].address, port))
+        self.address, self.port = address, port
+        self._machines = list(machines)
+
+    async def open(self) -> None:
+        """Listen, also after `close`."""
+        await self.start(self.address, self.port)
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        first = self.accepted % len(self._machines)
+        for machine in self._machines[first:] + self._machines[:first]:
+            with contextlib.suppress(OSError):
+                return await asyncio.wait_for(asyncio.open_connection(machine.address, self.port), CONNECT_S)
+        raise ConnectionRefusedError

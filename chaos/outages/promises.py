@@ -1,0 +1,19 @@
+"""The promises that the control plane causes no outage (docs/guarantees.md), each as the error that names it."""
+
+from raftstore.guarantees import Violation
+
+
+class SilenceIsNotDeath(Violation):
+    """A live instance was taken from its callers, or one that had left or died went on getting their requests."""
+
+
+class TenantsAreApart(Violation):
+    """A resource of one mesh held up another mesh, the API or its own deletion, or left a Deny without effect."""
+
+
+class NeverBackwards(Violation):
+    """A control plane that had lost changes gave its proxies or zones something older than they had."""
+
+
+class VersionsAgree(Violation):
+    """A replica served from a log that it does not understand, or an upgrade or its way back cost requests."""

@@ -1,0 +1,123 @@
+"""Real Envoys under `raftmesh dp run`, each on a machine of its own with its application."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import yaml
+
+from chaos.outages.clusters import START_S
+from chaos.outages.machines import Machine
+from chaos.trials import RigFailed, until
+
+# A service NAME speaks HTTP. The same application is also the service NAME-tcp, for which the proxies open a new
+# connection with a new handshake each time.
+TCP = "-tcp"
+INBOUND_PORTS, APPLICATION_PORT, FIRST_OUTBOUND_PORT, BORDER_PORT, READINESS_PORT = (
+    (10000, 10001),
+    8080,
+    20000,
+    10002,
+    9902,
+)
+
+
+def dataplane(
+    name: str, address: str, mesh: str, service: str, calls: Sequence[str], tags: Mapping[str, str]
+) -> dict[str, Any]:
+    """The Dataplane of an instance of `service`, with outbounds for the services that it calls."""
+    inbounds = [
+        {
+            "port": port,
+            "servicePort": APPLICATION_PORT,
+            "serviceAddress": "127.0.0.1",
+            "tags": {"kuma.io/service": service + suffix, "kuma.io/protocol": protocol, **tags},
+        }
+        for port, suffix, protocol in zip(INBOUND_PORTS, ("", TCP), ("http", "tcp"), strict=True)
+    ]
+    called = [each + suffix for each in calls for suffix in ("", TCP)]
+    outbounds = [
+        {"port": FIRST_OUTBOUND_PORT + n, "tags": {"kuma.io/service": each}} for n, each in enumerate(called)
+    ]
+    networking = {"address": address, "inbound": inbounds, "outbound": outbounds}
+    return {"type": "Dataplane", "mesh": mesh, "name": name, "networking": networking}
+
+
+def border(kind: str, name: str, address: str) -> dict[str, Any]:
+    """The document of a zone proxy. kind: "ingress" or "egress"."""
+    networking: dict[str, Any] = {"address": address, "port": BORDER_PORT}
+    if kind == "ingress":
+        networking |= {"advertisedAddress": address, "advertisedPort": BORDER_PORT}
+    return {"type": f"Zone{kind.capitalize()}", "name": name, "networking": networking}
+
+
+async def get(machine: Machine, port: int, path: str = "/") -> tuple[int, str]:
+    """The status and body of one request, on a new connection to the machine's loopback. Raises OSError."""
+    with machine.new_socket() as wire:
+        loop = asyncio.get_running_loop()
+        await loop.sock_connect(wire, ("127.0.0.1", port))
+        await loop.sock_sendall(
+            wire, f"GET {path} HTTP/1.1\r\nHost: rig\r\nConnection: close\r\n\r\n".encode()
+        )
+        response = b""
+        while chunk := await loop.sock_recv(wire, 65536):
+            response += chunk
+    head, is_complete, body = response.partition(b"\r\n\r\n")
+    if not is_complete:
+        raise ConnectionResetError("closed without a response")
+    return int(head.split()[1]), body.decode(errors="replace")
+
+
+class Proxy(Machine):
+    """A proxy that registers itself, and an application that answers each request with the machine's name.
+
+    document, token and options (of `dp run`) are read at each start.
+    """
+
+    document: dict[str, Any]
+    token: str
+    options: list[str]
+    _application: asyncio.Server | None = None
+
+    async def start(self, *, wait: bool = True) -> None:
+        """Start application and proxy; with `wait`, until the proxy is ready. Raises RigFailed."""
+        if self._application is None:
+            with self.network.entered(self.number):
+                wire = socket.create_server(("127.0.0.1", APPLICATION_PORT))
+            self._application = await asyncio.start_server(self._answer, sock=wire)
+        document, token = self.directory / "proxy.yaml", self.directory / "token"
+        document.write_text(yaml.safe_dump(self.document))
+        token.touch(0o600)
+        token.write_text(self.token)
+        await self.launch(
+            "dp", "run", f"--dataplane-file={document}", f"--dataplane-token-file={token}", *self.options
+        )
+        if wait:
+            await until(f"{self.name} is ready", self.is_ready, START_S, 0.25)
+
+    async def is_ready(self) -> bool:
+        """What its runner tells an orchestrator. Raises RigFailed if the runner has ended."""
+        if not self.process.running:
+            raise RigFailed(f"{self.name} has ended:\n{self.process.log_tail()}")
+        with contextlib.suppress(OSError):
+            return (await get(self, READINESS_PORT, "/ready"))[0] == 200
+        return False
+
+    def ports_of(self, service: str) -> list[int]:
+        """The ports of its outbounds for the service: for HTTP, and for TCP."""
+        outbounds = self.document["networking"]["outbound"]
+        names = (service, service + TCP)
+        return [each["port"] for each in outbounds if each.get("tags", {}).get("kuma.io/service") in names]
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        response = f"HTTP/1.1 200 OK\r\nContent-Length: {len(self.name)}\r\n\r\n{self.name}".encode()
+        with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
+            while True:
+                request = await reader.readuntil(b"\r\n\r\n")
+                writer.write(response)
+                if b"connection: close" in request.lower():
+                    return

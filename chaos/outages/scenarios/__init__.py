@@ -1,0 +1,1 @@
+"""The scenarios, by subject. Each module here is imported, and declares its own with `@scenario`."""

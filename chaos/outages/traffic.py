@@ -1,0 +1,98 @@
+"""Requests of one caller to one service, none of which is ever repeated, and what became of each."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import time
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from chaos.outages.machines import Machine
+from chaos.outages.proxies import get
+from chaos.trials import DEADLINE_S, RigFailed, until
+
+PAUSE_S = 0.125
+TIMEOUT_S = 10.0
+
+
+class Request(NamedTuple):
+    """sent_at: by time.monotonic(). served_by: the name of the instance, or "" if it failed, for `reason`."""
+
+    sent_at: float
+    served_by: str
+    reason: str = ""
+
+
+async def request(caller: Machine, port: int) -> Request:
+    """Send one request to a port on the caller's loopback."""
+    sent_at = time.monotonic()
+    try:
+        status, body = await asyncio.wait_for(get(caller, port), TIMEOUT_S)
+    except OSError as error:
+        return Request(sent_at, "", f"port {port}: {error!r}")
+    return (
+        Request(sent_at, body)
+        if status == 200
+        else Request(sent_at, "", f"port {port}: {status} {body[:120]}")
+    )
+
+
+class Traffic:
+    """Eight requests a second, to the ports by turns, however long each takes.
+
+    requests: those that have ended. excused: pairs of times between which a request may be sent and fail.
+    """
+
+    def __init__(self, name: str, caller: Machine, ports: Sequence[int]) -> None:
+        self.name = name
+        self.requests: list[Request] = []
+        self.excused: list[tuple[float, float]] = []
+        self.began_at = time.monotonic()
+        self._is_sending = True
+        self._task = asyncio.create_task(self._send(caller, ports))
+
+    async def _send(self, caller: Machine, ports: Sequence[int]) -> None:
+        async def one(port: int) -> None:
+            self.requests.append(await request(caller, port))
+
+        async with asyncio.TaskGroup() as tasks:
+            for port in itertools.takewhile(lambda _: self._is_sending, itertools.cycle(ports)):
+                tasks.create_task(one(port))
+                await asyncio.sleep(PAUSE_S)
+
+    async def stop(self) -> None:
+        """Send no more, and wait for the requests under way."""
+        self._is_sending = False
+        await self._task
+
+    def since(self, moment: float) -> list[Request]:
+        """The requests that were sent after that moment and have ended, in the order in which they were sent."""
+        return sorted(each for each in self.requests if each.sent_at > moment)
+
+    def failures(self) -> list[Request]:
+        """The failed requests that are not excused."""
+        failed = (each for each in sorted(self.requests) if not each.served_by)
+        return [
+            each for each in failed if not any(start <= each.sent_at <= end for start, end in self.excused)
+        ]
+
+    async def served_by(self, *instances: Machine, within_s: float = DEADLINE_S) -> None:
+        """Wait until each of them has served a request that is sent from now on. Raises RigFailed."""
+        now, names = time.monotonic(), {each.name for each in instances}
+
+        async def all_served() -> bool:
+            return names <= {each.served_by for each in self.since(now)}
+
+        try:
+            await until(f"{', '.join(sorted(names))} serve {self.name}", all_served, within_s, PAUSE_S)
+        except RigFailed as error:
+            raise RigFailed(f"{error}; {self.summary()}") from None
+
+    def summary(self) -> str:
+        failed = sum(not each.served_by for each in self.requests)
+        line = f"{self.name}: {failed} of {len(self.requests)} failed"
+        if not (failures := self.failures()):
+            return f"{line}, as allowed" if failed else line
+        first, last = (each.sent_at - self.began_at for each in (failures[0], failures[-1]))
+        return f"{line}, from second {first:.0f} to {last:.0f} ({failures[0].reason})"

@@ -1,0 +1,121 @@
+"""Declares scenarios, and runs one against one build, in namespaces of its own that end with it."""
+
+from __future__ import annotations
+
+import importlib
+import pkgutil
+import shlex
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from chaos.outages import scenarios
+from chaos.outages.kit import Unavailable
+from chaos.outages.rig import Rig
+from chaos.processes.namespaces import Network
+from chaos.trials import Outcome, Patches, RigFailed, apply, outcomes_of, why_not
+from cp.up.processes import python
+from raftstore.guarantees import Violation
+
+# Returns what it has measured, if anything.
+Play = Callable[[Rig], Awaitable[str | None]]
+SKIPPED = "skipped"
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """broken: by name, builds that must violate the promise in it. is_quick: whether `make test` runs it."""
+
+    name: str
+    promise: type[Violation]
+    play: Play
+    broken: Mapping[str, Patches]
+    is_quick: bool
+
+
+_DECLARED: dict[str, Scenario] = {}
+
+
+def scenario(
+    promise: type[Violation], *, broken: Mapping[str, Patches] | None = None, quick: bool = False
+) -> Callable[[Play], Play]:
+    """Declare a function as a scenario; `load_balancer_away` is called load-balancer-away."""
+
+    def declare(play: Play) -> Play:
+        name = play.__name__.replace("_", "-")
+        _DECLARED[name] = Scenario(name, promise, play, broken or {}, quick)
+        return play
+
+    return declare
+
+
+def declared() -> dict[str, Scenario]:
+    """All scenarios, by name."""
+    for module in pkgutil.iter_modules(scenarios.__path__):
+        importlib.import_module(f"{scenarios.__name__}.{module.name}")
+    return _DECLARED
+
+
+def isolated(command: Sequence[str]) -> list[str]:
+    """The command that runs `command` with networks and processes of its own. It needs no root."""
+    steps = [
+        "PATH=$PATH:/usr/sbin:/sbin",
+        "mount -t tmpfs tmpfs /run",
+        "ip link set lo up",
+        shlex.join(command),
+    ]
+    spaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
+    # The shell stays as the first process, which collects orphans.
+    return [
+        "setpriv",
+        "--pdeathsig",
+        "KILL",
+        "unshare",
+        *spaces,
+        "sh",
+        "-c",
+        " && ".join(steps) + "; exit $?",
+    ]
+
+
+def unsupported() -> str:
+    """Why this machine cannot run scenarios, or ""."""
+    return why_not(
+        isolated(["sh", "-ec", "ip netns add test; ip link add test type bridge; iptables -L >/dev/null"])
+    )
+
+
+def outcomes(
+    trials: Sequence[tuple[str, str]], jobs: int = 0, options: Sequence[str] = ()
+) -> Iterator[Outcome]:
+    """The outcome of each (scenario, build), in order; "" is the correct build."""
+    commands = [
+        python("chaos.outages", name, f"--build={build}", "--inside", *options) for name, build in trials
+    ]
+    return outcomes_of([isolated(each) for each in commands], jobs)
+
+
+def break_build(name: str, build: str) -> None:
+    """Make this process one of a scenario's broken builds."""
+    apply(declared()[name].broken[build])
+
+
+async def play(chosen: Scenario, build: str, directory: Path) -> str:
+    """Run a scenario in this process, and return its report. Raises its promise, and RigFailed."""
+    environ = {}
+    if build:  # Python imports this module at its start, so it also reaches the children of a replica
+        hook = f"from chaos.outages.trial import break_build\nbreak_build({chosen.name!r}, {build!r})\n"
+        (directory / "sitecustomize.py").write_text(hook)
+        environ["PYTHONPATH"] = str(directory)
+    async with Network(0) as network:
+        rig = Rig(directory, network, chosen.promise, environ)
+        try:
+            measured = await chosen.play(rig)
+            return "; ".join(filter(None, (await rig.verdict(), measured)))
+        except Unavailable as error:
+            return f"{SKIPPED}: {error}"
+        except RigFailed:
+            await rig.verdict()  # failed requests are the better evidence
+            raise
+        finally:
+            await rig.close()

@@ -1,0 +1,18 @@
+# The scenarios of docs/faults.md#outages: real replicas and Envoys under traffic, while the control plane is in trouble.
+#
+#   compose/wheels.sh && docker build --tag raftmesh .         # at first, and after changes of the code
+#   .venv/bin/python -m chaos.outages --prepare                # for the scenarios with a wrong clock or an upgrade
+#   docker compose -f compose/outages.yml run --rm outages [NAME ...]
+#
+# A scenario creates its machines as network namespaces inside the container, which therefore is privileged. It has
+# no connection to any other network.
+services:
+  outages:
+    image: raftmesh-outages
+    build:
+      context: .
+      dockerfile: outages.Dockerfile
+    privileged: true
+    network_mode: none
+    environment: {OUTAGES_KIT: /kit}
+    volumes: ["../run/outages:/kit:ro"]
