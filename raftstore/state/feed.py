@@ -125,9 +125,7 @@ class Reader:
             if item is not None:
                 return item
             self._snapshot = None
-        if self._node.dropped:
-            self._node = self._feed.seek(self.position)
-        while (node := self._node.next) is not None:
+        while (node := self._next_node()) is not None:
             self._node = node
             if node.commit is None and node.index > self.position:
                 self._splice(self._feed._nodes[-1])
@@ -138,6 +136,12 @@ class Reader:
         if self._feed.head > self.position or not self._caught_up:
             return self._bookmark()
         return None
+
+    def _next_node(self) -> _Node | None:
+        """Raises Compacted. Any node may have been released, also a jump that the reader has only just reached."""
+        if self._node.dropped:
+            self._node = self._feed.seek(self.position)
+        return self._node.next
 
     def _bookmark(self) -> Bookmark | None:
         """A Bookmark at the head, for a reader that has received everything before it. None if the head is still below
