@@ -226,6 +226,16 @@ class Core:
         """Whether the log contains a membership change above `index`."""
         return bool(self._journal.positions(entry_types.MEMBERSHIP, index + 1 - self.first_index))
 
+    def being_removed(self) -> set[str]:
+        """Former voters whose removal is not committed. They get no entries until it is.
+
+        A replica starts no election once its log contains its removal. If the leader then fails before others have
+        that entry, they may still need the replica's vote, and it refuses them because its log is longer: nobody
+        can be elected. (Thesis 4.2.2 lets such a replica campaign instead, but pysyncobj always counts its own vote.)
+        """
+        changes = self._journal.positions(entry_types.MEMBERSHIP, self.commit_index + 1 - self.first_index)
+        return {peer for at in changes for peer in Change.decode(self._journal[at][0]).before} - self.voters
+
     def acknowledged(self, peer: str, message: Message, alive_at: float) -> None:
         """Handle a reply to append_entries, without letting it rewind the pipeline (1080-1082).
 

@@ -209,6 +209,8 @@ class Owner(Protocol):
 
     def is_behind(self, peer: str, /) -> bool: ...
 
+    def being_removed(self) -> set[str]: ...
+
     def send_heartbeat(self, peer: str, /) -> None: ...
 
     def send_nothing_new(self, peer: str, /) -> None: ...
@@ -342,11 +344,13 @@ class Engine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         busy-loop until the heartbeat period is over, sending snapshot requests (1263, 1312-1335).
 
         A peer that has not acknowledged its last chunk gets no more entries, and no peer gets more than one chunk:
-        pysyncobj continues until its clock says that it took long (1336), but our clock is constant within a step."""
+        pysyncobj continues until its clock says that it took long (1336), but our clock is constant within a step.
+        A voter whose removal is not committed gets no entries either (Core.being_removed)."""
         self._sent, self.heartbeat_at = self._owner.sendable(), now() + self.conf.appendEntriesPeriod
         connected = self._SyncObj__connectedNodes
         behind = {node for node in connected if self._owner.is_behind(node.id)}
-        busy = {node for node in self._chunks if self._is_busy(node)} & connected - behind
+        busy = {node for node in self._chunks if self._is_busy(node)}
+        busy = busy.union(map(PeerId, self._owner.being_removed())) & connected - behind
         for node in sorted(behind, key=str):
             self._owner.send_heartbeat(node.id)
         for node in sorted(busy, key=str):
