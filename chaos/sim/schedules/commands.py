@@ -94,7 +94,7 @@ class Commands:
     def __init__(self, build: Build = REAL) -> None:
         self._build = build
         self._cluster: Cluster | None = None
-        self._signatures: dict[str, inspect.Signature] = {}
+        self._valid: set[tuple[str, int]] = set()  # (command, number of arguments)
         self._commands: dict[str, Callable[..., object]] = {
             "cluster": self._start_cluster,
             "run": lambda seconds: self.cluster.run(float(seconds)),
@@ -145,17 +145,13 @@ class Commands:
         command = self._commands.get(name)
         if command is None:
             raise ScriptError(f"unknown command {name!r}; use one of {', '.join(sorted(self._commands))}")
-        try:
-            self._signature(name).bind(*arguments)
-        except TypeError as error:
-            raise ScriptError(f"{line!r}: {error}") from None
+        if (name, len(arguments)) not in self._valid:
+            try:
+                inspect.signature(command).bind(*arguments)
+            except TypeError as error:
+                raise ScriptError(f"{line!r}: {error}") from None
+            self._valid.add((name, len(arguments)))
         command(*arguments)
-
-    def _signature(self, name: str) -> inspect.Signature:
-        found = self._signatures.get(name)
-        if found is None:
-            found = self._signatures[name] = inspect.signature(self._commands[name])
-        return found
 
     # --- commands ------------------------------------------------------------------------
 
@@ -229,6 +225,8 @@ class Commands:
         hosts = self.cluster.hosts
         if hosts[through].up and self._may_change("remove", ()):
             hosts[through].core.direct().remove_member(host_id, self._count_outcome(f"remove {host_id}"))
+            # As every caller in production does: a leader that has no quorum among the others steps down at once.
+            hosts[through].core.wake()
 
     def _timers(self, when: str) -> None:
         if when not in tuple(TimerOrder):

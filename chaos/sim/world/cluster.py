@@ -339,12 +339,13 @@ class Cluster(World):
         return all(self.hosts[v].node.leader == leaders[0] for v in voters if self.hosts[v].up)
 
     def _equal(self) -> bool:
-        if any(host.recovering or host.core.rejoin.wanted for host in self.running()):
-            return False
         leaders = self.leaders()
         if len(leaders) != 1:
             return False
-        if self.hosts[leaders[0]].core.membership.pending():
+        membership = self.hosts[leaders[0]].core.membership
+        # A replica that an operator has removed must stay out, even if it lost its disk and asks for readmission.
+        waiting = [host.id for host in self.running() if host.recovering or host.core.rejoin.wanted]
+        if membership.pending() or not all(map(membership.is_gone, waiting)):
             return False
         nodes = [self.hosts[each].node for each in self.hosts[leaders[0]].replicates_to()]
         return len({(node.applied_index, node.commit_index) for node in nodes}) == 1

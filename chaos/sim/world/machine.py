@@ -8,6 +8,7 @@ write also puts one of a few registers, which other clients write and read, too.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import lru_cache
 
 from raftstore.codec import encode_batch, encode_txn
 from raftstore.state.machine import Applied, StateMachine
@@ -31,6 +32,7 @@ def register_key(register: str) -> Key:
     return Key("Register", "sim", register)
 
 
+@lru_cache(maxsize=1024)  # most requests are retries
 def txn_of(request_id: str, register: str, expected: int | None) -> bytes:
     """A client's write: its own key and a register, in one transaction.
 
