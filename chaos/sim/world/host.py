@@ -66,6 +66,8 @@ class Host:
     durable_index_at_stop: int = 0
     # The voters that it knew when the process ended.
     voters_at_stop: tuple[str, ...] = ()
+    # Its term when the process ended, which may not have been on disk.
+    term_at_stop: int = 0
     # The highest term of the cluster when its log was set aside.
     set_aside_term: int = 0
     # The hosts to which it wants to be connected.
@@ -84,6 +86,9 @@ class Host:
         self.wal = opened
         self.wal.on_add = self.world.observed.entry_written
         self.wal.on_truncate = lambda: self.count(Reached.TAIL_TRUNCATED)
+        if self.voters_at_stop == (self.id,):
+            for term in range(self.wal.getCurrentTerm() + 1, self.term_at_stop + 1):
+                self.world.observed.term_lost(term)
         if self.wal.torn:
             self.count(Reached.TORN_TAIL)
         found, meta = load_latest(self.disk, cluster_id=CLUSTER_ID), None
@@ -232,6 +237,7 @@ class Host:
     def _end(self) -> None:
         if self.up:
             self.durable_index_at_stop, self.voters_at_stop = self.wal.durable_index, self.node.voters
+            self.term_at_stop = self.node.term
             if not self.wal.hard_state_durable and self.wal.getVotedForNodeId() is not None:
                 self.count(Reached.VOTE_LOST)
             self.core.procedures.close()

@@ -122,6 +122,7 @@ class Observations:
         self._applied_index: dict[str, int] = {}
         self._effects: dict[str, int] = {}
         self._digests: dict[int, tuple[str, str]] = {}  # index -> (node, digest)
+        self.announced: set[int] = set()  # terms in which a candidate or leader has sent a message
         self.term = 0  # the highest term in which a replica has voted
         self.log = CommittedLog()
 
@@ -143,6 +144,13 @@ class Observations:
         if self.leaders.get(term) != leader:
             raise TwoVotes(f"{node} votes for {leader} at its readmission, which does not lead term {term}")
         self._votes[node, term] = leader
+
+    def term_lost(self, term: int) -> None:
+        """The only voter elects itself without a message, and appends at once. If it crashes before the term is on its
+        disk, and has neither sent nor committed anything in it, the term never existed and may be used again."""
+        if term not in self.announced and term not in self.committed_terms.values():
+            self.leaders.pop(term, None)
+            self._entries = {key: entry for key, entry in self._entries.items() if key[1] != term}
 
     def restarted(self, node: str, applied_index: int) -> None:
         self._applied_index[node] = applied_index

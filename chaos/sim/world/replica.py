@@ -178,6 +178,8 @@ class SimLinks:
         host = self._host
         host.disk.crash_point(Reached.LOST_AT_MESSAGE)
         if isinstance(value, dict):
+            if value["type"] in ("request_vote", "append_entries", "heartbeat"):
+                host.world.observed.announced.add(value["term"])
             self._observe_vote(peer, value)
             self._network.send(host.id, peer, value)
         elif isinstance(value, tuple):
