@@ -50,6 +50,11 @@ def test_invariants_hold_under_random_faults_which_reach_the_expected_situations
     assert set(missing(reached)) <= SELDOM
 
 
+@pytest.mark.parametrize("seed", [500471, 600203, 7731126, 8840791, 8840961])
+def test_seeds_that_once_failed(seed: int) -> None:
+    assert Schedule(seed).violation() is None
+
+
 def test_a_seed_can_be_repeated_exactly_and_so_can_its_recording() -> None:
     traces = []
     for _ in range(2):

@@ -178,6 +178,16 @@ def test_a_jump_gives_readers_the_snapshot_in_their_stream() -> None:
     assert indexes(drain(writer.feed.reader(100))) == indexes(drain(behind)) == [101]
 
 
+def test_a_reader_ahead_of_a_jump_omits_nothing_when_the_jump_is_released() -> None:
+    writer = Writer(commits_max=3)
+    resumes, too_slow = writer.feed.reader(12), writer.feed.reader(11)
+    writer.feed.jump(10, writer.machine.state, 0)
+    writer.put(count=5)
+    assert indexes(drain(resumes)) == [13, 14, 15]
+    with pytest.raises(Compacted):
+        drain(too_slow)
+
+
 def test_compact_lets_go_up_to_an_index() -> None:
     writer = Writer()
     writer.put(count=5)

@@ -15,6 +15,7 @@ from chaos.sim.world.invariants import (
     NodeCrashed,
     NotConverged,
     NotExactlyOnce,
+    Observations,
     TornWriteRefused,
     TwoLeaders,
     TwoVotes,
@@ -145,3 +146,18 @@ def test_a_voter_that_is_added_again_gets_a_full_election_timeout() -> None:
     leader.node.add_member(one, lambda result: None)
     cluster.run(0.3)
     assert set(leader.node.voters) == set("ABCD") and leader.node.is_leader
+
+
+@pytest.mark.parametrize("known_by", ["a message", "a commit"])
+def test_a_lost_term_may_only_be_used_again_if_nobody_could_know_it(known_by: str) -> None:
+    observed = Observations()
+    observed.entry_written(2, 1, 0, b"first")
+    observed.term_lost(1)
+    observed.entry_written(2, 1, 0, b"second")
+    if known_by == "a message":
+        observed.announced.add(1)
+    else:
+        observed.committed("A", 2, 1, 1)
+    observed.term_lost(1)
+    with pytest.raises(LogMismatch):
+        observed.entry_written(2, 1, 0, b"third")
