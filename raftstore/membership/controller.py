@@ -89,6 +89,11 @@ class Membership:
         """The change that is under way, or ""."""
         return membership_record.unfinished(self.record, self._voters())
 
+    def role_of(self, node_id: str) -> Wanted:
+        """The role that operators want a replica to have. The initial replicas have no entry, and are voters."""
+        line = self.record.get(node_id)
+        return Wanted.VOTER if line is None else line.wanted
+
     def is_gone(self, node_id: str) -> bool:
         return membership_record.is_gone(self.record, self._node.voters, node_id)
 

@@ -11,7 +11,8 @@ which its lost acknowledgement had committed. So it returns as a new member woul
     already, but not certainly committed (a former leader may have started it), the leader waits.
 3.  The leader sends its term. The replica adopts it and votes for the leader in that term,
     durably: so its promises in this or an earlier term no longer matter.
-4.  It takes part again; the leader adds it, and sends it the log or a snapshot.
+4.  It takes part again; the leader adds it, and sends it the log or a snapshot. An observer, or a replica that an
+    operator has removed, is not added to the voters.
 
 This requires a quorum of the other replicas, because with fewer, nobody can know what the
 lost disk contained.
@@ -33,18 +34,24 @@ from raftstore.driver.interface import Send
 from raftstore.errors import DiskFull
 from raftstore.log import Wal
 from raftstore.net.frames import Value
+from raftstore.state.membership_record import Wanted
 from raftstore.state.storage import Directory
 
 log = logging.getLogger(__name__)
 
 ASK_S = 0.5
+# The role that operators want a replica to have.
+RoleOf = Callable[[str], Wanted]
 
 
 class Readmission:
     """The leader's side, sans-io. send(peer, frame)."""
 
-    def __init__(self, node: Node, send: Callable[[str, tuple[object, ...]], object]) -> None:
+    def __init__(
+        self, node: Node, role_of: RoleOf, send: Callable[[str, tuple[object, ...]], object]
+    ) -> None:
         self._node = node
+        self._role_of = role_of
         self._send = send
         self._busy: set[str] = set()
 
@@ -72,7 +79,10 @@ class Readmission:
 
     def _add(self, peer: str) -> None:
         self._send(peer, ("readmitted", self._node.term))
-        self._node.add_member(peer, partial(self._added, peer))
+        if self._role_of(peer) is Wanted.VOTER:
+            self._node.add_member(peer, partial(self._added, peer))
+        else:
+            self._busy.discard(peer)
 
     def _added(self, peer: str, result: ProposeResult) -> None:
         if result.fate is not Fate.APPLIED:
@@ -95,6 +105,7 @@ class Rejoin:
         wal: Wal,
         directory: Directory,
         peers: Callable[[], Iterable[str]],
+        role_of: RoleOf,
         send: Send,
         wake: Callable[[], None],
     ) -> None:
@@ -103,19 +114,22 @@ class Rejoin:
         self._wal = wal
         self._directory = directory
         self._peers = peers
+        self._role_of = role_of
         self._send = send
         self._wake = wake
         self.silent = directory.recovering
-        self.wanted = self.silent  # until this replica votes again
+        self.wanted = self.silent  # until this replica has its role again
         self._asked_at = float("-inf")
-        self._readmission = Readmission(node, self._tell)
+        self._readmission = Readmission(node, role_of, self._tell)
 
     def tick(self, now: float) -> None:
-        """Repeat the request until this replica is a voter, according to the log that the others sent."""
+        """Repeat the request until this replica has its role, according to the log that the others sent."""
         node = self._node
-        if self.wanted and not self.silent and node.id in node.voters:
-            self.wanted = False
-            log.info("%s is a voter again", node.id)
+        if self.wanted and not self.silent:
+            votes = node.id in node.voters
+            if votes or self._role_of(node.id) is Wanted.OBSERVER:
+                self.wanted = False
+                log.info("%s is %s again", node.id, "a voter" if votes else "an observer")
         if self.wanted and now - self._asked_at >= ASK_S:
             asked = [self._send(peer, ("readmit",)) for peer in self._peers()]
             if any(asked):  # otherwise no peer is connected yet

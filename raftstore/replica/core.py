@@ -157,7 +157,8 @@ class ReplicaCore:
             *(driver, procedures, self.links.send, self.wake),
         )
         self.rejoin = Rejoin(
-            node, storage.wal, storage.directory, lambda: addresses.known, self.links.send, self.wake
+            *(node, storage.wal, storage.directory, lambda: addresses.known),
+            *(self.membership.role_of, self.links.send, self.wake),
         )
 
     def _signer(self) -> Sign | None:

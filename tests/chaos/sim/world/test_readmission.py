@@ -32,6 +32,17 @@ def test_it_is_removed_and_added_and_gets_all_data() -> None:
     assert cluster.hosts["C"].machine.version("w1") == cluster.history.acknowledged["w1"] > 0
 
 
+def test_an_observer_stays_an_observer() -> None:
+    commands = Commands()
+    for line in ("cluster A B C spare D seed 1", "run 1", "admin-add A D observer", "run 1"):
+        commands.do(line)
+    cluster = commands.cluster
+    lose_disk(cluster, "D")
+    cluster.settle()
+    assert cluster.hosts["D"].machine.version("last") > 0
+    assert {host.node.voters for host in cluster.running()} == {("A", "B", "C")}
+
+
 def test_a_flipped_bit_in_the_format_version_is_handled_as_corruption() -> None:
     commands = Commands()
     format_byte = 8 * 5  # after the 5 bytes of the magic number
