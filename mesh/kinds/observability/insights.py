@@ -68,6 +68,9 @@ class DiscoverySubscription(Model):
     """One connection of a proxy to one instance of the control plane.
 
     interrupted: the connection ended with its control plane, and it is unknown whether the proxy ended as well.
+    state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
+    configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
+    that runner cannot write its cache.
     """
 
     id: str = ""
@@ -78,6 +81,10 @@ class DiscoverySubscription(Model):
     version: Version | None = None
     generation: UInt32 = 0
     interrupted: bool = False
+    state: Literal["starting", "draining", "goodbye"] | None = None
+    refused_ports: tuple[UInt32, ...] = ()
+    run_id: str = ""
+    cache_error: str = ""
 
 
 class MtlsInsight(Model):

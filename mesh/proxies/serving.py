@@ -1,0 +1,69 @@
+"""Whether a proxy takes traffic, according to the newest stream in its insight (ADR 66).
+
+| state | since | until |
+|---|---|---|
+| `starting` | a new Envoy connected | it has accepted its listeners |
+| none | | |
+| `draining` | Envoy's health report showed that kuma-dp is stopping it | a report shows otherwise, or a new Envoy connects |
+| `goodbye` | its runner said that it stops | a new Envoy connects |
+
+A proxy with a state is no endpoint, and neither is a port whose listener Envoy refused. Without an insight nothing is
+known against a proxy. Other zones do not get insights, so they read the label SERVING instead.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from mesh.resource import Resource
+
+SERVING = "raftmesh.io/serving"
+"""The control plane sets it to "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic."""
+LABELLED_KINDS = ("ZoneIngress", "MeshZoneAddress")
+
+
+@dataclass(frozen=True, slots=True)
+class ClosedPorts:
+    """The ports at which a proxy takes no traffic: `port in closed`."""
+
+    all: bool = False
+    ports: tuple[int, ...] = ()
+
+    def __contains__(self, port: int) -> bool:
+        return self.all or port in self.ports
+
+
+NONE_CLOSED, ALL_CLOSED = ClosedPorts(), ClosedPorts(all=True)
+
+
+def closed_ports_in(insight: Resource | None) -> ClosedPorts:
+    """The closed ports of the proxy with this insight."""
+    if insight is None or not insight.spec.subscriptions:
+        return NONE_CLOSED
+    last = insight.spec.subscriptions[-1]
+    if last.state:
+        return ALL_CLOSED
+    return ClosedPorts(ports=last.refused_ports) if last.refused_ports else NONE_CLOSED
+
+
+def said_goodbye(insight: Resource | None) -> bool:
+    """Whether a proxy is known to stop, or to have stopped, on purpose."""
+    streams = insight.spec.subscriptions if insight is not None else ()
+    return bool(streams) and streams[-1].state in ("draining", "goodbye")
+
+
+def takes_traffic(inbound: Any, closed: ClosedPorts) -> bool:
+    """Whether an inbound of a Dataplane is an endpoint."""
+    return inbound.is_ready and inbound.port not in closed
+
+
+def is_serving(resource: Resource) -> bool:
+    """Whether other zones may send traffic to a ZoneIngress or MeshZoneAddress."""
+    return resource.labels.get(SERVING) != "false"
+
+
+def serving_labels(resource: Resource, *, serving: bool) -> dict[str, str]:
+    """The labels of a ZoneIngress or MeshZoneAddress for which `is_serving` has this result."""
+    others = {key: value for key, value in resource.labels.items() if key != SERVING}
+    return others if serving else {**others, SERVING: "false"}
