@@ -315,13 +315,13 @@ def _verify_message(error: Exception) -> str:
     return str(getattr(error.__cause__, "verify_message", "") or error)
 
 
-async def _post(
+async def post_json(
     context: ssl.SSLContext, address: str, path: str, body: Mapping[str, Any], headers: Mapping[str, str]
 ) -> Response:
-    """Raises Failed, _WrongPort."""
+    """Send a request to the control plane with this URL. Raises Failed."""
     parts = urlsplit(address)
     assert parts.hostname and parts.port
-    response = await requested(
+    return await requested(
         Address(host=parts.hostname, port=parts.port, context=context),
         "POST",
         path,
@@ -330,6 +330,13 @@ async def _post(
         timeout_s=REQUEST_TIMEOUT_S,
         limit_bytes=BOOTSTRAP_BYTES_MAX,
     )
+
+
+async def _post(
+    context: ssl.SSLContext, address: str, path: str, body: Mapping[str, Any], headers: Mapping[str, str]
+) -> Response:
+    """Raises Failed, _WrongPort."""
+    response = await post_json(context, address, path, body, headers)
     if 400 <= response.status < 500 and response.headers.get_content_type() == "application/json":
         raise _WrongPort(" ".join(response.text.split())[:200] or f"status {response.status}")
     return response

@@ -16,13 +16,15 @@ HEADERS = {"x-powered-by": "raftmesh"}
 class Readiness:
     """envoy: its admin interface, None before it is started. awaits: what is missing, "" if nothing is.
 
-    refusal: why the control planes refuse the proxy, "" if they do not.
+    refusal: why the control planes refuse the proxy, "" if they do not. problem: why Envoy gets no traffic although
+    it is live, "" if it does.
     """
 
     awaits: Callable[[], str] = lambda: ""
     envoy: Address | None = None
     is_stopping: bool = False
     refusal: str = ""
+    problem: str = ""
 
     def answer(self, asked: Request) -> Answer:
         """Envoy's own state, unless the runner knows better."""
@@ -34,7 +36,7 @@ class Readiness:
             return Answer(
                 503, f"NOT_READY: the control plane refuses this proxy: {self.refusal}", headers=HEADERS
             )
-        if missing := self.awaits():
+        if missing := self.problem or self.awaits():
             return Answer(503, f"NOT_READY: {missing}", headers=HEADERS)
         if self.envoy is None:
             return Answer(503, "NOT_READY: the bootstrap has not been received yet", headers=HEADERS)

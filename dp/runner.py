@@ -1,8 +1,7 @@
 """`raftmesh dp run`: requests the bootstrap, starts Envoy, supervises and drains it.
 
-The control plane registers the Dataplane when Envoy's first xDS request arrives, and removes it some
-time after the stream has ended. The runner only ensures that Envoy starts with the right bootstrap and
-stops gracefully.
+The control plane registers the Dataplane when Envoy's first xDS request arrives. The runner ensures that Envoy starts
+with the right bootstrap, says goodbye when it stops, and lets it finish its requests.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.envoy import log_file
 from dp.envoy.admin import Admin, admin_address, parsed
-from dp.envoy.draining import drain, drain_inbounds
+from dp.envoy.draining import GOODBYE_S, Goodbye, drain, drain_inbounds, no_goodbye
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.refusal import watch_refusals
 from dp.envoy.restarts import RESTARTS_MAX, WINDOW_S, RestartPolicy
@@ -32,6 +31,7 @@ from dp.http.server import serving, tcp_socket
 from dp.logs import files as access_log_files
 from dp.options import Options
 from dp.readiness import Readiness
+from dp.reports import Reports
 from dp.services import services
 from dp.workdir import work_dir
 
@@ -128,7 +128,11 @@ async def _serve(options: Options, signals: Signals) -> None:
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
             admin, report = Admin(address), partial(setattr, readiness, "refusal")
             refusal = watch_refusals(log_path, admin, credential.remedy, report)
-            await _run_envoy(options, partial(launcher.start, config), admin, refusal, signals)
+            reports = Reports(options, lambda: cache.error if cache else "")
+            watching = asyncio.ensure_future(reports.watch(admin, partial(setattr, readiness, "problem")))
+            stack.callback(watching.cancel)
+            start = partial(launcher.start, config)
+            await _run_envoy(options, start, admin, refusal, signals, reports.say_goodbye)
 
 
 async def _run_envoy(
@@ -137,29 +141,31 @@ async def _run_envoy(
     admin: Admin,
     refusal: Awaitable[str],
     signals: Signals,
+    goodbye: Goodbye,
 ) -> None:
     log_path, refused = options.work_dir / log_file.NAME, asyncio.ensure_future(refusal)
     refused.add_done_callback(lambda _: signals.stop_at_once())
     beside: list[asyncio.Future[Any]] = [
         refused,
         asyncio.ensure_future(log_file.bound(log_path)),
-        asyncio.ensure_future(_drain_when_told(admin, signals.draining)),
+        asyncio.ensure_future(_drain_when_told(admin, signals.draining, goodbye)),
     ]
     try:
-        await supervise(start, admin, signals.stopping, options.access_log_bytes)
+        await supervise(start, admin, signals.stopping, options.access_log_bytes, goodbye)
         if refused.done():
             raise BootstrapRefused(f"{options.proxy_type} {options.name!r}: refused: {refused.result()}")
     except EnvoyFailed:
         log.error("%s ends with:\n%s", log_path, log_file.last_lines(log_path))
+        await goodbye(GOODBYE_S)
         raise
     finally:
         for each in beside:
             each.cancel()
 
 
-async def _drain_when_told(admin: Admin, told: asyncio.Event) -> None:
+async def _drain_when_told(admin: Admin, told: asyncio.Event, goodbye: Goodbye) -> None:
     await told.wait()
-    await drain_inbounds(admin)
+    await asyncio.gather(drain_inbounds(admin), goodbye(GOODBYE_S))
 
 
 def _probed_socket(options: Options) -> socket.socket | None:
@@ -184,6 +190,7 @@ async def supervise(
     admin: Admin,
     stopping: asyncio.Future[float],
     access_log_bytes: int = 0,
+    goodbye: Goodbye = no_goodbye,
 ) -> None:
     """Keep one Envoy running until `stopping` is done; its result is the drain time in seconds.
 
@@ -201,8 +208,7 @@ async def supervise(
         try:
             await _first_of(exited, stopping)
             if not exited.done():
-                if stopping.result():
-                    await drain(admin, exited, stopping.result())
+                await drain(admin, exited, stopping.result(), goodbye)
                 return
             pause_s = policy.exited(time.monotonic())
             if pause_s is None:
@@ -216,6 +222,8 @@ async def supervise(
                 each.cancel()
             await envoy.stop()
         await asyncio.wait({stopping}, timeout=pause_s)
+        if stopping.done():
+            await goodbye(GOODBYE_S)
 
 
 async def announce_ready(admin: Admin) -> None:

@@ -22,6 +22,7 @@ class Feature(Enum):
     """The cluster version that each feature needs, and the feature's name in messages."""
 
     BOUND_TOKENS = 2, "a bound dataplane token"
+    SERVING_LABEL = 2, "the label raftmesh.io/serving"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

@@ -245,5 +245,10 @@ def admin_name(*, unified: bool = False) -> str:
     return "system_envoy_admin" if unified else "kuma:envoy:admin"
 
 
+def draining_name(*, unified: bool = False) -> str:
+    """The health check that passes while Envoy is being stopped."""
+    return "system_envoy_draining" if unified else "kuma:envoy:draining"
+
+
 def readiness_name(*, unified: bool = False) -> str:
     return "system_probe_readiness" if unified else "kuma:readiness"

@@ -36,6 +36,7 @@ class NodeInfo:
     metadata: Node.metadata as JSON values, e.g. {"dataplane.proxyType": "ingress", ...}.
     version: Envoy's version, "1.40.0", or "" if the client does not send it.
     address: IP address that the stream came from, as the connection shows it; "" if unknown.
+    resumed: the client has resources from an earlier stream.
     """
 
     id: str
@@ -43,6 +44,7 @@ class NodeInfo:
     metadata: Mapping[str, Any] = field(default_factory=dict)
     version: str = ""
     address: str = field(default="", compare=False)
+    resumed: bool = field(default=False, compare=False)
 
 
 OnChange = Callable[[Sequence[Delta]], None]

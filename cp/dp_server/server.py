@@ -13,6 +13,7 @@ from cp.dp_server.balance import Balancer
 from cp.dp_server.bootstrap import Bootstrap, Settings
 from cp.dp_server.enrollment import Enroller
 from cp.dp_server.listener import DpServer
+from cp.dp_server.runner_reports import RunnerReports
 from cp.dp_server.stream_authorization import TokenAdmission
 from cp.dp_server.token_renewal import TokenRenewal
 from cp.dp_server.token_watch import ProxyTokens
@@ -20,6 +21,7 @@ from cp.dp_server.xds_metrics import XdsMetrics
 from cp.metrics import Metrics
 from cp.proxy_lifecycle.connections import Connections
 from cp.proxy_lifecycle.health_checks import HealthChecks
+from cp.proxy_lifecycle.listening import ListeningObserver
 from cp.proxy_lifecycle.registration import Registrar, wall_time
 from cp.proxy_lifecycle.reporting import CertificateOf, Reporter
 from cp.settings.schema import Config
@@ -54,6 +56,7 @@ class Proxies:
         self._renewal = TokenRenewal(store, live, config)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews)
         self._enroller = Enroller(config, store, live)
+        self._reports = RunnerReports(store, live, self._admission)
         self._tokens = ProxyTokens(TokenWatch(live), self._admission.check)
         self._registrar = Registrar(
             config,
@@ -83,10 +86,11 @@ class Proxies:
         self._background = metrics.background_tasks()
         hds = config.dp_server.hds
         self._health = HealthChecks(hds, store, live) if hds.enabled else None
+        listening = ListeningObserver(lambda: live.view, self._registrar.listens)
         self._ads = AdsServer(
             self._registrar,
             self._registrar,
-            [connections, XdsMetrics(metrics, connections), self._tokens],
+            [connections, XdsMetrics(metrics, connections), self._tokens, listening],
             control_plane=instance,
             gate=gate,
             drain_rate=streams.drain_per_second,
@@ -142,7 +146,7 @@ class Proxies:
         )
         app = web.Application()
         app.add_routes(Bootstrap(settings, self._find, self._admission).routes())
-        app.add_routes([*self._renewal.routes(), *self._enroller.routes()])
+        app.add_routes([*self._renewal.routes(), *self._enroller.routes(), *self._reports.routes()])
         self._server = DpServer(
             self._ads,
             app,

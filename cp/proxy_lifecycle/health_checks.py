@@ -7,12 +7,13 @@ from collections.abc import Callable
 from typing import Any
 
 from cp.proxy_lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
-from cp.proxy_lifecycle.node_identity import key_of
+from cp.proxy_lifecycle.node_identity import key_of, run_id_in
+from cp.proxy_lifecycle.presence import insight_key, newest
 from cp.proxy_lifecycle.registration import request_id
 from cp.reconciliation.driver import ReconcilerDriver
 from cp.settings.schema import Hds
 from cp.view.live import LiveView
-from mesh.naming import admin_name
+from mesh.naming import admin_name, draining_name
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.service_checks import service_checks
 from mesh.resource import ResourceKey
@@ -20,7 +21,6 @@ from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.client import Client
 from xds.envoy.observability.health_checks import CheckDefaults, health_check_specifier
 from xds.envoy.proxies.node_metadata import client_of
 from xds.proto import serialize
@@ -56,13 +56,15 @@ class HealthChecks:
         """See xds.server.health.HealthSource."""
         key = key_of(node)
         self.health.ended(key)
-        stream = self._streams[key] = _Checked(self, key, client_of(node), on_change)
+        stream = self._streams[key] = _Checked(self, key, node, on_change)
         return stream
 
     def report(self, stream: _Checked, statuses: Statuses) -> None:
         """Record results, unless the proxy has a newer stream."""
         if self._streams.get(stream.key) is stream:
-            self.health.report(stream.key, statuses, asyncio.get_running_loop().time())
+            last = newest(self.live.view.get(*insight_key(stream.key)))
+            now = asyncio.get_running_loop().time()
+            self.health.report(stream.key, statuses, now, last.id if last is not None else "")
             self._reconciling.wake()
 
     def close(self, stream: _Checked) -> None:
@@ -84,32 +86,46 @@ class _Checked:
     """One stream of a proxy."""
 
     def __init__(
-        self, owner: HealthChecks, key: ResourceKey, client: Client, on_change: Callable[[], None]
+        self, owner: HealthChecks, key: ResourceKey, node: NodeInfo, on_change: Callable[[], None]
     ) -> None:
         self.key = key
         self.on_change = on_change
         self._owner = owner
-        self._client = client
+        self._client = client_of(node)
+        self._says_goodbye = bool(run_id_in(node))
         self._made_of: Any = None
         self._specifier: bytes | None = None
 
     def specifier(self) -> bytes | None:
         """See xds.server.health.HealthHandle. The checks of a deleted Dataplane go on: it may be written again."""
-        view, defaults = self._owner.live.view, self._owner.defaults
+        view = self._owner.live.view
         dataplane = view.get(*self.key)
-        if dataplane is None or self.key.kind != "Dataplane":
+        if dataplane is None:
             return self._specifier
+        if self.key.kind != "Dataplane":
+            return self._specifier or (None if self._says_goodbye else self._specify(None))
         networking = at_ips(view, dataplane.spec.networking)  # Envoy connects to IP addresses only
         if networking is None:
             self._owner.without_address.add(self)
             return self._specifier
         self._owner.without_address.discard(self)
-        if networking == self._made_of:
-            return self._specifier
+        return self._specifier if networking == self._made_of else self._specify(networking)
+
+    def _specify(self, networking: Any) -> bytes:
+        """Begin the checks of a Dataplane with this networking; None: of a zone proxy."""
+        defaults, client, finds_drain = self._owner.defaults, self._client, not self._says_goodbye
         self._made_of = networking
-        self._specifier = serialize(health_check_specifier(networking, self._client, defaults))
-        checks = {admin_name(unified=self._client.unified): Check(None, ENVOY_START_S, is_envoy=True)}
-        for name, check in service_checks(networking).items():
+        self._specifier = serialize(
+            health_check_specifier(networking, client, defaults, finds_drain=finds_drain)
+        )
+        checks = {}
+        if finds_drain:
+            checks[draining_name(unified=client.unified)] = Check(
+                None, defaults.timeout_s + 1.0, finds_drain=True
+            )
+        if networking is not None:
+            checks[admin_name(unified=client.unified)] = Check(None, ENVOY_START_S, is_envoy=True)
+        for name, check in service_checks(networking).items() if networking is not None else ():
             timeout_s = check.timeout_s if check.timeout_s is not None else defaults.timeout_s
             checks[name] = Check(check, timeout_s + 1.0)
         self._owner.health.checking(self.key, checks, asyncio.get_running_loop().time())

@@ -11,6 +11,9 @@ proxy that cannot reach a control plane keeps its place, and one that has ended 
 Envoy reports an endpoint as unhealthy while its first check is still running. Each time that a proxy connected to
 another replica, or started, its services would lose their traffic for some seconds. So a bad result counts only after
 a good one on the same stream, or once the first check must have ended.
+
+kuma-dp does not say goodbye, but makes Envoy report that it drains. A check of its own finds that, and the result is
+written to the insight (mesh/proxies/serving.py).
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
-from cp.proxy_lifecycle.presence import insight_key, ownership_kept
+from cp.proxy_lifecycle.presence import insight_key, newest, newest_replaced, ownership_kept
 from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.reconciler import Missing, Reconciler
 from mesh.documents.codec import encode_value
@@ -43,23 +46,30 @@ INTERVALS_VALID = 3
 class Check:
     """A check that Envoy runs. identity: what it checks, and how; a changed one begins again.
 
-    first_result_s: the time that the first result may take. is_envoy: Envoy checks itself.
+    first_result_s: the time that the first result may take. is_envoy: Envoy checks itself. finds_drain: it passes
+    while Envoy drains.
     """
 
     identity: object
     first_result_s: float
     is_envoy: bool = False
+    finds_drain: bool = False
 
 
 @dataclass(slots=True)
 class _Proxy:
-    """The results of one stream. since: when each check began. passed: checks with a good result."""
+    """The results of one stream. since: when each check began. passed: checks with a good result.
+
+    stream_id: of the proxy's newest xDS stream at the last report.
+    """
 
     checks: dict[str, Check] = field(default_factory=dict)
     since: dict[str, float] = field(default_factory=dict)
     passed: set[str] = field(default_factory=set)
     services: dict[str, bool] = field(default_factory=dict)
     envoy: bool | None = None
+    is_draining: bool | None = None
+    stream_id: str = ""
     reported_at: float = float("-inf")
 
 
@@ -82,8 +92,9 @@ class InboundHealth:
         for name in checks:
             proxy.since.setdefault(name, now)
 
-    def report(self, key: ResourceKey, statuses: Mapping[str, str], now: float) -> None:
-        """Record the reported results of a proxy; those of unknown checks are ignored."""
+    def report(self, key: ResourceKey, statuses: Mapping[str, str], now: float, stream_id: str = "") -> None:
+        """Record the reported results of a proxy; those of unknown checks are ignored. stream_id: of its newest xDS
+        stream in the log."""
         proxy = self._proxies.get(key)
         if proxy is None:
             return
@@ -91,17 +102,19 @@ class InboundHealth:
             check = proxy.checks.get(name)
             if check is not None:
                 self._record(proxy, name, check, status, now)
-        proxy.reported_at = now
+        proxy.reported_at, proxy.stream_id = now, stream_id
         self.reconciler.enqueue(key)
 
     @staticmethod
     def _record(proxy: _Proxy, name: str, check: Check, status: str, now: float) -> None:
-        is_good = status in _GOOD
+        is_good = status == "HEALTHY" if check.finds_drain else status in _GOOD
         if is_good:
             proxy.passed.add(name)
         elif name not in proxy.passed and now < proxy.since[name] + check.first_result_s:
             return
-        if not check.is_envoy:
+        if check.finds_drain:
+            proxy.is_draining = None if status == _TIMEOUT else is_good
+        elif not check.is_envoy:
             proxy.services[name] = is_good
         elif status != _TIMEOUT:  # a draining Envoy says so; one that does not answer is only busy
             proxy.envoy = is_good
@@ -115,10 +128,25 @@ class InboundHealth:
         proxy, dataplane = self._proxies.get(key), view.get(*key)
         if proxy is None or dataplane is None or now > proxy.reported_at + self._valid_s:
             return None
+        drain = _drain_change(proxy, view.get(*insight_key(key)))
+        if drain is not None or key.kind != "Dataplane":
+            return drain
         networking = with_results(dataplane.spec.networking, proxy.services, proxy.envoy)
         if networking is dataplane.spec.networking:
             return None
         return _state_change(dataplane, networking, view.get(*insight_key(key)))
+
+
+def _drain_change(proxy: _Proxy, insight: Resource | None) -> Missing | None:
+    """The write of an insight whose Envoy has begun or ceased to drain. A report says nothing about a later stream,
+    which may be that of the next Envoy."""
+    last = newest(insight)
+    if insight is None or last is None or last.id != proxy.stream_id or last.run_id:
+        return None
+    if proxy.is_draining is None or proxy.is_draining == (last.state == "draining"):
+        return None
+    write, guard = newest_replaced(insight, changed(last, state="draining" if proxy.is_draining else None))
+    return Missing((write,), (guard,), ACTOR, "proxies drain")
 
 
 def _state_change(dataplane: Resource, networking: object, insight: Resource | None) -> Missing:

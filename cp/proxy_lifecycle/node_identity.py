@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -10,6 +11,7 @@ import msgspec
 import orjson
 
 from cp.proxy_lifecycle.reported_admin import reported_admin
+from dp.reports import RUN_ID
 from mesh.kinds.observability.insights import Version
 from mesh.proxies.credential import Credential
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, type_in
@@ -25,7 +27,8 @@ class NodeIdentity:
     """The proxy of a stream.
 
     document: the resource that it sent, if any. version, metadata: recorded in its insight, and so is
-    credential, if it needed a token.
+    credential, if it needed a token. run_id: see dp/reports.py; "" for other runners. may_listen: it has a
+    configuration already, or is no Envoy, so that its acknowledgements say nothing about listeners.
     """
 
     kind: str
@@ -35,6 +38,8 @@ class NodeIdentity:
     version: Version | None = None
     metadata: Mapping[str, Any] = field(default_factory=dict)
     credential: Credential | None = None
+    run_id: str = ""
+    may_listen: bool = True
 
     @property
     def key(self) -> ResourceKey:
@@ -75,7 +80,14 @@ def proxy_of(node: NodeInfo) -> NodeIdentity:
         if not isinstance(document, dict):
             raise StreamRefused("INVALID_ARGUMENT", "dataplane.resource: must be a JSON object")
     version = _version(node.metadata.get("version"))
-    return NodeIdentity(kind, mesh, name, document, version, _recorded(node, document))
+    recorded, may_listen = _recorded(node, document), node.resumed or not node.version
+    return NodeIdentity(kind, mesh, name, document, version, recorded, None, run_id_in(node), may_listen)
+
+
+def run_id_in(node: NodeInfo) -> str:
+    """What identifies the Envoy process of a node, if its runner can say goodbye; otherwise ""."""
+    found = node.metadata.get(RUN_ID)
+    return found if isinstance(found, str) and re.fullmatch("[0-9a-f]{32}", found) else ""
 
 
 def _version(reported: Any) -> Version | None:
@@ -90,7 +102,7 @@ def _version(reported: Any) -> Version | None:
 
 # Metadata that is stored elsewhere: the resource as a record, the version with each subscription. The
 # credential is what the control plane found.
-_RECORDED_ELSEWHERE = ("dataplane.resource", "version", CREDENTIAL)
+_RECORDED_ELSEWHERE = ("dataplane.resource", "version", RUN_ID, CREDENTIAL)
 
 
 def _recorded(node: NodeInfo, document: Mapping[str, Any] | None) -> dict[str, Any]:

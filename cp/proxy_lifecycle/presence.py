@@ -134,6 +134,14 @@ def reported(insight: Insight, status: DiscoverySubscriptionStatus) -> Insight:
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 
+def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[Write, Guard]:
+    """The write of a stored insight with a changed newest stream, and its guard."""
+    streams = (*insight.spec.subscriptions[:-1], stream)
+    spec = replace(insight.spec, subscriptions=streams, registered_version=registered_version(insight))
+    key = Key(*insight.key)
+    return Put(key, encode_value(Resource(*insight.key, spec=spec))), VersionIs(key, insight.version)
+
+
 def has_acknowledged(subscription: DiscoverySubscription) -> bool:
     """Whether the proxy has accepted any configuration on a stream, according to the log."""
     total = subscription.status.total if subscription.status is not None else None

@@ -19,6 +19,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from cp.background_tasks import BackgroundTasks
 from cp.proxy_lifecycle.connections import Connections
+from cp.proxy_lifecycle.listening import Listening
 from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
 from cp.proxy_lifecycle.presence import stream_status, subscription_id
 from cp.proxy_lifecycle.served_proxies import ADMISSION_S, DataplaneWrite, Registration, Report, ServedProxies
@@ -34,7 +35,9 @@ from cp.write.writer import allow_everything
 from mesh.admission.admit import complete
 from mesh.documents.codec import decode, rfc3339
 from mesh.errors import BadRequest, Invalid
+from mesh.features import Feature
 from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.proxies.serving import SERVING
 from mesh.resource import Resource
 from mesh.view import Changes, View
 from raftstore.port import Store
@@ -145,6 +148,7 @@ class Registrar:
             control_plane_instance_id=self._instance,
             connect_time=wall_time(),
             version=proxy.version,
+            run_id=proxy.run_id,
         )
         registration = Registration(proxy, stream, self._loop.time(), self._live.index)
         self._budget.take(registration, self._live.view)
@@ -176,7 +180,11 @@ class Registrar:
             stored is not None and is_stored(proxy.document, stored, self._config, view)
         ):
             return None
-        operation = PutOp(proxy.document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
+        document = proxy.document
+        is_starting = stored is None and proxy.kind == "ZoneIngress" and not proxy.may_listen
+        if is_starting and Feature.SERVING_LABEL.is_enabled(view):  # other zones must not see it without
+            document = {**document, "labels": {**(document.get("labels") or {}), SERVING: "false"}}
+        operation = PutOp(document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
         made = plan(view, [operation], self._config, allowed=allow_everything, own=True)
         planned = made.results[0].resource
         if stored and planned and (planned.spec, planned.labels) == (stored.spec, stored.labels):
@@ -201,6 +209,13 @@ class Registrar:
         registration = self._by_node.get(id(node))
         if registration is not None:
             self._served.report(registration, report)
+            self._reconciling.wake()
+
+    def listens(self, node: NodeInfo, listening: Listening) -> None:
+        """Record what a node's stream shows about its listeners."""
+        registration = self._by_node.get(id(node))
+        if registration is not None:
+            self._served.listens(registration, listening)
             self._reconciling.wake()
 
 

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from cp.certificates.authorities import enabled
 from cp.problems import Problem
+from cp.proxy_lifecycle.listening import Listening, continued, with_listening
 from cp.proxy_lifecycle.node_identity import NodeIdentity
 from cp.proxy_lifecycle.presence import (
     PROXIES,
@@ -100,6 +101,7 @@ class Registration:
     recorded: bool = False
     current: bool = False
     report: Report | None = None
+    listening: Listening = field(default_factory=Listening)
     problem: Problem | None = None
     judged: Callable[[], None] = lambda: None
 
@@ -149,6 +151,13 @@ class ServedProxies:
         before, registration.report = registration.report, report
         if before is not None and before.status.applied_steps != report.status.applied_steps:
             self.reconciler.reset_backoff(registration.proxy.key)  # a command waits for it
+        self.reconciler.enqueue(registration.proxy.key)
+
+    def listens(self, registration: Registration, listening: Listening) -> None:
+        """Record what a stream shows about the listeners of its proxy."""
+        if listening.has_started and not registration.listening.has_started:
+            self.reconciler.reset_backoff(registration.proxy.key)
+        registration.listening = listening
         self.reconciler.enqueue(registration.proxy.key)
 
     def changed(self, view: View, keys: Iterable[ResourceKey], commit: Commit | None) -> None:
@@ -256,7 +265,7 @@ class ServedProxies:
         spec = kept = replace(old, registered_version=version)
         if not registration.recorded or not self._is_served(last, streams):
             spec = self._connected(spec, registration)
-        spec = _with_report(spec, registration, view)
+        spec = _with_report(_with_listening(spec, registration), registration, view)
         if spec is kept:
             return None
         write = Put(Key(*insight_key(proxy.key)), _encoded(proxy.key, spec))
@@ -276,7 +285,9 @@ class ServedProxies:
     def _connected(self, spec: Any, registration: Registration) -> Any:
         """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
-        spec = connected(spec, replace(registration.stream, status=status), self._wall_time())
+        last = spec.subscriptions[-1] if spec.subscriptions else None
+        stream = continued(registration.stream, last, may_listen=registration.proxy.may_listen)
+        spec = connected(spec, replace(stream, status=status), self._wall_time())
         return replace(spec, metadata=registration.proxy.recorded)
 
     def _absent(
@@ -333,6 +344,13 @@ def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Guard:
     return (
         Absent(Key(*insight_key(proxy))) if insight is None else VersionIs(Key(*insight.key), insight.version)
     )
+
+
+def _with_listening(spec: Any, registration: Registration) -> Any:
+    """The insight with what the stream shows about listeners, if it is the newest stream and that has changed."""
+    *earlier, last = spec.subscriptions
+    stream = with_listening(last, registration.listening) if last.id == registration.stream.id else last
+    return spec if stream == last else replace(spec, subscriptions=(*earlier, stream))
 
 
 def _with_report(spec: Any, registration: Registration, view: View) -> Any:

@@ -36,6 +36,7 @@ class Cache:
     """proxy: the settings that the configuration was made for; a file for others is not used.
 
     bootstrap: None if nothing is known. changed_s: when the resources last changed (Unix seconds).
+    error: why the last write failed; "" if it did not.
     """
 
     def __init__(self, path: Path, key: bytes, proxy: str) -> None:
@@ -46,7 +47,7 @@ class Cache:
         self._mirror = Mirror(self.resources)
         self._unsaved, self._complete = asyncio.Event(), asyncio.Event()
         self._writing = threading.Lock()
-        self._last_error = ""
+        self.error = ""
 
     def load(self) -> None:
         """Read the file. One that cannot be used is reported in the log."""
@@ -122,12 +123,13 @@ class Cache:
         resources = {type_url: list(found.values()) for type_url, found in self.resources.items()}
         try:
             await asyncio.to_thread(self._write, _chunks(json.dumps(head).encode(), resources))
-            self._last_error = ""
+            self.error = ""
         except OSError as error:
             self._unsaved.set()
-            if self._last_error != str(error):
-                log.error("cache: %s is outdated, until it can be written: %s", self._path, error.strerror)
-            self._last_error = str(error)
+            reason = error.strerror or type(error).__name__
+            if self.error != reason:
+                log.error("cache: %s is outdated, until it can be written: %s", self._path, reason)
+            self.error = reason
 
     def _write(self, chunks: Iterator[bytes]) -> None:
         with self._writing:  # the thread of a cancelled save goes on

@@ -7,6 +7,7 @@ import contextlib
 import logging
 import re
 import time
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from dp.envoy.admin import Admin
@@ -18,34 +19,57 @@ DRAIN_POLL_S: Final = 0.2
 # After this time Envoy's check of itself has a new result; and the proxies that use it know the result after this time.
 CHECKED_S: Final = 1.5
 TOLD_S: Final = 0.5
+# For the goodbye, if half of the drain time is less: longer than an election.
+GOODBYE_S: Final = 3.0
+# After the goodbye, Envoy serves until nothing has arrived for this long.
+QUIET_S: Final = 1.5
+NOTICE_S_MAX: Final = 3.0
+_ARRIVED: Final = "^listener\\..*\\.downstream_(cx_total|rq_completed)$"
+_NOT_FOR_CALLERS: Final = ("outbound:", "kuma:", "_kuma:", "direct_access")
+_OF_ADDRESS: Final = re.compile(r"listener\.(.*?_\d+)\.")
 _ACTIVE: Final = "^listener\\..*\\.downstream_cx_active$"
 # Listeners of the proxy itself: its admin interface, and what this runner and Prometheus ask it.
 _OWN: Final = re.compile(r"listener\.(admin|_?kuma|.*\.sock|system_)")
 
 
-async def drain(admin: Admin, exited: asyncio.Future[int], drain_time_s: float) -> None:
-    """Fail health checks, close connections with their next response, and stop Envoy when none is open.
+Goodbye = Callable[[float], Awaitable[bool]]
+"""Tells the control planes that the proxy stops, within this many seconds. Returns whether they recorded it."""
 
-    Other proxies stop opening connections when the control plane tells them, which takes at most half of the drain
-    time; only then Envoy refuses new ones. Where nobody tells them, it accepts them until the end.
+
+async def no_goodbye(timeout_s: float) -> bool:
+    """The Goodbye of an Envoy without a control plane."""
+    return False
+
+
+async def drain(admin: Admin, exited: asyncio.Future[int], drain_time_s: float, goodbye: Goodbye) -> None:
+    """Say goodbye, serve until no more connections arrive, then close the listeners and wait for the open connections.
+
+    Callers get half of the drain time to stop connecting, and at least NOTICE_S_MAX. If nobody tells them, Envoy
+    accepts connections until the end.
     """
-    log.info("envoy: draining for up to %.0f s", drain_time_s)
-    deadline = time.monotonic() + drain_time_s
+    if drain_time_s:
+        log.info("envoy: draining for up to %.0f s", drain_time_s)
     with contextlib.suppress(Failed, TimeoutError):
-        async with asyncio.timeout(drain_time_s + DRAIN_POLL_S):
-            await _drained(admin, exited, deadline)
+        async with asyncio.timeout(max(drain_time_s, GOODBYE_S + NOTICE_S_MAX) + DRAIN_POLL_S):
+            await _drained(admin, exited, drain_time_s, goodbye)
         await admin.request("POST", "/quitquitquit")
         await asyncio.wait({exited}, timeout=DRAIN_POLL_S)
 
 
-async def _drained(admin: Admin, exited: asyncio.Future[int], deadline: float) -> None:
-    await admin.request("POST", "/healthcheck/fail")
-    notice = asyncio.ensure_future(has_reported_health(admin))
-    either: set[asyncio.Future[Any]] = {exited, notice}
-    half_s = (deadline - time.monotonic()) / 2
-    await asyncio.wait(either, timeout=half_s, return_when=asyncio.FIRST_COMPLETED)
-    others_know = notice.done() and notice.result()
-    notice.cancel()
+async def _drained(admin: Admin, exited: asyncio.Future[int], drain_time_s: float, goodbye: Goodbye) -> None:
+    half_way, deadline = time.monotonic() + drain_time_s / 2, time.monotonic() + drain_time_s
+    # First, and whatever Envoy answers: one that hangs has to leave the endpoints most of all.
+    saying = asyncio.ensure_future(goodbye(max(drain_time_s / 2, GOODBYE_S)))
+    try:
+        with contextlib.suppress(Failed):
+            await admin.request("POST", "/healthcheck/fail")
+        others_know = await saying
+    finally:
+        saying.cancel()
+    if others_know:
+        await _until(_callers_have_left(admin), exited, max(half_way, time.monotonic() + NOTICE_S_MAX))
+    else:
+        others_know = await _until(has_reported_health(admin), exited, half_way)
     await admin.request("POST", "/drain_listeners?graceful&skip_exit")
     if others_know:
         await admin.request("POST", "/drain_listeners")
@@ -54,6 +78,50 @@ async def _drained(admin: Admin, exited: asyncio.Future[int], deadline: float) -
         if open_connections(statistics) == 0:
             return
         await asyncio.wait({exited}, timeout=DRAIN_POLL_S)
+
+
+async def _until(condition: Awaitable[bool], exited: asyncio.Future[int], deadline: float) -> bool:
+    """The result of `condition`; False if Envoy exits or the deadline passes first."""
+    waiting = asyncio.ensure_future(condition)
+    either: set[asyncio.Future[Any]] = {exited, waiting}
+    try:
+        await asyncio.wait(either, timeout=deadline - time.monotonic(), return_when=asyncio.FIRST_COMPLETED)
+        return waiting.done() and waiting.result()
+    finally:
+        waiting.cancel()
+
+
+async def _callers_have_left(admin: Admin) -> bool:
+    """Wait until no connection or request has come in for QUIET_S; not as long if none ever did.
+
+    The runner cannot know when the last caller, perhaps in another zone, has its new endpoints, but it sees the effect.
+    """
+    _, listeners = await admin.request("GET", "/listeners")
+    before, quiet_since = 0, time.monotonic()
+    while True:
+        await asyncio.sleep(DRAIN_POLL_S)
+        _, statistics = await admin.request("GET", f"/stats?usedonly&filter={_ARRIVED}")
+        count = arrivals(statistics, listeners)
+        if count != before:
+            before, quiet_since = count, time.monotonic()
+        if not count or time.monotonic() >= quiet_since + QUIET_S:
+            return True
+
+
+def arrivals(statistics: str, listeners: str) -> int:
+    """A number that grows with each connection and response of a listener for other proxies and clients.
+
+    statistics, listeners: in Envoy's text formats.
+    """
+    pairs = (line.partition("::") for line in listeners.splitlines())
+    outbound = {address.replace(":", "_") for name, _, address in pairs if name.startswith(_NOT_FOR_CALLERS)}
+    total = 0
+    for line in statistics.splitlines():
+        name, separator, value = line.rpartition(":")
+        found = _OF_ADDRESS.match(name)
+        if separator and not _OWN.match(name) and not (found and found[1] in outbound):
+            total += int(value)
+    return total
 
 
 async def drain_inbounds(admin: Admin) -> None:

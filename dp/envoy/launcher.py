@@ -17,6 +17,7 @@ from dp.envoy.stats_tags import faster
 from dp.envoy.token_file import can_read_token, reading_token
 from dp.errors import BootstrapRefused
 from dp.options import Options, check_resource
+from dp.reports import with_new_run_id
 from dp.workdir import write_bootstrap
 
 log = logging.getLogger("raftmesh.dp")
@@ -112,7 +113,7 @@ class Launcher:
                 "envoy: version %s keeps the token of its start; to use a renewed one, upgrade it or set --cache-dir",
                 self._version,
             )
-        made.configure(config)
+        made.configure(with_new_run_id(config, self._directory))
         return made
 
     async def _load(self) -> Envoy:

@@ -26,6 +26,7 @@ from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
 from mesh.kinds.zone import Zone
 from mesh.naming import copy_name, hashed_name
+from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.reader import Reader
 from mesh.redaction import redacted
 from mesh.registry import KINDS
@@ -133,6 +134,8 @@ class ToZone:
             producers.is_of_producer(resource) and producers.only_zone(resource) in ("", self.receiver.name)
         ):
             return False
+        if self.receiver.is_kuma and resource.kind in LABELLED_KINDS and not is_serving(resource):
+            return False  # Kuma does not know the label
         return _is_enabled(reader, resource.zone)
 
     def _makes_trust(self, trust: Resource, reader: Reader) -> bool:

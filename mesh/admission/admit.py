@@ -13,7 +13,7 @@ from typing import Any, Literal
 import msgspec
 
 from mesh.admission import kuma_lines, labels, removed_forms
-from mesh.admission.available_services import with_available_services
+from mesh.admission.available_services import with_available_services, with_serving_kept
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, without_effect
 from mesh.admission.inbound_state import states_without_effect, with_probed_states
@@ -117,6 +117,8 @@ def complete(resource: Resource, control_plane: ControlPlane, stored: Resource |
     if control_plane.probes_services:
         resource = with_probed_states(resource, stored)
     resource = with_available_services(with_backend_settings(resource), stored)
+    if control_plane.mode == "zone" and stored is not None and stored.zone in ("", control_plane.zone):
+        resource = with_serving_kept(resource, stored)
     resource = replace(resource, labels=labels.inherited(resource, stored, control_plane))
     labelled = replace(resource, labels=labels.computed(resource, control_plane))
     return with_zone(labelled, control_plane.zone) if control_plane.mode == "zone" else labelled

@@ -9,7 +9,17 @@ from dataclasses import replace
 
 import msgspec
 
+from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.resource import Resource
+
+
+def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
+    """An ingress or its address that still takes no traffic, if the stored one takes none and is at the same place."""
+    if resource.kind not in LABELLED_KINDS or is_serving(stored):
+        return resource
+    if resource.kind == "MeshZoneAddress" and resource.spec != stored.spec:
+        return resource
+    return replace(resource, labels=serving_labels(resource, serving=False))
 
 
 def with_available_services(resource: Resource, stored: Resource | None) -> Resource:

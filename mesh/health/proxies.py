@@ -10,6 +10,7 @@ from typing import Any, Literal
 from msgspec import Struct
 
 from mesh.kinds.observability.insights import DiscoverySubscription, MtlsInsight, RejectedResource, Version
+from mesh.proxies.serving import ClosedPorts, takes_traffic
 from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
 
 ProxyStatus = Literal["online", "degraded", "unready", "rejecting", "offline"]
@@ -59,7 +60,8 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
     rejections = stream.status.rejections if stream.status and is_connected else ()
     version = stream.version or Version()
     certificate = getattr(insight and insight.spec, "mtls", None) or MtlsInsight()
-    of_kind = _of_dataplane(proxy) if proxy.kind == "Dataplane" else _of_zone_proxy(proxy)
+    refused = ClosedPorts(ports=stream.refused_ports)
+    of_kind = _of_dataplane(proxy, refused) if proxy.kind == "Dataplane" else _of_zone_proxy(proxy)
     if rejections or not is_connected:
         of_kind["status"] = "rejecting" if rejections else "offline"
     return ProxySummary(
@@ -94,13 +96,13 @@ def _of_zone_proxy(proxy: Resource) -> dict[str, Any]:
     return {"role": _zone_role(proxy.kind), "status": "online", "tags": _pairs(proxy.labels)}
 
 
-def _of_dataplane(proxy: Resource) -> dict[str, Any]:
+def _of_dataplane(proxy: Resource, refused: ClosedPorts) -> dict[str, Any]:
     networking, tag_sets, services = proxy.spec.networking, proxy.spec.tag_sets, proxy.spec.services
     if networking is None:
         return {"role": "sidecar", "status": "online", "tags": _pairs(proxy.labels), "caller": proxy.name}
     inbounds = [each for each in networking.inbound if each.state != "Ignored"]
-    unready = [each for each in inbounds if not each.is_ready]
-    ready_services = {each.service for each in inbounds if each.is_ready}
+    unready = [each for each in inbounds if not takes_traffic(each, refused)]
+    ready_services = {each.service for each in inbounds if takes_traffic(each, refused)}
     first_service = tag_sets[0].get(SERVICE_TAG) if tag_sets else None
     return {
         "role": _role(networking),

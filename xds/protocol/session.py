@@ -157,6 +157,29 @@ class Session(ABC):
         """Whether the client has acknowledged everything that it should have."""
         return self._snapshot is not None and all(each.quiet() for each in self._ordered if each.started)
 
+    def has_answered(self, type_url: str, *others: str) -> bool:
+        """Whether the client has subscribed to a type, and has accepted or rejected all that it should have of that
+        type and of the others."""
+        first = self._subscriptions.get(type_url)
+        if self._snapshot is None or first is None or not first.started or first.owed:
+            return False
+        found = (self._subscriptions.get(each) for each in (type_url, *others))
+        return all(each.quiet() for each in found if each is not None and each.started)
+
+    def had_some(self, type_url: str) -> bool:
+        """Whether the client came with resources of a type."""
+        subscription = self._subscriptions.get(type_url)
+        return subscription is not None and (subscription.resumed or subscription.has_unnamed)
+
+    def lacking(self, type_url: str) -> tuple[Collection[str], Collection[str]]:
+        """The names of the rejected resources of which the client has no version, and of those of which that is
+        unknown."""
+        subscription = self._subscriptions.get(type_url)
+        if subscription is None or not subscription.rejected.entries:
+            return (), ()
+        names = subscription.never_accepted.intersection(subscription.rejected.entries)
+        return ((), names) if subscription.has_unnamed else (names, ())
+
     def versions(self, type_url: str) -> dict[str, str]:
         """What the client has acknowledged: resource name -> version."""
         subscription = self._subscriptions.get(type_url)

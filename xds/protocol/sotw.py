@@ -57,6 +57,7 @@ class SotwSession(Session):
         names.discard(WILDCARD)
         if not subscription.started:
             subscription.start(self._recognise(type_url, names, wildcard, request.version_info))
+            subscription.has_unnamed = bool(request.version_info) and not subscription.has
         if wildcard and not subscription.wildcard:
             subscription.subscribe_wildcard(self._resources(type_url))
         elif subscription.wildcard and not wildcard:

@@ -33,6 +33,7 @@ from xds.types import CLUSTER, ENDPOINT, SECRET, Encoded
 
 # In `has`: the client rejected a response with it, and may have the version before or that one.
 UNKNOWN = "?"
+_NONE: frozenset[str] = frozenset()
 
 
 class ResponseContent(NamedTuple):
@@ -92,6 +93,10 @@ class Subscription:
     lacks_secret: bool = False
     suspects: list[frozenset[str]] = field(default_factory=list)
     in_flight: list[InFlight] = field(default_factory=list)
+    # The names that were sent, and of which the client has accepted no version.
+    never_accepted: frozenset[str] = _NONE
+    # The client has resources from an earlier stream, and did not say which.
+    has_unnamed: bool = False
 
     # --- what the client wants -----------------------------------------------------------------
 
@@ -163,6 +168,8 @@ class Subscription:
     def doubt(self, names: Iterable[str]) -> None:
         """The client may have another version of these than it said, or have them although it did not list them."""
         for name in names:
+            if name not in self.has:
+                self.never_accepted |= {name}
             self.has[name] = UNKNOWN
             self.dirty.add(name)
 
@@ -303,6 +310,8 @@ class Subscription:
         self.owed = False
         if self.suspects and not self.exchanged:
             self.suspects.pop(0)
+        if added := [name for name in upserts if name not in self.has]:
+            self.never_accepted = self.never_accepted.union(added)
         self.has.update(upserts)
         for name in content.removed:
             self.has.pop(name, None)
@@ -340,6 +349,8 @@ class Subscription:
 
     def acked(self, response: InFlight) -> None:
         """The response was accepted."""
+        if self.never_accepted:
+            self.never_accepted = self.never_accepted.difference(response.upserts, response.removed) or _NONE
         if self.rejected.entries:
             self.rejected.drop((*response.upserts, *response.removed))
 

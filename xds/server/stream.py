@@ -175,7 +175,7 @@ class Stream:
 
     async def _open(self, node: NodeInfo, resumed: bool) -> None:
         # The same object until the stream ends: other modules distinguish the streams of a proxy by its identity.
-        node = self.session.status.node = replace(node, address=self._address)
+        node = self.session.status.node = replace(node, address=self._address, resumed=resumed)
         try:
             await self._freshness.wait(resumed)
             # First, so that no proxy has to wait behind clients without a valid token.

@@ -125,8 +125,8 @@ def state(where: str, now: Statistics) -> Iterator[Finding]:
         yield Finding(where, "configuration", "error", f"{message}; {remedy}")
     for name, healthy in now.items():
         found = None if healthy else re.fullmatch(r"cluster\.(.+)\.membership_healthy", name)
-        # These clusters take their endpoints from each connection.
-        if found and not re.search(f"passthrough|direct_access|{_REPLICAS}", found[1]):
+        # These clusters take their endpoints from each connection, or are a check that should fail.
+        if found and not re.search(f"passthrough|direct_access|envoy_draining|{_REPLICAS}", found[1]):
             yield Finding(where, "endpoints", "warning", f"{found[1]} has no healthy endpoint; {_SERVICES}")
 
 

@@ -20,6 +20,7 @@ import msgspec
 from cp.controllers.generators import ingresses, services, workloads
 from cp.controllers.generators.addresses import Addresses
 from cp.controllers.generators.limits import CONNECTING_S, SLICE
+from cp.controllers.generators.serving import is_served
 from cp.controllers.generators.statuses import address_of, found_of, observed, status_of
 from cp.reconciliation.work_queue import AT_ONCE, WorkQueue
 from cp.settings.schema import Config
@@ -28,6 +29,7 @@ from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import encode_value
 from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
+from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.resource import DISPLAY_NAME, MANAGED_BY, WORKLOAD, Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.types import Absent, Delete, Guard, Key, Put, VersionIs, Write
@@ -38,7 +40,7 @@ LEAVING = "kuma.io/deletion-grace-period-started-at"
 so each new leader waits for the whole grace period, by a monotonic clock."""
 
 MANAGERS = {"MeshService": services.MANAGER, "Workload": workloads.MANAGER}
-KINDS = (*SELECTORS, "Workload", "ZoneIngress")
+KINDS = (*SELECTORS, "Workload", *LABELLED_KINDS)
 
 
 class Generators:
@@ -193,8 +195,11 @@ class Generators:
     def _wanted(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
         """The desired resource; None if it should not exist."""
         made = stored
-        if key.kind == "ZoneIngress":
-            return self._ingress(stored) if stored is not None and self._is_local(stored) else stored
+        if key.kind in LABELLED_KINDS:
+            if stored is None or not self._is_local(stored):
+                return stored
+            made = replace(stored, labels=serving_labels(stored, serving=self._engine.get(is_served, *key)))
+            return self._ingress(made) if key.kind == "ZoneIngress" else made
         if stored is None or self._is_ours(stored):
             made = self._generated(key, stored)
         if made is None or stored is None or key.kind not in SELECTORS:
@@ -244,7 +249,7 @@ class Generators:
 def _pause_s(stored: Resource | None, wanted: Resource) -> float:
     """For how long a write waits, so that further changes share it."""
     if wanted.kind == "ZoneIngress":
-        return ingresses.PAUSE_S
+        return ingresses.PAUSE_S if stored is None or is_serving(stored) == is_serving(wanted) else 0.0
     if wanted.kind != "MeshService" or stored is None or stored.status is None:
         return 0.0
     before, counts = stored.status.dataplane_proxies, wanted.status.dataplane_proxies
@@ -258,7 +263,9 @@ def _pause_s(stored: Resource | None, wanted: Resource) -> float:
 def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
     kind, mesh, name = key
     if kind == "ZoneIngress":
-        return (ingresses.services_behind.query(name),)
+        return ingresses.services_behind.query(name), is_served.query(*key)
+    if kind == "MeshZoneAddress":
+        return (is_served.query(*key),)
     if kind == "Workload":
         return (workloads.wanted_workload.query(mesh, name),)
     found = found_of.query(kind, mesh, name)

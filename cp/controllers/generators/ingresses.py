@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections import Counter
 
 from mesh.kinds.proxies.zoneproxy import AvailableService
+from mesh.proxies.serving import takes_traffic
 from xds.engine import Context, derivation
+from xds.envoy.inputs.dataplanes import closed_ports
 from xds.envoy.inputs.services import services_of
 
 # An update of the services causes work in every zone, so changes within this time (in seconds) become one.
@@ -62,5 +64,6 @@ def _of_dataplane(
     networking = dataplane.spec.networking if dataplane is not None else None
     if networking is None or networking.gateway is not None:
         return ()
-    ready = (inbound for inbound in networking.inbound if inbound.service == service and inbound.is_ready)
+    closed = closed_ports(ctx, "Dataplane", mesh, name)
+    ready = (each for each in networking.inbound if each.service == service and takes_traffic(each, closed))
     return tuple(tuple(sorted((inbound.tags or {}).items())) for inbound in ready)

@@ -7,9 +7,11 @@ from typing import NamedTuple
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
+from mesh.proxies.serving import takes_traffic
 from mesh.resource import SERVICE_TAG, Resource
 from xds.engine import Context, derivation
 from xds.envoy.identity.spiffe import spiffe_ids_of
+from xds.envoy.inputs.dataplanes import closed_ports
 from xds.envoy.inputs.endpoints import Selector, candidates
 
 Ports = tuple[int | str, ...]
@@ -57,7 +59,9 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
     networking = dataplane.spec.networking
     inbounds = [inbound for inbound in networking.inbound if inbound.state != "Ignored"]
     gateway = networking.gateway
-    ready = gateway is not None or _serves([each for each in inbounds if each.is_ready], ports)
+    closed = closed_ports(ctx, *dataplane.key)
+    serving = [each for each in inbounds if takes_traffic(each, closed)]
+    ready = not closed.all if gateway is not None else _serves(serving, ports)
     tagged = [gateway] if gateway is not None else inbounds
     services = {(each.tags or {}).get(SERVICE_TAG, "") for each in tagged} - {""}
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)

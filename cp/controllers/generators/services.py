@@ -15,9 +15,11 @@ from mesh.kinds.common import LabelSelector
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.services.meshservice import Identity, MeshService, Port, Selector
 from mesh.proxies.coverage import has_mesh_ca
+from mesh.proxies.serving import takes_traffic
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource
 from xds.engine import Context, derivation
 from xds.envoy.identity.spiffe import spiffe_ids_of
+from xds.envoy.inputs.dataplanes import closed_ports
 
 MANAGER = "meshservice-generator"
 
@@ -92,7 +94,8 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
     if not ports:
         return None
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
-    return Offer(tuple(ports.values()), any(inbound.is_ready for inbound in inbounds), spiffe_ids)
+    closed = closed_ports(ctx, *dataplane.key)
+    return Offer(tuple(ports.values()), any(takes_traffic(each, closed) for each in inbounds), spiffe_ids)
 
 
 def _inbounds(dataplane: Resource, service: str) -> list[Inbound]:

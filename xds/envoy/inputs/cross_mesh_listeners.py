@@ -20,6 +20,7 @@ from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.encode import socket_endpoint_frame
 from xds.engine import Context, derivation
+from xds.envoy.inputs.dataplanes import closed_ports
 from xds.envoy.inputs.endpoints import Endpoint, endpoint_rest
 from xds.envoy.inputs.facts import pairs
 from xds.envoy.inputs.identity_provider import authority_secret
@@ -87,7 +88,7 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
         if served is None or served.meta.display_name != listener.gateway or tagged_zone not in ("", zone):
             continue
         address = ip_of(ctx, networking.advertised_address or networking.address)
-        if not address:
+        if not address or listener.port in closed_ports(ctx, *key):
             continue
         frame = socket_endpoint_frame(address, listener.port, endpoint_rest((), ()))
         found.append(Endpoint(tagged_zone, frame, pairs(tags), address, listener.port))

@@ -8,6 +8,8 @@ from typing import Any, NamedTuple
 
 from mesh.naming import kri_of
 from mesh.proxies.host_addresses import at_ips
+from mesh.proxies.serving import ClosedPorts, closed_ports_in
+from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from xds.engine import Context, derivation
 from xds.envoy.inputs.client import Redirect
@@ -172,6 +174,12 @@ def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None
         admin_port=(networking.admin.port or 0) if networking.admin else 0,
         probes=_probes(resource.spec.probes),
     )
+
+
+@derivation
+def closed_ports(ctx: Context, kind: str, mesh: str, name: str) -> ClosedPorts:
+    """The ports at which a proxy takes no traffic. Not among its facts: its own configuration does not depend on it."""
+    return closed_ports_in(ctx.get(INSIGHT_OF_KIND[kind], mesh, name))
 
 
 @lru_cache(maxsize=SHARED_FACTS_MAX)

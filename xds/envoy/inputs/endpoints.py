@@ -16,7 +16,7 @@ from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
 from xds.encode import merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy.draft import Fields, serialized
-from xds.envoy.inputs.dataplanes import InboundFacts, dataplane_facts
+from xds.envoy.inputs.dataplanes import InboundFacts, closed_ports, dataplane_facts
 from xds.envoy.inputs.facts import DestinationPort, Pairs, destination, pairs
 
 LB_ENDPOINT = "envoy.config.endpoint.v3.LbEndpoint"
@@ -69,7 +69,7 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     labels = tuple((key, value) for key, value in facts.labels if key != DISPLAY_NAME)
     found = []
     for inbound in facts.inbounds:
-        if selector.takes(inbound):
+        if selector.takes(inbound) and inbound.port not in closed_ports(ctx, "Dataplane", mesh, name):
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))

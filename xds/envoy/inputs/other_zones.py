@@ -11,14 +11,16 @@ from __future__ import annotations
 import itertools
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.local_addresses import is_local
+from mesh.proxies.serving import is_serving
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.encode import socket_endpoint_frame
 from xds.engine import Context, derivation
+from xds.envoy.inputs.dataplanes import closed_ports
 from xds.envoy.inputs.endpoints import (
     Endpoint,
     Selector,
@@ -57,13 +59,23 @@ def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int],
     """The distinct (address, port) pairs through which a mesh in another zone is reached."""
     if not zone_enabled(ctx, zone):
         return ()
-    found: dict[tuple[str, int], None] = {}
-    for resource in ctx.list("MeshZoneAddress", mesh):
-        if resource.zone == zone and (address := _advertised_ip(ctx, resource.spec.address)):
-            found[address, resource.spec.port] = None
+    found = [
+        ((address, resource.spec.port), is_serving(resource))
+        for resource in ctx.list("MeshZoneAddress", mesh)
+        if resource.zone == zone and (address := _advertised_ip(ctx, resource.spec.address))
+    ]
     if not found:
-        found.update(dict.fromkeys((address, port) for address, port, _, _ in ingresses(ctx, zone)))
-    return tuple(found)
+        return _open_addresses(ctx, zone)
+    return tuple(dict.fromkeys(address for address, serving in found if serving))
+
+
+@derivation
+def _open_addresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
+    """The distinct (address, port) pairs of a zone's ZoneIngresses behind which one of them takes traffic."""
+    found = (
+        (address, port, ctx.get("ZoneIngress", "", name)) for address, port, name, _ in ingresses(ctx, zone)
+    )
+    return tuple(dict.fromkeys((address, port) for address, port, each in found if each and is_serving(each)))
 
 
 @derivation
@@ -135,13 +147,24 @@ def egress_addresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int
 @derivation
 def zone_egresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
     """(address, port) of the ZoneEgresses of a zone, which all its meshes use for external services."""
-    found: dict[tuple[str, int], None] = {}
+    found = []
     for resource in ctx.list("ZoneEgress", ""):
         networking = resource.spec.networking
         if (resource.spec.zone or resource.zone) in ("", zone) and networking is not None:
             # One whose address is not known yet still counts: traffic must not pass it by.
-            found[ip_of(ctx, networking.address) or networking.address, networking.port] = None
-    return tuple(found)
+            found.append(
+                (resource.name, ip_of(ctx, networking.address) or networking.address, networking.port)
+            )
+    return open_egresses(ctx, "ZoneEgress", "", found)
+
+
+def open_egresses(
+    ctx: Context, kind: str, mesh: str, egresses: Sequence[tuple[str, str, int]]
+) -> tuple[tuple[str, int], ...]:
+    """The distinct (address, port) pairs of those egresses, each (name, address, port), that take traffic. If none
+    does, of all: traffic must not pass them by."""
+    serving = [each for each in egresses if each[2] not in closed_ports(ctx, kind, mesh, each[0])]
+    return tuple(dict.fromkeys((address, port) for _, address, port in serving or egresses))
 
 
 def _through_egresses(
@@ -299,6 +322,8 @@ def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[
     seen: set[tuple[str, str, int, Pairs]] = set()
     for zone, address, port, offered, instances in _offers(ctx, mesh, own):
         if not set(tags) <= set(offered) or (zone, address, port, offered) in seen:
+            continue
+        if (address, port) not in _open_addresses(ctx, zone):
             continue
         seen.add((zone, address, port, offered))
         rest = tuple(pair for pair in offered if pair[0] != SERVICE_TAG)

@@ -1,5 +1,5 @@
 """The health checks that a proxy's Envoy runs for the control plane: of the applications behind its inbounds, and of
-itself. Names, order and values are Kuma's."""
+itself. Names, order and values are Kuma's, except for the check that finds a draining Envoy."""
 
 from __future__ import annotations
 
@@ -30,14 +30,25 @@ class CheckDefaults:
     unhealthy_threshold: int = 1
 
 
-def health_check_specifier(networking: Any, client: Client, defaults: CheckDefaults) -> Any:
-    """The HealthCheckSpecifier for the networking of a Dataplane."""
-    transparent = client.redirect is not None or networking.transparent_proxying is not None
-    checks = [
-        _service(check, defaults, transparent=transparent) for check in service_checks(networking).values()
-    ]
+def health_check_specifier(
+    networking: Any, client: Client, defaults: CheckDefaults, *, finds_drain: bool = False
+) -> Any:
+    """The HealthCheckSpecifier for the networking of a Dataplane; None for that of a zone proxy.
+
+    finds_drain: for a proxy whose runner does not say goodbye.
+    """
+    checks = []
+    if networking is not None:
+        transparent = client.redirect is not None or networking.transparent_proxying is not None
+        services = service_checks(networking).values()
+        checks = [
+            _envoy(client, defaults),
+            *(_service(each, defaults, transparent=transparent) for each in services),
+        ]
+    if finds_drain:
+        checks.append(_draining(client, defaults))
     return msg("envoy.service.health.v3.HealthCheckSpecifier")(
-        cluster_health_checks=[_envoy(client, defaults), *checks],
+        cluster_health_checks=checks,
         interval=duration(defaults.report_interval_s),
     )
 
@@ -47,6 +58,17 @@ def _envoy(client: Client, defaults: CheckDefaults) -> Draft:
     port = 0 if client.admin_socket else client.admin_port or ADMIN_PORT
     check = _timing(defaults) | {"http_health_check": {"path": "/ready"}}
     name = naming.admin_name(unified=client.unified)
+    return _cluster(name, check, client.admin_socket or client.admin_address, port)
+
+
+def _draining(client: Client, defaults: CheckDefaults) -> Draft:
+    """A check that passes only while Envoy drains. That the other one fails proves nothing: it also does so while
+    Envoy starts, before its first result, and if the admin interface is not where the proxy says."""
+    port = 0 if client.admin_socket else client.admin_port or ADMIN_PORT
+    expected = {"expected_statuses": [{"start": 503, "end": 504}], "receive": [{"binary": b"DRAINING"}]}
+    check = _timing(defaults) | {"healthy_threshold": {"value": 1}, "unhealthy_threshold": {"value": 1}}
+    name = naming.draining_name(unified=client.unified)
+    check["http_health_check"] = {"path": "/ready", **expected}
     return _cluster(name, check, client.admin_socket or client.admin_address, port)
 
 

@@ -25,7 +25,7 @@ from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, endpoint_rest
 from xds.envoy.inputs.facts import Pairs, destination
 from xds.envoy.inputs.identity_provider import certificate_secret
-from xds.envoy.inputs.other_zones import ingress_endpoints, zone_egresses
+from xds.envoy.inputs.other_zones import ingress_endpoints, open_egresses, zone_egresses
 from xds.envoy.inputs.secret_material import secret_value, without_private_keys
 from xds.envoy.messages import cluster, latency
 from xds.envoy.model.external_service import External
@@ -82,9 +82,7 @@ def external_endpoints(ctx: Context, mesh: str, name: str, zone: str) -> tuple[E
         return ()
     rest = endpoint_rest(facts.labels, ())
     place = dict(facts.labels).get(ZONE_TAG, "")
-    exits = tuple((address, port) for _, address, port in egresses(ctx, mesh, zone)) or zone_egresses(
-        ctx, zone
-    )
+    exits = open_egresses(ctx, "Dataplane", mesh, egresses(ctx, mesh, zone)) or zone_egresses(ctx, zone)
     if not exits and facts.zone not in ("", zone):
         return ingress_endpoints(ctx, mesh, facts.zone)
     return tuple(

@@ -1,0 +1,178 @@
+"""What the runner tells the control planes itself: its goodbye, and a cache that it cannot write (ADR 66).
+
+The response says whether the proxy gets traffic. cp/dp_server/runner_reports.py has the protocol.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import logging
+import re
+import secrets
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from dp.control_plane import post_json, tls_context
+from dp.envoy.admin import Admin
+from dp.errors import RunnerError
+from dp.http.client import Failed
+from dp.options import Options
+from dp.workdir import write_private
+
+log = logging.getLogger("raftmesh.dp")
+
+PATH: Final = "/runner/report"
+RUN_ID: Final = "runId"  # in the metadata of Envoy's node
+SECRET_FILE: Final = "run.secret"
+# The next control plane is asked as well if one has not answered within this time.
+HEDGE_S: Final = 0.3
+RETRY_S: Final = 0.25
+CHECK_S: Final = 1.0
+ASK_S: Final = 3.0
+ASK_PAUSE_S_MAX: Final = 10.0
+_REJECTED: Final = r"/stats?usedonly&type=Counters&filter=_manager\.[lc]ds\.update_rejected$"
+
+
+def run_id_of(secret: str) -> str:
+    """The public name of one Envoy process, from the secret of its runner."""
+    return hashlib.sha256(secret.encode()).hexdigest()[:32]
+
+
+def with_new_run_id(bootstrap: Mapping[str, Any], directory: Path) -> dict[str, Any]:
+    """The bootstrap of a new Envoy. The secret stays in the directory, for a runner that takes that Envoy over."""
+    secret, node = secrets.token_hex(32), bootstrap.get("node", {})
+    try:
+        write_private(directory / SECRET_FILE, secret.encode())
+    except RunnerError as error:
+        log.warning("%s; this proxy cannot say goodbye", error)
+        return dict(bootstrap)
+    return {
+        **bootstrap,
+        "node": {**node, "metadata": {**node.get("metadata", {}), RUN_ID: run_id_of(secret)}},
+    }
+
+
+class Recorded(NamedTuple):
+    """What the log has about this Envoy (mesh/proxies/serving.py)."""
+
+    state: str
+    refused_ports: list[int]
+
+
+class NotRecorded(Exception):
+    """No control plane took a report. may_succeed: one answered in a way that may change soon."""
+
+    def __init__(self, reason: str, *, may_succeed: bool) -> None:
+        super().__init__(reason)
+        self.may_succeed = may_succeed
+
+
+class Reports:
+    """The reports of one runner. cache_error: returns why the cache cannot be written, or ""."""
+
+    def __init__(self, options: Options, cache_error: Callable[[], str] = str) -> None:
+        self._options = options
+        self._cache_error = cache_error
+        self._context = tls_context(options)
+        self._addresses = list(options.cp_addresses)
+
+    async def say_goodbye(self, timeout_s: float) -> bool:
+        """Have the proxy taken out of the endpoints. Returns whether that was recorded; a failure is logged."""
+        reason = f"no response within {timeout_s:g} s"
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    try:
+                        await self._report(goodbye=True)
+                    except NotRecorded as error:
+                        reason = str(error)
+                        if not error.may_succeed:
+                            break
+                        await asyncio.sleep(RETRY_S)
+                    else:
+                        log.info("control plane: has taken this proxy out of the endpoints")
+                        return True
+        log.warning("control plane: did not record the goodbye of this proxy: %s", reason)
+        return False
+
+    async def watch(self, admin: Admin, on_problem: Callable[[str], None]) -> None:
+        """Report the cache's error, and ask what Envoy's rejections mean for its traffic, until cancelled.
+
+        on_problem: called with the reason why the proxy is not ready, and with "" when there is none any more.
+        """
+        told, problem, pause_s = ("", ""), "", CHECK_S
+        while True:
+            await asyncio.sleep(pause_s)
+            try:
+                _, rejected = await admin.request("GET", _REJECTED)
+                news = (rejected.strip(), self._cache_error())
+                if news == told and not problem:
+                    continue
+                async with asyncio.timeout(ASK_S):
+                    recorded = await self._report(goodbye=False)
+            except Failed:
+                continue
+            except (NotRecorded, TimeoutError):
+                pause_s = min(2 * pause_s, ASK_PAUSE_S_MAX)
+                continue
+            before, problem = problem, _problem(recorded) if news[0] else ""
+            told, pause_s = (
+                news,
+                min(2 * pause_s, ASK_PAUSE_S_MAX) if problem and problem == before else CHECK_S,
+            )
+            on_problem(problem)
+            if recorded.refused_ports and problem != before:
+                log.error("envoy: %s; `raftmesh doctor dataplane %s` shows why", problem, self._options.name)
+
+    async def _report(self, *, goodbye: bool) -> Recorded:
+        """Ask one control plane after the other, without waiting long for any. Raises NotRecorded."""
+        options = self._options
+        try:
+            secret = (options.work_dir / SECRET_FILE).read_text()
+        except OSError:
+            raise NotRecorded("its Envoy was started by an earlier release", may_succeed=False) from None
+        body = {"proxyType": options.proxy_type, "mesh": options.mesh, "name": options.name, "secret": secret}
+        report = {**body, "goodbye": goodbye, "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200]}
+        waiting, errors = list(self._addresses), list[NotRecorded]()
+        asked: set[asyncio.Task[Recorded | NotRecorded]] = set()
+        try:
+            while waiting or asked:
+                if waiting:
+                    asked.add(asyncio.create_task(self._ask(waiting.pop(0), report)))
+                done, asked = await asyncio.wait(asked, timeout=HEDGE_S, return_when=asyncio.FIRST_COMPLETED)
+                for result in (each.result() for each in done):
+                    if isinstance(result, Recorded):
+                        return result
+                    errors.append(result)
+        finally:
+            for each in asked:
+                each.cancel()
+        raise NotRecorded("; ".join(map(str, errors)), may_succeed=any(each.may_succeed for each in errors))
+
+    async def _ask(self, address: str, report: Mapping[str, Any]) -> Recorded | NotRecorded:
+        try:
+            headers = {"Authorization": self._options.current_token()}
+            response = await post_json(self._context, address, PATH, report, headers)
+        except (Failed, RunnerError) as error:
+            return NotRecorded(f"{address}: {error}", may_succeed=False)
+        if response.status == 200:
+            with contextlib.suppress(ValueError, KeyError, TypeError):
+                found = json.loads(response.body)
+                self._addresses.sort(key=lambda each: each != address)
+                return Recorded(str(found["state"]), list(map(int, found["refusedPorts"])))
+        text = " ".join(response.text.split())[:200]
+        if response.status in (404, 405):
+            text = "Kuma and older releases of raftmesh take no reports"
+        return NotRecorded(f"{address}: {text}", may_succeed=response.status in (409, 429, 503))
+
+
+def _problem(recorded: Recorded) -> str:
+    """Why a proxy whose Envoy has rejected something is not ready; "" if it is."""
+    if recorded.refused_ports:
+        ports = ", ".join(map(str, recorded.refused_ports))
+        return f"port {ports} gets no traffic, because Envoy rejected its configuration"
+    return "Envoy has not accepted its listeners yet" if recorded.state == "starting" else ""
