@@ -25,7 +25,6 @@ from mesh.kinds.observability.insights import (
     Stat,
 )
 from mesh.overview import Status, dataplane_status, insight_of, zone_proxy_status, zone_status
-from mesh.proxies.serving import closed_ports_in, takes_traffic
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import ZONE_TAG, Resource
@@ -178,8 +177,8 @@ def _serves(dataplane: Resource, insight: Resource | None, service: str) -> bool
     networking = dataplane.spec.networking
     if networking.gateway is not None:
         return True
-    closed = closed_ports_in(insight)
-    return any(takes_traffic(each, closed) for each in networking.inbound if each.service == service)
+    ready = (each for each in networking.inbound if each.service == service and each.is_ready)
+    return any(not insight.spec.is_closed_at(each.port) for each in ready)
 
 
 def _service_type(dataplane: Resource) -> ServiceType:

@@ -12,7 +12,6 @@ from typing import Any
 
 from mesh.documents.json_form import plain, rfc3339
 from mesh.naming import kri_of
-from mesh.proxies.serving import ClosedPorts, closed_ports_in, takes_traffic
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -67,16 +66,16 @@ def dataplane_status(dataplane: Resource, insight: Resource | None) -> tuple[Sta
     inbounds = [] if networking is None else [i for i in networking.inbound if i.state != "Ignored"]
     if networking is not None and networking.gateway is not None:
         inbounds = []
-    reasons = list(_not_ready(inbounds, closed_ports_in(insight)))
     connected = insight is not None and insight.spec.is_online
+    reasons = list(_not_ready(inbounds, insight if connected else None))
     if not connected or (inbounds and len(reasons) == len(inbounds)):
         return Status.OFFLINE, reasons
     return (Status.PARTIALLY_DEGRADED if reasons else Status.ONLINE), reasons
 
 
-def _not_ready(inbounds: list[Any], closed: ClosedPorts) -> Iterator[str]:
+def _not_ready(inbounds: list[Any], insight: Resource | None) -> Iterator[str]:
     for inbound in inbounds:
-        if not takes_traffic(inbound, closed):
+        if not inbound.is_ready or (insight is not None and insight.spec.is_closed_at(inbound.port)):
             yield f"inbound[port={inbound.port},svc={inbound.service}] is not ready"
 
 

@@ -20,6 +20,9 @@ POLICY_ROLE = "kuma.io/policy-role"
 EFFECT = "kuma.io/effect"
 WORKLOAD = "kuma.io/workload"
 MANAGED_BY = "kuma.io/managed-by"
+SERVING = (
+    "raftmesh.io/serving"  # "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic
+)
 K8S_NAMESPACE = "k8s.kuma.io/namespace"
 
 SERVICE_TAG = "kuma.io/service"

@@ -37,8 +37,7 @@ from mesh.documents.codec import decode, rfc3339
 from mesh.errors import BadRequest, Invalid
 from mesh.features import Feature
 from mesh.kinds.observability.insights import DiscoverySubscription
-from mesh.proxies.serving import SERVING
-from mesh.resource import Resource
+from mesh.resource import SERVING, Resource
 from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit

@@ -9,17 +9,17 @@ from dataclasses import replace
 
 import msgspec
 
-from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
-from mesh.resource import Resource
+from mesh.resource import SERVING, Resource
 
 
 def with_serving_kept(resource: Resource, stored: Resource) -> Resource:
-    """An ingress or its address that still takes no traffic, if the stored one takes none and is at the same place."""
-    if resource.kind not in LABELLED_KINDS or is_serving(stored):
+    """A ZoneIngress, or a MeshZoneAddress that has not changed, with the stored label of mesh/proxies/serving.py."""
+    keeps = resource.kind == "ZoneIngress" or (
+        resource.kind == "MeshZoneAddress" and resource.spec == stored.spec
+    )
+    if not keeps or SERVING not in stored.labels:
         return resource
-    if resource.kind == "MeshZoneAddress" and resource.spec != stored.spec:
-        return resource
-    return replace(resource, labels=serving_labels(resource, serving=False))
+    return replace(resource, labels={**resource.labels, SERVING: stored.labels[SERVING]})
 
 
 def with_available_services(resource: Resource, stored: Resource | None) -> Resource:

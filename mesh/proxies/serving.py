@@ -16,10 +16,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from mesh.resource import Resource
+from mesh.resource import SERVING, Resource
 
-SERVING = "raftmesh.io/serving"
-"""The control plane sets it to "false" on a ZoneIngress or MeshZoneAddress behind which no proxy takes traffic."""
 LABELLED_KINDS = ("ZoneIngress", "MeshZoneAddress")
 
 

@@ -115,6 +115,10 @@ class DataplaneInsight(Model):
         """Whether a subscription is open."""
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
 
+    def is_closed_at(self, port: int) -> bool:
+        """Whether the proxy is known to take no traffic at a port."""
+        return any(s.state or port in s.refused_ports for s in self.subscriptions[-1:])
+
 
 class ZoneProxyInsight(Model):
     """The connections of one zone proxy; registered_version as in DataplaneInsight."""

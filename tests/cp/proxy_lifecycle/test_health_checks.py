@@ -35,7 +35,7 @@ async def test_a_proxy_that_is_declared_by_host_name_is_checked_at_its_address(a
         assert await live.wait_for(outcome.index, 5)
         assert changes
         specifier = parse(msg(SPECIFIER), stream.specifier() or b"")
-        _, service = specifier.cluster_health_checks
+        _, service, _ = specifier.cluster_health_checks
         address = service.locality_endpoints[0].endpoints[0].address.socket_address
         assert address.address == "10.0.0.9"
         stream.close()
