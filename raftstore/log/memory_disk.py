@@ -29,13 +29,19 @@ class _File:
         self.overwritten.clear()
 
     def cut_power(self, rng: random.Random | None) -> None:
-        """Of the overwritten part, each sector is old or new; of the appended part, a prefix survives."""
+        """Of the overwritten part, each sector is old or new; of the appended part, a prefix survives.
+
+        A sector is written as a whole, also the one in which the file ended: if it is old, it has nothing appended.
+        """
         for offset, old in reversed(self.overwritten):
             at, stop = offset, offset + len(old)
             while at < stop:
                 end = min(stop, (at // SECTOR_BYTES + 1) * SECTOR_BYTES)
                 if rng is None or rng.random() < 0.5:
                     self.data[at:end] = old[at - offset : end - offset]
+                    if end == self.synced:
+                        appended = slice(end, end + -end % SECTOR_BYTES)
+                        self.data[appended] = bytes(len(self.data[appended]))
                 at = end
         unsynced = len(self.data) - self.synced
         del self.data[self.synced + (rng.randint(0, unsynced) if rng else 0) :]
