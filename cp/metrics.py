@@ -72,6 +72,14 @@ class Metrics:
             registry=self.registry,
         )
         self.dataplanes = Gauge("mesh_dataplanes", "Dataplanes of a mesh.", ["mesh"], registry=self.registry)
+        self.cluster_version = Gauge(
+            "cluster_version",
+            "The cluster version, which finishing an upgrade raises.",
+            registry=self.registry,
+        )
+        self.unreadable_records = Gauge(
+            "view_unreadable_records", "Records of the log that no replica can read.", registry=self.registry
+        )
         self.feed_reconnects = Counter(
             "feed_reconnects", "Reconnects of this worker to the feed of events.", registry=self.registry
         )

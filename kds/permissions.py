@@ -48,6 +48,12 @@ class Permissions(Struct, frozen=True, rename="camel"):
     max_resources: Annotated[int, Meta(ge=1, le=1 << 40)] = 100_000
     max_bytes: Annotated[int, Meta(ge=1, le=1 << 40)] = 256 << 20
 
+    def is_unknown_to_first_release(self, before: Permissions) -> bool:
+        """Whether release 0.1.0 would grant more than these permissions, or refuse a zone that they newly admit. It
+        grants whatever else they can allow."""
+        is_limited = bool(self.networks or self.meshes or self.own_secrets) or self.signing_keys is False
+        return is_limited or (self.without_token and not before.without_token)
+
     def allows_address(self, address: str) -> bool:
         """Whether the zone may connect from an IP address; "" stands for an unknown one."""
         if not self.networks:
@@ -81,15 +87,15 @@ class Permissions(Struct, frozen=True, rename="camel"):
 
 
 _DEFAULTS = Permissions()
-_FROM_ANYWHERE = Permissions(without_token=True)
 
 
 def permissions_of(reader: Reader, zone: str) -> Permissions:
     """The permissions of a zone, which need not exist."""
     found = reader.get("Config", "", PERMISSIONS + zone)
-    if found is not None:
-        return _decoded(found.spec.config)
-    return _DEFAULTS if reader.get("Config", "", WITHOUT_TOKEN + zone) is None else _FROM_ANYWHERE
+    permissions = _DEFAULTS if found is None else _decoded(found.spec.config)
+    if reader.get("Config", "", WITHOUT_TOKEN + zone) is None:
+        return permissions
+    return msgspec.structs.replace(permissions, without_token=True)
 
 
 @lru_cache(maxsize=1024)

@@ -21,7 +21,17 @@ FIRST = 1
 class Feature(Enum):
     """The cluster version that each feature needs, and the feature's name in messages."""
 
-    BOUND_TOKENS = 2, "a bound dataplane token"
+    # Release 0.1.0 ignores these limits of a token, and would admit more than the token says.
+    BOUND_TOKENS = 2, "a token that is bound to a Dataplane"
+    TOKENS_OF_ONE_ZONE = 2, "a dataplane token for one zone"
+    READY_ROLES = 2, "a token with a ready role"
+    # It refuses these tokens.
+    GATEWAY_TOKENS = 2, "a token for the type gateway"
+    JOIN_TOKENS = 2, "a join token for proxies"
+    LOCAL_SIGNING_KEYS = 2, "a zone's own signing key"
+    # It ignores a zone's permissions, and would admit the zone from everywhere, and send it everything.
+    ZONE_LIMITS = 2, "limiting the addresses, meshes or secrets of a zone, or admitting it without a token,"
+    # It knows nothing of these.
     SERVING_LABEL = 2, "the label raftmesh.io/serving"
 
     def __init__(self, version: int, title: str) -> None:
@@ -48,6 +58,9 @@ def cluster_version(reader: Reader) -> int:
     return FIRST if record is None else int(record.spec.config)
 
 
-def version_record(version: int = max(feature.version for feature in Feature)) -> Resource:
+NEWEST = max(feature.version for feature in Feature)
+
+
+def version_record(version: int = NEWEST) -> Resource:
     """The record of a cluster version; by default of one that has all features."""
     return Resource(*RECORD, spec=ConfigSpec(config=str(version)))

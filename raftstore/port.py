@@ -19,6 +19,7 @@ class Member:
     """The status of one replica from the point of view of this one. Only the leader knows match_index.
 
     wanted: the role of a pending membership change (voter or removed), or "".
+    release, version: of its build, and the newest cluster version that this supports; "" and 0 if it is not connected.
     """
 
     id: str
@@ -27,6 +28,8 @@ class Member:
     connected: bool
     match_index: int | None = None
     wanted: str = ""
+    release: str = ""
+    version: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,7 @@ from cp.api.administration import (
     revocations,
     takeover,
     tokens,
+    versions,
     zone_links,
 )
 from cp.api.administration.gui import path_of as gui_path
@@ -52,6 +53,7 @@ ROUTES = (
     gui.routes,
     checks.routes,
     cluster.routes,
+    versions.routes,
     encryption.routes,
     zone_links.routes,
     global_link.routes,

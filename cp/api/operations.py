@@ -384,6 +384,16 @@ OPERATIONS: dict[str, Spec] = {
         "cluster", "Get the certificates of a new replica, with a join token", json(ANYTHING), body=ANYTHING
     ),
     "POST /cluster/snapshot": _op("cluster", "Take a snapshot of the log now", json(obj({"index": NUMBER}))),
+    "POST /cluster/finish-upgrade": _op(
+        "cluster",
+        "Raise the cluster version, once all replicas support it; older releases are refused afterwards",
+        json(obj({"previousVersion": NUMBER, "version": NUMBER})),
+    ),
+    "POST /cluster/discard-unreadable": _op(
+        "cluster",
+        "Delete the records that no replica can read",
+        json(obj({"deleted": array(TEXT), "remaining": NUMBER})),
+    ),
     "GET /cluster/encryption": _op("cluster", "Show the state of the encryption at rest", json(ANYTHING)),
     "POST /cluster/encryption/rotate": _op("cluster", "Rotate its keys", json(ANYTHING), body=ANYTHING),
     "GET /cluster/backup": _op(

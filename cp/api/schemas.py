@@ -150,6 +150,7 @@ COMPONENTS: dict[str, Spec] = {
             "commitIndex": NUMBER,
             "appliedIndex": NUMBER,
             "hasQuorum": FLAG,
+            "version": NUMBER,
             "members": array(obj({"id": TEXT, "address": TEXT, "role": TEXT})),
         }
     ),

@@ -63,6 +63,8 @@ _TABLE = {
         DELETE /cluster/members/{id}
         POST /cluster/tokens
         POST /cluster/snapshot
+        POST /cluster/finish-upgrade
+        POST /cluster/discard-unreadable
         GET /cluster/backup
         GET /cluster/encryption
         POST /cluster/encryption/rotate

@@ -21,6 +21,7 @@ from cp.settings.schema import Config
 from kds.rules.outgoing import CLUSTER_ID
 from mesh.admission.defaults import ACCESS_BOUND, default_access, default_mesh, hostname_generators
 from mesh.documents.codec import to_document
+from mesh.features import Feature
 from mesh.reader import Reader
 from mesh.resource import ORIGIN, ResourceKey
 
@@ -44,7 +45,7 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
             yield from external_roots(reader, mesh)
         if mesh and config.mode == "zone":
             yield from identity_authorities(reader, mesh, config.multizone.zone.name)
-        if is_federated(config, reader):
+        if is_federated(config, reader) and Feature.LOCAL_SIGNING_KEYS.is_enabled(reader):
             yield from _local_key(config, reader, mesh)
 
     return absent

@@ -49,7 +49,8 @@ from raftstore.types import (
 class EncryptedStore:
     """A Store (raftstore/port.py) around `inner`. Its feed must be followed, since that keeps `inventory` current.
 
-    locked: set, with `locked_reason`, once a key is missing; for good. changed: set when the keyring or a report has.
+    locked: set, with `locked_reason`, once a key is missing or `lock` was called; for good.
+    changed: set when the keyring or a report has.
     """
 
     def __init__(self, inner: Store, settings: Encryption) -> None:
@@ -103,6 +104,12 @@ class EncryptedStore:
                 await self.inner.submit(Txn((Put(purging.REQUEST, b""),)), timeout_s=timeout_s)
             await self.reach(outcome.index)
         raise Overloaded("the keys of the encryption keep changing; retry")
+
+    def lock(self, reason: str) -> None:
+        """Refuse all further writes and feeds; the worker stops."""
+        self.locked_reason = reason
+        self.locked.set()
+        self._moved.set()
 
     def check_unlocked(self) -> None:
         """Raise Unavailable, with the reason, if the store is locked."""
@@ -175,9 +182,7 @@ class EncryptedStore:
         except KeyProblem as problem:
             if is_past:
                 raise Compacted(OLDEST, (await self.inner.status()).applied_index) from None
-            self.locked_reason = f"this replica is locked, because it cannot decrypt secrets: {problem}"
-            self.locked.set()
-            self._moved.set()
+            self.lock(f"this replica is locked, because it cannot decrypt secrets: {problem}")
             raise Unavailable(self.locked_reason) from None
 
     async def _commit(self, commit: Commit) -> Commit:

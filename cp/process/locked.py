@@ -1,6 +1,8 @@
-"""A worker process that cannot decrypt the store: it says so, serves nothing else, and waits for the key.
+"""A worker process that cannot read the store: it says so, serves nothing else, and waits until it can.
 
-It has no view, so no controller, proxy or zone can act on one without secrets. The replica's store still votes and
+Either it lacks the key of the encryption, or its build is too old for a record (cp/view/unreadable.py).
+
+It has no view, so no controller, proxy or zone can act on an incomplete one. The replica's store still votes and
 replicates. It hands over the leadership, since controllers and the link with Global run on the leader.
 """
 
@@ -37,6 +39,9 @@ log = logging.getLogger(__name__)
 RETRY_S_MIN, RETRY_S_MAX = 0.25, 5.0
 # Nobody can be authenticated, so the API does not tell which key is missing, nor where Vault is.
 DETAIL = "this replica is locked: it lacks the key that encrypts secrets; see its log, or use another replica"
+TOO_OLD = (
+    "this replica's release cannot read the cluster's log; see its log and upgrade it, or use another replica"
+)
 
 
 async def run_workers(
@@ -49,37 +54,59 @@ async def run_workers(
         if not stop.is_set():
             async with contextlib.AsyncExitStack() as stack:
                 await _serve_locked(worker, stack)
-                await _wait_for_key(worker, stop)
+                await (_wait_for_records if worker.unreadable.has_withdrawn else _wait_for_key)(worker, stop)
 
 
 async def _serve_locked(worker: Worker, stack: contextlib.AsyncExitStack) -> None:
     """Answer on the ports of the API and of diagnostics."""
     config, api, diagnostics = worker.config, worker.config.api_server, worker.config.diagnostics
+    detail = TOO_OLD if worker.unreadable.has_withdrawn else DETAIL
     for name, server in (("http", api.http), ("https", api.https)):
         if server.enabled:
             tls = api_context(config) if server is api.https else None
             opened = worker.open_port(server.interface, server.port, f"apiServer.{name}.port")
-            app = _locked_app(api.base_path.rstrip("/"))
+            app = _locked_app(api.base_path.rstrip("/"), detail)
             stack.push_async_callback(await serve_port(app, opened, api.limits, "apiServer.limits", tls))
     if worker.number == 0:
         registry = CollectorRegistry()
         observe(worker.store, registry)
         opened = worker.open_port(diagnostics.interface, diagnostics.server_port, "diagnostics.serverPort")
-        app = _locked_app("", registry)
+        app = _locked_app("", detail, registry)
         stack.push_async_callback(await serve_port(app, opened, diagnostics.limits, "diagnostics.limits"))
 
 
-def _locked_app(prefix: str, registry: CollectorRegistry | None = None) -> web.Application:
+def _locked_app(prefix: str, detail: str, registry: CollectorRegistry | None = None) -> web.Application:
     async def answer(request: web.Request) -> web.Response:
         if request.path == f"{prefix}/healthy":  # a restart would not help, and would cost a vote
             return json_answer({"status": "healthy"})
         if request.path == "/metrics" and registry is not None:
             return web.Response(body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE})
-        return error_answer(Problem(503, "Service Unavailable", DETAIL).body(), 503)
+        return error_answer(Problem(503, "Service Unavailable", detail).body(), 503)
 
     app = web.Application(middlewares=[timed])
     app.router.add_route("*", "/{path:.*}", answer)
     return app
+
+
+async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
+    """Wait until no replica serves the records that this worker cannot read."""
+    log.error("%s", worker.store.locked_reason)
+    workers, backoff = worker.context.workers, Backoff(RETRY_S_MIN, RETRY_S_MAX)
+    assert workers is not None, "only other replicas make a worker withdraw"
+    answering = asyncio.create_task(workers.answer_queries(worker.unreadable.answering(lambda query: b"")))
+    try:
+        while not await worker.unreadable.may_return():
+            if worker.number == 0:
+                with contextlib.suppress(StoreError):
+                    await _hand_over(worker.store.inner)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(stop.wait(), backoff.failed())
+                return
+        log.info("no replica has the records any more that this one cannot read; it starts to serve")
+        await asyncio.sleep(RETRY_S_MIN)  # this replica's store may still be behind
+    finally:
+        answering.cancel()
+        await asyncio.gather(answering, return_exceptions=True)
 
 
 async def _wait_for_key(worker: Worker, stop: asyncio.Event) -> None:

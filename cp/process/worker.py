@@ -59,6 +59,7 @@ from cp.view.cluster_version import start_at_newest
 from cp.view.live import LiveView
 from cp.view.progress import answering
 from cp.view.self_check import ViewCheck
+from cp.view.unreadable import UnreadableRecords
 from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
@@ -101,6 +102,7 @@ class Worker:
         observe(store, self.metrics.registry)
         self._external = ExternalAuthorities(config, self.metrics.registry)
         self.live = LiveView(store, self.metrics)
+        self.unreadable = UnreadableRecords(self.live, workers, store.lock)
         self.resources = ResourceWriter(store, self.live, config, self.metrics)
         self.connections = Connections()
         self.context = Context(
@@ -151,7 +153,8 @@ class Worker:
         self._stops.append(self._telemetry.stop)
         self._telemetry.start(self.background, self._when_derived)
         if (workers := self.context.workers) is not None:
-            answer = answering(self.live, self.traffic.answer)
+            answer = self.unreadable.answering(answering(self.live, self.traffic.answer))
+            self.background.keep("unreadable records", self.unreadable.run)
             self.background.keep("queries of workers", lambda: workers.answer_queries(answer))
         await self._serve_api(unix_sockets[self.number] if unix_sockets else "")
         if self.number == 0:

@@ -12,7 +12,7 @@ from mesh.features import RECORD, version_record
 from mesh.view import View
 from raftstore import build
 from raftstore.errors import StoreError
-from raftstore.port import Store
+from raftstore.port import Status, Store
 from raftstore.state.cluster_version import put_version
 from raftstore.types import Absent, Key, Put, Txn, VersionIs
 
@@ -23,6 +23,23 @@ def raising(view: View, version: int, actor: str, cause: str) -> Txn:
     guard = Absent(key) if stored is None else VersionIs(key, stored.version)
     writes = (Put(key, encode_value(version_record(version))), put_version(version))
     return Txn(writes, (guard,), actor=actor, cause=cause)
+
+
+def target_of(status: Status) -> int:
+    """The newest cluster version that any connected member supports."""
+    return max(member.version for member in status.members)
+
+
+def obstacles(status: Status) -> list[str]:
+    """Why the cluster cannot move to `target_of`: a sentence with the remedy for each voter or observer in the way."""
+    target = target_of(status)
+    return [
+        f"{member.id} runs raftmesh {member.release}, which does not support cluster version {target}: upgrade it"
+        if member.version
+        else f"{member.id} is not connected, so its release is unknown: start it, or remove it from the cluster"
+        for member in status.members
+        if member.version < target
+    ]
 
 
 async def start_at_newest(store: Store, live: LiveView, actor: str) -> None:

@@ -11,6 +11,8 @@ states: the view appears when it has caught up.
 The feed may break (the store process restarts). Then it resumes after the last index. If that index is
 compacted, a snapshot comes instead, and the difference to the previous view is
 reported to the subscribers as one change, so that none has to start again.
+
+A state with records that this build cannot read becomes visible only after `before_skipping` has allowed it.
 """
 
 from __future__ import annotations
@@ -19,9 +21,9 @@ import asyncio
 import contextlib
 import heapq
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing
-from typing import cast
+from typing import NamedTuple, cast
 
 from cp.limits import CATCH_UP_RETRY_S, FEED_RETRY_S_MAX, FEED_RETRY_S_MIN, FOLD_S_MAX, INDEX_WAIT_S
 from cp.metrics import Metrics
@@ -51,6 +53,17 @@ log = logging.getLogger(__name__)
 Subscriber = Callable[[View, Changes, Commit | None], None]
 
 
+class Unreadable(NamedTuple):
+    """A record that this build cannot decode. version: the log index that wrote it."""
+
+    version: int
+    reason: str
+
+
+class _Undecided(Exception):
+    """An item of the feed must be folded again, once `before_skipping` has returned."""
+
+
 class LiveView:
     """The view at the newest index known, and a window of the past."""
 
@@ -67,6 +80,9 @@ class LiveView:
         self._repaired: asyncio.Future[None] | None = None  # while a snapshot is to repair the view
         self._distrusted: frozenset[ResourceKey] = frozenset()  # resources to replace, whatever their version
         self._replayed: View | None = None  # while the past is replayed: the state so far
+        self._is_undecided = False  # `unreadable` has grown since `before_skipping` returned
+        self.unreadable: dict[ResourceKey, Unreadable] = {}  # the view has their previous version, or none
+        self.before_skipping: Callable[[], Awaitable[None]] | None = None  # see cp/view/unreadable.py
         self.view = View.empty()
         self.ready = False
         self.informed = False  # see catch_up
@@ -206,13 +222,26 @@ class LiveView:
                 aclosing(cast("AsyncGenerator[FeedItem]", self._store.feed(self._wanted()))) as items,
             ):
                 async for item in items:
-                    self.fold(item)
+                    try:
+                        self.fold(item)
+                    except _Undecided:
+                        await self._decide_and_fold(item)
                     yielded_at = await self._yield_to_others(yielded_at)
         except TimeoutError:
             if self._repaired is None:
                 raise
         finally:
             self._following = None
+
+    async def _decide_and_fold(self, item: FeedItem) -> None:
+        decide = self.before_skipping
+        assert decide is not None
+        await decide()
+        self.before_skipping = None
+        try:
+            self.fold(item)
+        finally:
+            self.before_skipping = decide
 
     async def _yield_to_others(self, yielded_at: float) -> float:
         """Yield to other tasks after FOLD_S_MAX. A feed with a backlog never waits by itself, and requests must be
@@ -243,6 +272,7 @@ class LiveView:
                     self._snapshot += records
             case SnapshotEnd(index):
                 self._finish_snapshot(index)
+                self._snapshot = None
             case Commit(index):
                 if index > self.index:
                     self._commit(item)
@@ -255,9 +285,14 @@ class LiveView:
                     self._notify(Changes.none(), None)
 
     def _finish_snapshot(self, index: int) -> None:
-        records, self._snapshot = self._snapshot or [], None
+        records = self._snapshot or []
+        if self.unreadable:
+            kept = {(ResourceKey(*record.key), record.version) for record in records}
+            self.unreadable = {
+                key: each for key, each in self.unreadable.items() if (key, each.version) in kept
+            }
         if self._replayed is not None:
-            changed = [change for record in records for change in _put(record)]
+            changed = [change for record in records for change in self._put(record)]
             self._replayed, _ = View.empty().with_changes(index, changed)
             self.history = History(self._replayed)
             return
@@ -267,8 +302,9 @@ class LiveView:
             present.add(ResourceKey(*record.key))
             known = self.view.get(*record.key)
             if known is None or known.version != record.version or known.key in self._distrusted:
-                changed += _put(record)
+                changed += self._put(record)
         changed += [(resource.key, None) for resource in self.view if resource.key not in present]
+        self._check_decided()
         view, changes = self.view.with_changes(index, changed)
         self.history = History(view)
         self.ready = True
@@ -281,6 +317,7 @@ class LiveView:
     def _finish_replay(self, index: int) -> None:
         """The past is replayed: show the present state, as one change."""
         assert self._replayed is not None
+        self._check_decided()
         view, _ = self._replayed.with_changes(index, ())
         self._replayed = None
         self.ready = True
@@ -292,16 +329,41 @@ class LiveView:
         for event in commit.events:
             if event.op is Op.DELETE or event.value is None:
                 changed.append((ResourceKey(*event.key), None))
+                self.unreadable.pop(ResourceKey(*event.key), None)
             else:
-                changed += _put(Record(event.key, event.value, event.index, event.created_ms, event.time_ms))
+                changed += self._put(
+                    Record(event.key, event.value, event.index, event.created_ms, event.time_ms)
+                )
         if self._replayed is not None:
             self._replayed, _ = self._replayed.with_changes(commit.index, changed)
             self.history.append(commit, self._replayed)
             return
+        self._check_decided()
         view, changes = self.view.with_changes(commit.index, changed)
         self.history.append(commit, view)
         self._move(view)
         self._notify(changes, commit)
+
+    def _put(self, record: Record) -> list[Change]:
+        """The change that a record makes. A record that this build cannot read changes nothing: the previous
+        state is better than a deletion that nobody requested."""
+        key = ResourceKey(*record.key)
+        try:
+            resource = decode_value(key, record.value, record.version, record.created_ms, record.modified_ms)
+        except BadRequest as error:
+            if key not in self.unreadable or self.unreadable[key].version != record.version:
+                log.error("this release cannot read the record at index %d: %s", record.version, error)
+                self.unreadable[key], self._is_undecided = Unreadable(record.version, str(error)), True
+            return []
+        if self.unreadable:
+            self.unreadable.pop(key, None)
+        return [(key, resource)]
+
+    def _check_decided(self) -> None:
+        """Raise _Undecided if the next view would skip a record without a decision."""
+        if self._is_undecided and self.unreadable and self.before_skipping is not None:
+            raise _Undecided
+        self._is_undecided = False
 
     def _move(self, view: View) -> None:
         """Replace the view, and wake the tasks that wait for its index."""
@@ -330,18 +392,3 @@ class LiveView:
                 owed = Changes.none()
             if subscriber in self._subscribers:  # it may have unsubscribed itself
                 self._subscribers[subscriber] = owed
-
-
-def _put(record: Record) -> list[Change]:
-    """The change that a record makes. A record that this release cannot read changes nothing: the previous
-    state is better than a deletion that nobody requested."""
-    try:
-        resource = decode_value(
-            ResourceKey(*record.key), record.value, record.version, record.created_ms, record.modified_ms
-        )
-    except BadRequest as error:
-        log.error(
-            "record at index %d left out of the view; this release cannot read it: %s", record.version, error
-        )
-        return []
-    return [(resource.key, resource)]

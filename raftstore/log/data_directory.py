@@ -24,10 +24,10 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from raftstore.build import FIRST_VERSION, check_supported
 from raftstore.errors import Corrupt, DataDirInUse, WrongDataDir
 from raftstore.private_files import sync_dir
 
-FORMAT_VERSION = 1
 _LOCK, _META, _WAL, _SNAPSHOTS, _ADDRESSES = "LOCK", "meta.json", "wal", "snapshots", "addresses.json"
 
 log = logging.getLogger(__name__)
@@ -37,13 +37,14 @@ log = logging.getLogger(__name__)
 class Meta:
     """The identity of a data directory.
 
+    format: the cluster version of its log (raftstore/state/cluster_version.py).
     recovering: the log was set aside and is being rebuilt from the peers. A replica that lost its
     vote must neither vote nor count for a quorum before it has caught up.
     """
 
     cluster_id: str
     node_id: str
-    format: int = FORMAT_VERSION
+    format: int = FIRST_VERSION
     recovering: bool = False
 
 
@@ -104,6 +105,14 @@ class DataDir:
         self.meta = replace(self.meta, recovering=False)
         _write_meta(self.path, self.meta)
 
+    def require(self, version: int) -> None:
+        """Refuse, from now on, builds that do not support a cluster version. Raises TooOld, OSError."""
+        check_supported(version, str(self.path))
+        if version > self.meta.format:
+            meta = replace(self.meta, format=version)
+            _write_meta(self.path, meta)
+            self.meta = meta
+
     @property
     def recovering(self) -> bool:
         """Whether the log is being rebuilt from the peers."""
@@ -144,11 +153,7 @@ def read_meta(path: Path | str) -> Meta | None:
     file = Path(path) / _META
     try:
         data = json.loads(file.read_bytes())
-        if data["format"] > FORMAT_VERSION:
-            raise WrongDataDir(
-                f"{path} has format {data['format']}, and this release reads format {FORMAT_VERSION}: "
-                "run the release that wrote it, or a newer one"
-            )
+        check_supported(data["format"], str(path))
         return Meta(str(data["cluster_id"]), str(data["node_id"]), data["format"], bool(data["recovering"]))
     except FileNotFoundError:
         return None

@@ -31,6 +31,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from raftstore import build
 from raftstore.errors import StoreError, Unavailable
 from raftstore.net.certificate_parts import common_name
 from raftstore.net.certificates import CA_CERT, CA_KEY, BadCertificate, check_node_id, sign_request
@@ -117,7 +118,8 @@ def make_request(token: Token, node_id: str, address: str, key: ec.EllipticCurve
 
 def sealed_request(token: Token, node_id: str, address: str, csr: str) -> dict[str, Any]:
     """Like make_request, for a certificate request in PEM."""
-    return _sealed(token.key, {"token": token.id, "node": node_id, "address": address, "csr": csr})
+    request = {"token": token.id, "node": node_id, "address": address, "csr": csr, "version": build.VERSION}
+    return _sealed(token.key, request)
 
 
 def check_answer(
@@ -160,6 +162,16 @@ def check_request(request: Mapping[str, Any], grant: Grant | None, now_ms: int) 
     if grant.node_id not in ("", node_id):
         raise Refused(f"join token: valid for {grant.node_id}, not for {node_id}")
     return node_id, address, mark
+
+
+def check_version(request: Mapping[str, Any], cluster_version: int) -> None:
+    """Raise Refused unless the build that sent a request supports the cluster version."""
+    newest = request.get("version", build.FIRST_VERSION)
+    if type(newest) is not int or newest < cluster_version:
+        raise Refused(
+            f"the new replica supports cluster versions up to {newest!r:.20}, and the cluster is at version "
+            f"{cluster_version}: install raftmesh {build.RELEASE} on it; the join token remains valid"
+        )
 
 
 def sign(tls_dir: str, request: Mapping[str, Any], node_id: str) -> tuple[str, str]:

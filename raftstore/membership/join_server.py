@@ -17,6 +17,7 @@ from raftstore.membership.controller import Membership
 from raftstore.membership.join_protocol import Grant
 from raftstore.net.certificates import BadCertificate, check_node_id
 from raftstore.requests.reads_and_writes import Requests
+from raftstore.state.cluster_version import version_of
 from raftstore.state.machine import StateMachine
 from raftstore.state.membership_record import OWN_KIND, Refused
 from raftstore.types import Delete, Put, Scope, Txn, VersionIs, Write
@@ -90,6 +91,7 @@ class Joining:
         record = self._machine.state.get(join_protocol.grant_key(str(asked.get("token", ""))))
         grant = Grant.decode(record.value) if record else None
         node_id, address, mark = join_protocol.check_request(asked, grant, self._driver.wall_ms())
+        join_protocol.check_version(asked, version_of(self._machine.state))
         assert grant is not None
         assert record is not None
         if not grant.used_by:

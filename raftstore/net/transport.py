@@ -3,14 +3,16 @@
 Of two replicas, the one with the greater id connects, so there is only one connection. After a disconnect it
 connects again, with back-off and jitter. Both sides begin with one hello frame:
 
-    {"protocol": 1, "cluster": id, "node": id of the sender, "to": id of the expected peer (client side only)}
+    {"protocol": the cluster version, "cluster": id, "node": id of the sender, "to": id of the expected peer (client
+     side only), "release": of the sender's build, "version": the newest cluster version that it supports}
 
 It also has "queries": true if the sender knows the frames of raftstore/replica/queries.py; older releases would
 disconnect at one.
 
 The certificate identifies a replica (raftstore/net/certificates.py), and the hello must match it. A connection is
 refused, with one log line that names the reason, if the certificate is not issued by the cluster's CA, if the
-node, cluster or protocol is not the expected one, or if the bytes are not valid frames.
+node or cluster is not the expected one, if either side does not support the cluster version that the other knows, or if
+the bytes are not valid frames. A replica that learns in this way that it is too old ends.
 
 After the hello, each frame is one value for the owner (Owner.frame). An idle side sends an empty frame (None), so
 that a peer behind a network partition is detected: TCP alone would need minutes for that, and as long again to
@@ -31,7 +33,7 @@ import ssl
 from collections.abc import Mapping
 from typing import Any, Protocol, cast
 
-from raftstore import limits
+from raftstore import build, limits
 from raftstore.driver.interface import Address as Address
 from raftstore.errors import StoreError
 from raftstore.net.certificates import BadCertificate, peer_identity
@@ -42,7 +44,6 @@ from raftstore.net.tls import Tls
 
 log = logging.getLogger(__name__)
 
-PROTOCOL = 1
 # How often to check whether the certificate on disk was renewed.
 RENEWAL_S = 60.0
 
@@ -82,6 +83,7 @@ class Link(asyncio.Protocol):
         self.peer: str | None = None  # set after a valid hello
         self.claimed: str | None = None  # the node id of the certificate
         self.answers_queries = False
+        self.build = ("", 0)  # the release of the peer, and the newest cluster version that it supports
         self.received_at = self.sent_at = 0.0
         self.closed = asyncio.Event()
         self.where = "?"
@@ -191,6 +193,7 @@ class Transport:
         self._dialling: dict[str, asyncio.Task[None]] = {}
         self._socket: socket.socket | None = None
         self._slots: Slots[Link] = Slots(limits.HANDSHAKES_MAX, limits.HANDSHAKES_PER_ADDRESS_MAX)
+        self._version = build.FIRST_VERSION
         self._seen_at: dict[str, str] = {}  # peer to the host of its last connection
         self._throttled = ThrottledLog(log, self._loop.time)
 
@@ -234,6 +237,17 @@ class Transport:
                 self._dialling[peer] = self._loop.create_task(self._dial(peer))
                 self._dialling[peer].add_done_callback(self._ended)
 
+    def require(self, version: int) -> None:
+        """Set the cluster version. Peers that do not support it are disconnected and refused."""
+        self._version = version
+        for link in tuple(self._links.values()):
+            if why := self._too_old(link):
+                link.refuse(why, "disconnected")
+
+    def build_of(self, peer: str) -> tuple[str, int]:
+        """The release of a peer, and the newest cluster version that it supports; ("", 0) if it is not connected."""
+        return self._links[peer].build if peer in self._links else ("", 0)
+
     # --- sending --------------------------------------------------------------------------
 
     def connected(self, peer: str) -> bool:
@@ -275,11 +289,13 @@ class Transport:
 
     def hello(self, to: str | None) -> dict[str, object]:
         return {
-            "protocol": PROTOCOL,
+            "protocol": self._version,
             "cluster": self._me.cluster_id,
             "node": self._me.node_id,
             "to": to,
             "queries": True,
+            "release": build.RELEASE,
+            "version": build.VERSION,
         }
 
     def check_identity(self, cluster_id: str, node_id: str, expected: str | None) -> None:
@@ -299,8 +315,6 @@ class Transport:
         """Returns why the hello is refused, or None."""
         if not isinstance(value, dict) or "protocol" not in value:
             return "its first frame is not a hello"
-        if value["protocol"] != PROTOCOL:
-            return f"it uses protocol {value['protocol']!r}, and this replica uses {PROTOCOL}"
         if value.get("cluster") != self._me.cluster_id:
             return (
                 f"it belongs to cluster {value.get('cluster')!r}, and this is cluster {self._me.cluster_id}"
@@ -311,7 +325,32 @@ class Transport:
             return f"it expects {value['to']!r}, and this is {self._me.node_id!r}"
         if link.claimed not in self._addresses:
             return f"{link.claimed} is not a peer of this replica"
-        return None
+        return self._fault_in_versions(value, link)
+
+    def _fault_in_versions(self, hello: Mapping[str, object], link: Link) -> str | None:
+        current, newest = hello["protocol"], hello.get("version", build.FIRST_VERSION)
+        if (
+            type(current) is not int
+            or type(newest) is not int
+            or not build.FIRST_VERSION <= current <= newest
+        ):
+            return f"it uses protocol {current!r:.20}, but supports cluster versions up to {newest!r:.20}"
+        link.build = f"{hello.get('release', build.FIRST_RELEASE)!s:.64}", newest
+        try:
+            build.check_supported(current, f"the cluster, according to {link.claimed},")
+        except build.TooOld as error:
+            self.owner.fail(error)
+            return str(error)
+        return self._too_old(link)
+
+    def _too_old(self, link: Link) -> str | None:
+        release, newest = link.build
+        if newest >= self._version:
+            return None
+        return (
+            f"it runs raftmesh {release}, which supports cluster versions up to {newest}, and the cluster is at "
+            f"version {self._version}: upgrade it"
+        )
 
     def refused(self, where: str, what: str, why: str) -> None:
         """Log a refusal, at most once a minute: a refused peer retries, each time from another port."""

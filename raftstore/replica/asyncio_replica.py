@@ -19,6 +19,7 @@ from raftstore.replica.core import ReplicaCore
 from raftstore.replica.operators import Operators
 from raftstore.replica.queries import Queries
 from raftstore.replica.startup import Opened, open_replica
+from raftstore.replica.versions import Versions
 from raftstore.requests.reads_and_writes import ENDED
 from raftstore.settings import StoreConfig
 from raftstore.state.checksum import checksum
@@ -66,6 +67,9 @@ class Replica:
         self._closed = False
         links: Links = self.transport or NoLinks()
         self.core = self.core_type(config, opened.storage, self._driver, links, self._ended)
+        self._versions = Versions(opened.directory, self.transport)
+        self._versions.follow(self.core.machine.state)
+        self.core.on_state = self._versions.follow
         self.admin = Operators(self.core.admin, self.run)
         self.queries = Queries(self.id, self.transport)
         self._subscriptions = Subscriptions(self.core.feed)
@@ -103,7 +107,7 @@ class Replica:
 
     async def status(self) -> Status:
         """See raftstore.port.Store."""
-        return self.core.status_reporter.status(self._driver.clock())
+        return self._versions.completed(self.core.status_reporter.status(self._driver.clock()))
 
     async def run(self, steps: Steps[T]) -> T:
         """The result of a procedure of the core. The procedure continues if the caller is cancelled. Raises Unavailable

@@ -93,6 +93,7 @@ class ReplicaCore:
         self.links = links
         self._driver = driver
         self._on_failed = on_failed
+        self.on_state: Callable[[State], None] = lambda state: None  # called before readers see a new state
         self._due = self._work = self._advance_due = self.ended = False
         self._iterated_at = driver.clock()
         self._upkeep_at = 0.0
@@ -281,6 +282,7 @@ class ReplicaCore:
 
     def apply(self, index: int, term: int, command: bytes) -> Applied:
         applied = self.machine.apply(index, term, command)
+        self.on_state(self.machine.state)
         self.compactor.applied(len(command))
         garbage_collection.retained(len(applied.outcomes) + len(applied.events))
         self.feed.publish(index, applied.events, self.machine.state, self._now_ms())
@@ -288,6 +290,7 @@ class ReplicaCore:
 
     def restore(self, state: State) -> None:
         """Switch to the state of a snapshot."""
+        self.on_state(state)
         self.machine.state = state
         self.feed.jump(state.index, state, self._now_ms())
 

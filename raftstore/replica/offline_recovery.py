@@ -24,6 +24,7 @@ from raftstore.log.entries import LogEntries
 from raftstore.log.recovery import recover
 from raftstore.private_files import sync_dir
 from raftstore.state import membership_record
+from raftstore.state.cluster_version import version_of
 from raftstore.state.machine import StateMachine
 from raftstore.state.membership_record import ALL_OTHERS, RECORD_KEY, Entry, Wanted
 from raftstore.state.records import State
@@ -139,6 +140,7 @@ def new_cluster(path: Path | str) -> Found:
 def start_from(directory: DataDir, header: Header, state: State, *, term: int) -> None:
     """Write a snapshot and an empty log with at least `term` to an empty directory, so that no new entry has an older
     term than the snapshot. Raises DiskFull, DiskFailed."""
+    directory.require(version_of(state))
     disk = RealDisk(directory.snapshot_path)
     try:
         save(disk, header, state)

@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 
-from raftstore import limits
+from raftstore import build, limits
 from raftstore.codec import check_txn, join_batch
 from raftstore.errors import StoreError, Unavailable
 from raftstore.port import Checksum, Member, Status
@@ -95,7 +95,7 @@ class MemoryStore:
             applied_index=index,
             durable_index=0,
             has_quorum=ready,
-            members=(Member(self.node_id, "", "leader", True, index),),
+            members=(Member(self.node_id, "", "leader", True, index, "", build.RELEASE, build.VERSION),),
         )
 
     async def close(self) -> None:

@@ -6,18 +6,18 @@ the hello, because release 0.1.0 knows no cluster version but refuses other form
 
 from __future__ import annotations
 
+from raftstore.build import FIRST_VERSION
 from raftstore.state.membership_record import OWN_KIND
 from raftstore.state.records import State
 from raftstore.types import Key, Put
 
 VERSION_KEY = Key(OWN_KIND, "", "version")
-FIRST = 1
 
 
 def version_of(state: State) -> int:
-    """The cluster version of a state; FIRST without a record."""
+    """The cluster version of a state; 1 without a record."""
     record = state.get(VERSION_KEY)
-    return FIRST if record is None else int(record.value)
+    return FIRST_VERSION if record is None else int(record.value)
 
 
 def put_version(version: int) -> Put:

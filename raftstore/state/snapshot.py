@@ -1,6 +1,6 @@
 """The format of snapshots, on disk, on the wire and in backups: the state as a sequence of chunks with checksums.
 
-    file  = "RMSNAP" | u8 version | frame*
+    file  = "RMSNAP" | u8 cluster version | frame*
     frame = u32 length | u32 CRC32C(type, payload) | u8 type | payload (msgpack)
 
     HEADER    index, term, voters, cluster id, log time, counts, digest
@@ -29,17 +29,19 @@ from typing import Any, TypeVar
 import google_crc32c
 
 from raftstore import codec, limits
+from raftstore.build import check_supported
 from raftstore.codec import CodecError
 from raftstore.errors import Corrupt, WrongDataDir
 from raftstore.log.disk import Disk, disk_error
+from raftstore.state.cluster_version import version_of
 from raftstore.state.digest import MODULUS, hash_of
 from raftstore.state.records import Records, RecordsEdit, Requests, RequestsEdit, State, record_hash
 from raftstore.types import Record
 
 T = TypeVar("T")
 
-FORMAT_VERSION = 1
-PREAMBLE = b"RMSNAP" + bytes([FORMAT_VERSION])
+MAGIC = b"RMSNAP"
+_PREAMBLE_BYTES = len(MAGIC) + 1
 SUFFIX = ".snap"
 # For a snapshot that is being received (replica/snapshots/receiving.py); the name also starts with the index.
 PART_SUFFIX = ".part"
@@ -100,7 +102,7 @@ def encode(header: Header, state: State) -> Iterator[bytes]:
 
 
 def _body(header: Header, state: State) -> Iterator[bytes]:
-    yield PREAMBLE
+    yield MAGIC + bytes([version_of(state)])
     yield _frame(_Type.HEADER, tuple(getattr(header, name) for name in Header.__slots__))
     for chunk in chunks(state.scan()):
         yield _frame(_Type.RECORDS, tuple(codec.record_to_wire(record) for record in chunk))
@@ -236,7 +238,7 @@ def intact_bytes(blocks: Iterable[bytes]) -> int:
 def _intact_chunk(buffer: bytearray, offset: int) -> int:
     """The size of the chunk that `buffer` starts with; 0 when it is incomplete or damaged."""
     if offset == 0:
-        return len(PREAMBLE) if buffer.startswith(PREAMBLE) else 0
+        return _PREAMBLE_BYTES if len(buffer) >= _PREAMBLE_BYTES and buffer.startswith(MAGIC) else 0
     if len(buffer) < _FRAME.size:
         return 0
     length, crc, kind = _FRAME.unpack_from(buffer)
@@ -315,17 +317,14 @@ class SnapshotReader:
         return True
 
     def _preamble(self) -> bool:
-        if len(self._buffer) < len(PREAMBLE):
+        if len(self._buffer) < _PREAMBLE_BYTES:
             return False
-        head = bytes(self._buffer[: len(PREAMBLE)])
-        if head[:-1] != PREAMBLE[:-1]:
+        head = bytes(self._buffer[:_PREAMBLE_BYTES])
+        if head[:-1] != MAGIC or not head[-1]:
             raise self._corrupt("not a snapshot")
-        if head != PREAMBLE:
-            raise WrongDataDir(
-                f"{self.name} has snapshot format {head[-1]}, and this release reads format {FORMAT_VERSION}"
-            )
+        check_supported(head[-1], self.name)
         self._crc = google_crc32c.value(head)
-        self._consume(len(PREAMBLE))
+        self._consume(_PREAMBLE_BYTES)
         return True
 
     def _consume(self, count: int) -> None:

@@ -11,7 +11,7 @@ import datetime
 import math
 import shutil
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -31,6 +31,9 @@ from cp.settings.loader import check as check_settings
 from cp.settings.schema import Config
 from cp.settings.shared import flat, shared_settings
 from cp.version import version
+from cp.view.cluster_version import obstacles, target_of
+from cp.view.live import Unreadable
+from cp.view.unreadable import REMEDY, described
 from cp.write.denied_traffic import denies_everything, warning
 from kds.budget import EXCEEDED
 from kds.link_status import HOLDER, LinkStatus, holder_of, links
@@ -39,7 +42,9 @@ from kds.rules.sharing import held_back
 from kds.rules.token_keys import is_private
 from kds.takeover import is_of_earlier_release, why_refused
 from mesh.documents.codec import rfc3339
+from mesh.features import cluster_version
 from mesh.reader import Reader
+from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Status
@@ -161,6 +166,7 @@ async def _checks_of_cluster(context: Context) -> list[Check]:
     view = context.live.view
     return [
         *replica_checks(status, context.live.stale_reason),
+        *version_checks(status, view, context.live.unreadable),
         *_traffic(view),
         *_authorities(context),
         *_encryption(context, status),
@@ -184,6 +190,19 @@ def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
         yield Check("disk", "error", f"{status.id} rejects writes: {status.read_only_reason}")
     if stale_reason:
         yield Check("replicas", "warning", f"{status.id} serves no new proxies: {stale_reason}")
+
+
+def version_checks(
+    status: Status, reader: Reader, unreadable: Mapping[ResourceKey, Unreadable]
+) -> Iterator[Check]:
+    """Whether an upgrade is unfinished, and whether the view lacks records."""
+    current, target = cluster_version(reader), target_of(status)
+    if current < target:
+        before = "".join(f"{each}; " for each in obstacles(status))
+        text = f"the upgrade is not finished, so the features of cluster version {target} are off; {before}"
+        yield Check("upgrade", "warning", f"{text}to finish it, run `raftmesh cluster finish-upgrade`")
+    if unreadable:
+        yield Check("log", "error", f"cannot read {described(unreadable)}; {REMEDY}")
 
 
 def _authorities(context: Context) -> Iterator[Check]:

@@ -38,6 +38,7 @@ from cp.view.progress import view_indexes
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from mesh.errors import FieldError
+from mesh.features import cluster_version
 from mesh.formats.durations import parse_lifetime_s
 from raftstore.errors import StoreError
 from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX
@@ -182,6 +183,7 @@ class _Cluster:
 
     async def _status_after(self, pending: str) -> web.Response:
         body = status_body(await self._context.store.status(), self._context.live.stale_reason)
+        body["version"] = cluster_version(self._context.live.view)
         return json_answer(body | {"pending": pending} if pending else body, status=202 if pending else 200)
 
     def _operable(self, request: web.Request) -> Operable:

@@ -17,6 +17,7 @@ from cp.settings.loader import redacted
 from cp.version import BASED_ON_KUMA, PRODUCT, version
 from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.codec import rfc3339
+from mesh.features import cluster_version
 from mesh.kinds.base import Kind
 from mesh.registry import KINDS
 from raftstore.errors import StoreError
@@ -54,6 +55,8 @@ async def current_metrics(context: Context) -> bytes:
     context.metrics.observe_links(known_links(context.config, view))
     for kind in KINDS.values():
         context.metrics.resources_count.labels(kind.name).set(view.count(kind.name))
+    context.metrics.cluster_version.set(cluster_version(view))
+    context.metrics.unreadable_records.set(len(context.live.unreadable))
     context.metrics.dataplanes.clear()
     for mesh in view.list("Mesh"):
         context.metrics.dataplanes.labels(mesh.name).set(view.count("Dataplane", mesh.name))
@@ -195,6 +198,8 @@ def _member(member: Member) -> dict[str, Any]:
         "connected": member.connected,
         "matchIndex": member.match_index,
         "wanted": member.wanted,
+        "release": member.release or None,
+        "version": member.version or None,
     }
 
 

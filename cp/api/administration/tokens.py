@@ -17,7 +17,7 @@ from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
-from cp.auth.ready_roles import group_errors
+from cp.auth.ready_roles import group_errors, is_limited
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
     TEN_YEARS_S,
@@ -49,6 +49,7 @@ from cp.problems import Problem
 from cp.settings.federation import is_federated
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
+from mesh.features import Feature
 from mesh.formats.durations import parse_lifetime_s
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, ZONE_PROXY_TYPES
 from mesh.resource import Resource
@@ -98,6 +99,7 @@ class _Tokens:
             raise Problem(
                 400, TITLE, "a zone counts the uses of a join token; generate it in the proxies' zone"
             )
+        _require(Feature.JOIN_TOKENS, self._context)
         body = _Body(await read_object(request, INVALID))
         valid_s, token_valid_s = body.duration("validFor"), body.duration("tokenValidFor")
         uses, prefix = body.count("uses", USES_MAX), body.matching("namePrefix", NAME_PREFIX)
@@ -157,7 +159,10 @@ class _Tokens:
         for reason in group_errors(groups or ()):
             body.fault("groups", reason)
         body.check()
-        self._context.access.authorize_user_token(user, User(name, (*(groups or ()), AUTHENTICATED)))
+        holder = User(name, (*(groups or ()), AUTHENTICATED))
+        self._context.access.authorize_user_token(user, holder)
+        if is_limited(holder):
+            _require(Feature.READY_ROLES, self._context)
         return await self._issued(USER, user_claims(name, groups or ()), valid_s)
 
     async def who_am_i(self, request: web.Request) -> web.Response:
@@ -199,7 +204,20 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
     context.access.authorize_token(
         user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), claims["Name"]
     )
+    for feature, is_used in (
+        (Feature.BOUND_TOKENS, dataplane is not None),
+        (Feature.TOKENS_OF_ONE_ZONE, IN_ZONE in claims),
+        (Feature.GATEWAY_TOKENS, kind == GATEWAY),
+    ):
+        if is_used:
+            _require(feature, context)
     return claims
+
+
+def _require(feature: Feature, context: Context) -> None:
+    """Raise Problem (409) while a replica may lack a feature."""
+    if reason := feature.refusal(informed(context).view):
+        raise Problem(409, TITLE, reason)
 
 
 async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], valid_s: float) -> str:
@@ -222,6 +240,10 @@ async def _wait_for_key(context: Context, keys: Keys) -> None:
     live, clock = informed(context), asyncio.get_running_loop().time
     if keys != USER and is_federated(context.config, live.view):
         if not keys.shared_serials(live.view):
+            return
+        if not Feature.LOCAL_SIGNING_KEYS.is_enabled(live.view):
+            if not keys.exist(live.view):  # Global is upgraded, and keeps its private keys
+                _require(Feature.LOCAL_SIGNING_KEYS, context)
             return
         keys = keys.local
     elif keys.mesh:

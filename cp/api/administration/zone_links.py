@@ -44,6 +44,7 @@ from kds.permissions import PERMISSIONS, WITHOUT_TOKEN, Permissions, permissions
 from kds.rules.sharing import held_back
 from kds.takeover import CONFIRMED, takeover_of, why_refused
 from mesh.errors import FieldError
+from mesh.features import Feature
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -97,12 +98,17 @@ class _ZoneLinks:
         zone, body = self._zone_of_global(request), await read_object(request)
         view = await view_for(request, self._context)
         before, stored = permissions_of(view, zone), view.get("Config", "", PERMISSIONS + zone)
-        after = _changed(before, body)
+        refusal = Feature.ZONE_LIMITS.refusal(view)
+        after = _changed(before, body, needs_networks=not refusal)
         operations: list[Operation] = []
         if after != before:
+            if refusal and after.is_unknown_to_first_release(before):
+                raise Problem(409, TITLE, refusal)
+            # Older replicas know only the former record, so it stays the one that admits without a token.
+            written = msgspec.structs.replace(after, without_token=False) if refusal else after
             expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
-            operations.append(PutOp(record(PERMISSIONS + zone, after), expect=expect))
-            if view.get("Config", "", WITHOUT_TOKEN + zone) is not None:
+            operations.append(PutOp(record(PERMISSIONS + zone, written), expect=expect))
+            if written == after and view.get("Config", "", WITHOUT_TOKEN + zone) is not None:
                 operations.append(DeleteOp(ResourceKey("Config", "", WITHOUT_TOKEN + zone)))
         return await self._write(request, *operations, answer=msgspec.to_builtins(after))
 
@@ -151,8 +157,8 @@ def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
     }
 
 
-def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
-    """The permissions with the fields of a request. Raises Problem."""
+def _changed(before: Permissions, body: dict[str, Any], *, needs_networks: bool) -> Permissions:
+    """The permissions with the fields of a request. needs_networks: if it has no token. Raises Problem."""
     fields = msgspec.to_builtins(before)
     faults = [
         FieldError(name[:80], f"unknown field; known: {', '.join(fields)}")
@@ -174,7 +180,7 @@ def _changed(before: Permissions, body: dict[str, Any]) -> Permissions:
         faults.append(
             FieldError("ownSecrets", f"must be at most {OWN_SECRETS_MAX} names of the form KIND/MESH/NAME")
         )
-    if after.without_token and not after.networks:
+    if needs_networks and after.without_token and not after.networks:
         reason = (
             "is required for a zone without a token: the networks that it connects from, such as 10.1.0.0/24"
         )

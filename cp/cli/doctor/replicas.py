@@ -16,12 +16,13 @@ CLUSTER = "cluster"
 
 
 class Replica(NamedTuple):
-    """What a replica answered. status: of `GET /cluster`. settings: those that all replicas must share, by path."""
+    """What a replica answered. status: of `GET /cluster`. settings: those that all replicas must share, by path;
+    None if it does not tell."""
 
     id: str
     version: str
     status: Mapping[str, Any]
-    settings: Mapping[str, Any]
+    settings: Mapping[str, Any] | None
     findings: Sequence[Finding] = ()
 
 
@@ -29,13 +30,29 @@ def examine(client: Client) -> Replica:
     """Ask the one replica of a client. Raises CommandError."""
     status = client.call("GET", "/cluster").body
     before_s = time.time()
-    answer = client.call("GET", "/cluster/checks").body
+    try:
+        answer = client.call("GET", "/cluster/checks").body
+    except CommandError as error:
+        if error.status != 404:
+            raise
+        return _without_checks(client, status)
     where = str(answer["id"])
     found = [Finding(where, each["name"], each["status"], each["message"]) for each in answer["checks"]]
     found.append(clock_check(answer, before_s, time.time()))
     if status["hasQuorum"]:
         found.append(_log_check(client, where))
     return Replica(where, answer.get("version", "unknown"), status, answer.get("settings", {}), found)
+
+
+def _without_checks(client: Client, status: Mapping[str, Any]) -> Replica:
+    """What can be found out about a replica whose release has no checks of its own."""
+    where = str(status["id"])
+    found = [Finding(where, "replicas", "warning", "its release is too old for most checks; upgrade it")]
+    if status["hasQuorum"]:
+        found.append(_log_check(client, where))
+    else:
+        found.append(Finding(where, "replicas", "error", "there is no quorum; start more voters"))
+    return Replica(where, "an older release", status, None, found)
 
 
 def _log_check(client: Client, where: str) -> Finding:
@@ -72,8 +89,9 @@ def compare(replicas: Sequence[Replica]) -> Iterator[Finding]:
         )
     else:
         yield Finding(CLUSTER, "versions", "ok", f"raftmesh {replicas[0].version}")
-    for path in sorted({path for each in replicas for path in each.settings}):
-        if values := _differences([(each.id, each.settings.get(path, "the default")) for each in replicas]):
+    told = [(each.id, each.settings) for each in replicas if each.settings is not None]
+    for path in sorted({path for _, settings in told for path in settings}):
+        if values := _differences([(name, settings.get(path, "the default")) for name, settings in told]):
             remedy = "give all replicas the same value, and restart those that change"
             yield Finding(CLUSTER, "settings", "warning", f"{path} differs: {values}; {remedy}")
     newest = max(replicas, key=lambda each: each.status["appliedIndex"])

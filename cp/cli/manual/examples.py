@@ -42,6 +42,8 @@ uninstall transparent-proxy  # remove the rules that redirect traffic
 cert ca --dir tls  # once for a cluster
 cert node cp-1 --dir tls --host 10.0.0.1  # for each replica
 cluster members  # replicas, roles and pending changes
+cluster status  # the cluster version, and the release of each replica
+cluster finish-upgrade  # after all replicas run the new release
 cluster token --replace cp-3  # a token for the successor of a dead replica
 cluster join --token "$T" --cp-address https://cp-1:5682 --node-id cp-4 --address cp-4:5683 --tls-dir tls  # join
 cluster transfer-leader cp-2  # before maintenance of the leader

@@ -23,6 +23,7 @@ from cp.cli.contexts import ControlPlane, address_of
 from cp.cli.errors import CommandError
 from cp.cli.tables import table
 from mesh.formats.durations import parse_lifetime_s
+from raftstore.build import FIRST_RELEASE, FIRST_VERSION
 from raftstore.errors import StoreError
 from raftstore.membership import join_protocol
 from raftstore.net.certificate_parts import new_ec_key, private_pem
@@ -34,10 +35,19 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     """Add `cluster` with its subcommands."""
     group = commands.add_parser("cluster", help="show and change the members of the cluster")
     actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
-    parser = _action(actions, "members", "list the replicas, as one of them sees it", members)
-    parser.add_argument(
-        "-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output"
-    )
+    for parser in (
+        _action(actions, "members", "list the replicas, as one of them sees it", members),
+        _action(actions, "status", "show the cluster version, and the release of each replica", versions),
+    ):
+        parser.add_argument(
+            "-o",
+            "--output",
+            choices=("table", "yaml", "json"),
+            default="table",
+            help="the format of the output",
+        )
+    _action(actions, "finish-upgrade", "raise the cluster version; older releases are then refused", finish)
+    _action(actions, "discard-unreadable", "delete the records that no replica can read", discard)
     parser = _action(actions, "add", "add a replica that already has its certificate", add)
     parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
     parser.add_argument(
@@ -144,6 +154,54 @@ def _row(member: dict[str, Any], status: dict[str, Any]) -> tuple[str, ...]:
     connected = "yes" if member["connected"] else "no"
     address = member["address"] or "-"
     return member["id"], address, member["role"], connected, "-" if index is None else str(index), pending
+
+
+# --- upgrades --------------------------------------------------------------------------------
+
+
+def versions(args: argparse.Namespace) -> int:
+    status = client_of(args).call("GET", "/cluster").body
+    if args.output != "table":
+        sys.stdout.write(render(status, args.output))
+        return 0
+    if "version" not in status:  # release 0.1.0, which runs only at the first version
+        status["version"] = FIRST_VERSION
+        own = next(member for member in status["members"] if member["id"] == status["id"])
+        own |= {"release": FIRST_RELEASE, "version": FIRST_VERSION}
+        print(
+            f"Warning: {status['id']} does not know the releases of others; ask an upgraded replica",
+            file=sys.stderr,
+        )
+    rows = [
+        (each["id"], each["role"], each.get("release") or "unknown", str(each.get("version") or "unknown"))
+        for each in status["members"]
+    ]
+    print(f"Cluster version: {status['version']}\nLeader: {status['leader'] or 'none'}")
+    sys.stdout.write(table(("ID", "ROLE", "RELEASE", "NEWEST VERSION"), rows))
+    if any((each.get("version") or 0) > status["version"] for each in status["members"]):
+        print("The upgrade is not finished: upgrade all replicas, then run `raftmesh cluster finish-upgrade`")
+    return 0
+
+
+def finish(args: argparse.Namespace) -> int:
+    client = client_of(args)
+    status = client.call("GET", "/cluster").body
+    if "version" not in status:
+        raise CommandError(f"{status['id']} runs raftmesh {FIRST_RELEASE}: upgrade all replicas first")
+    answer = client.call("POST", "/cluster/finish-upgrade").body
+    if answer["version"] == answer["previousVersion"]:
+        print(f"the cluster is already at version {answer['version']}")
+    else:
+        print(f"the cluster is now at version {answer['version']}; older releases are refused from now on")
+    return 0
+
+
+def discard(args: argparse.Namespace) -> int:
+    answer = client_of(args).call("POST", "/cluster/discard-unreadable").body
+    print("\n".join(f"deleted {name}" for name in answer["deleted"]) or "all records can be read")
+    if answer["remaining"]:
+        print(f"{answer['remaining']} remain; run this command again")
+    return 0
 
 
 # --- changing --------------------------------------------------------------------------------

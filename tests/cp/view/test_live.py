@@ -139,7 +139,7 @@ async def test_what_is_not_understood_deletes_nothing(
     with caplog.at_level(logging.ERROR):
         live.fold(Commit(6, (put(6, "a", b"\xff not json"), put(6, "b"))))
     assert names(live.view) == ["a", "b"]
-    assert "left out of the view" in caplog.text
+    assert "cannot read the record at index 6" in caplog.text
 
 
 async def test_a_subscriber_that_fails_stops_nobody(live: LiveView, caplog: pytest.LogCaptureFixture) -> None:

@@ -68,8 +68,8 @@ def test_another_node_s_or_cluster_s_directory_is_refused(
 def test_a_newer_format_is_refused(tmp_path: Path) -> None:
     open_dir(tmp_path).close()
     meta = json.loads((tmp_path / "meta.json").read_text())
-    (tmp_path / "meta.json").write_text(json.dumps(meta | {"format": 2}))
-    with pytest.raises(WrongDataDir, match=r"format 2\b.* format 1\b"):
+    (tmp_path / "meta.json").write_text(json.dumps(meta | {"format": 9}))
+    with pytest.raises(WrongDataDir, match=r"cluster version 9\b.* run a newer release"):
         open_dir(tmp_path)
 
 

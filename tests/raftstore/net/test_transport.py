@@ -19,7 +19,7 @@ from raftstore import limits
 from raftstore.net.certificates import create_ca, issue
 from raftstore.net.frames import FrameError, Value, encode
 from raftstore.net.tls import load_tls
-from raftstore.net.transport import PROTOCOL, AddressInUse, Transport
+from raftstore.net.transport import AddressInUse, Transport
 
 DEADLINE_S = 30.0
 
@@ -163,7 +163,7 @@ async def stranger(net: Net, tls_of: str | None, first: bytes, root: Path | None
 
 def hello(net: Net, node_id: str, **changed: object) -> bytes:
     cluster = load_tls(net.root, "a").identity.cluster_id
-    return encode({"protocol": PROTOCOL, "cluster": cluster, "node": node_id, "to": "a"} | changed, 1 << 20)
+    return encode({"protocol": 1, "cluster": cluster, "node": node_id, "to": "a"} | changed, 1 << 20)
 
 
 async def refused(caplog: pytest.LogCaptureFixture, why: str) -> None:
@@ -236,7 +236,8 @@ async def test_with_a_certificate_of_another_authority(
     [
         ({"node": "c"}, "it claims to be 'c', but its certificate names 'b'"),
         ({"cluster": "0" * 32}, "it belongs to cluster '000"),
-        ({"protocol": 99}, "it uses protocol 99, and this replica uses 1"),
+        ({"protocol": 99}, "it uses protocol 99, but supports cluster versions up to 1"),
+        ({"version": "2"}, "supports cluster versions up to '2'"),
         ({"to": "z"}, "it expects 'z', and this is 'a'"),
     ],
 )
@@ -249,6 +250,25 @@ async def test_a_hello_that_disagrees(
     await stranger(net, "b", hello(net, "b", **changed))
     await refused(caplog, why)
     assert net.owners["a"].up == []
+
+
+async def test_a_peer_that_does_not_support_the_cluster_version_is_disconnected_and_refused(
+    net: Net, caplog: pytest.LogCaptureFixture
+) -> None:
+    await net.add("a")
+    issue(net.root, "b")
+    a = net.transports["a"]
+    a.set_peers({"b": ("127.0.0.1", 1)})
+    _, writer = await asyncio.open_connection("127.0.0.1", a.port, ssl=load_tls(net.root, "b").client)
+    writer.write(hello(net, "b"))  # that of release 0.1.0
+    await until(lambda: a.connected("b"), "the older peer connects")
+    assert a.build_of("b") == ("0.1.0", 1)
+    a.require(2)
+    await refused(caplog, "it runs raftmesh 0.1.0, which supports cluster versions up to 1")
+    await until(lambda: net.owners["a"].down == ["b"], "the older peer is disconnected")
+    await stranger(net, "b", hello(net, "b"))
+    assert (net.owners["a"].up, a.build_of("b"), a.hello("b")["protocol"]) == (["b"], ("", 0), 2)
+    writer.close()
 
 
 async def test_a_stranger_of_the_same_cluster_and_oneself(net: Net, caplog: pytest.LogCaptureFixture) -> None:

@@ -149,7 +149,7 @@ def test_chunks_that_are_intact_but_wrong_together_are_refused(change: str) -> N
 def test_another_cluster_s_snapshot_and_a_newer_format_are_refused() -> None:
     with pytest.raises(WrongDataDir, match="belongs to cluster 'c1', not to 'c2'"):
         SnapshotReader(cluster_id="c2").feed(DATA)
-    with pytest.raises(WrongDataDir, match=r"format 9\b.* format 1\b"):
+    with pytest.raises(WrongDataDir, match=r"cluster version 9\b.* run a newer release"):
         SnapshotReader().feed(DATA[:6] + b"\x09" + DATA[7:])
     with pytest.raises(Corrupt, match="not a snapshot"):
         SnapshotReader().feed(b"#!/bin/sh\n")

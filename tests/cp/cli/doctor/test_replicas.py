@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
-from cp.cli.doctor.replicas import Replica, compare
+from cp.cli.client import Client
+from cp.cli.doctor.replicas import Replica, compare, examine
+from cp.cli.errors import from_problem
 
 
 def member(name: str, role: str = "follower", wanted: str = "") -> dict[str, Any]:
@@ -43,3 +46,19 @@ def test_the_number_of_voters() -> None:
     assert faults(*cluster(*VOTERS, member("d", "observer"))) == []
     assert faults(*cluster(*VOTERS, member("d"))) == ["4 voters tolerate no more failures than 3"]
     assert faults(*cluster(*VOTERS, member("d", "observer", "voter"))) == ["a change of d is pending"]
+
+
+def test_a_replica_without_checks_is_no_error() -> None:
+    a, b, _ = cluster(*VOTERS)
+
+    def call(method: str, path: str, **options: Any) -> SimpleNamespace:
+        if path == "/cluster/checks":
+            raise from_problem(404, {"title": "Not Found"})
+        return SimpleNamespace(body={**b.status, "hasQuorum": True})
+
+    older = examine(cast(Client, SimpleNamespace(call=call)))
+    assert [each.status for each in older.findings] == ["warning", "ok"]
+    assert faults(a._replace(settings={"mode": "global"}), older) == [
+        "a has 1.0, b has an older release",
+        "not checked: c",
+    ]
