@@ -59,6 +59,7 @@ async def former_build() -> list[str]:
     async def extract(draft: Path) -> None:
         await run("git", "-C", str(ROOT), "archive", f"--prefix={FORMER}/", f"--output={draft}/tar", FORMER)
         await run("tar", "-xf", f"{draft}/tar", "-C", str(draft))
+        (draft / FORMER / "raftmesh-0.1.0.dist-info").mkdir()  # from which it reads its release
 
     tree = await _made(FORMER, extract)
     return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", "cp.cli"]
