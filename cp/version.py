@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from raftstore import build
+from functools import cache
+
+from dp.versions import installed
 
 # kumactl refuses a control plane whose `/` names another product, and warns if the minor versions differ. So `/`
 # reports Kuma's name and version, with ours in further fields.
@@ -10,6 +12,7 @@ PRODUCT = "Kuma"
 BASED_ON_KUMA = "2.14.3"
 
 
+@cache
 def version() -> str:
-    """The release of this build, such as "0.2.0"."""
-    return build.RELEASE
+    """The installed version; `dev` if the package is not installed."""
+    return installed("raftmesh") or "dev"

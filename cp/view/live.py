@@ -49,6 +49,8 @@ from raftstore.types import (
 
 log = logging.getLogger(__name__)
 
+UNREADABLE_LOGGED_MAX = 20
+
 # Called on the event loop after each step. The commit is None for a snapshot.
 Subscriber = Callable[[View, Changes, Commit | None], None]
 
@@ -352,7 +354,8 @@ class LiveView:
             resource = decode_value(key, record.value, record.version, record.created_ms, record.modified_ms)
         except BadRequest as error:
             if key not in self.unreadable or self.unreadable[key].version != record.version:
-                log.error("this release cannot read the record at index %d: %s", record.version, error)
+                level = logging.ERROR if len(self.unreadable) < UNREADABLE_LOGGED_MAX else logging.DEBUG
+                log.log(level, "this release cannot read the record at index %d: %s", record.version, error)
                 self.unreadable[key], self._is_undecided = Unreadable(record.version, str(error)), True
             return []
         if self.unreadable:

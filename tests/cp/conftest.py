@@ -12,9 +12,9 @@ import orjson
 import pytest
 
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
+from chaos.stored_resources import value_of
 from cp.process.worker import Worker
 from cp.settings.loader import load
-from mesh.documents.codec import encode_value
 from mesh.features import RECORD, version_record
 from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Key, Record
@@ -97,7 +97,7 @@ async def make_api() -> AsyncIterator[ApiFactory]:
         async def make(store: MemoryStore | None = None, **environ: str) -> Api:
             store = store or MemoryStore()
             if store.state.index == 0:  # so that the first write of a test has index 1
-                store.begin_with(Record(Key(*RECORD), encode_value(version_record()), 0, 0, 0))
+                store.begin_with(Record(Key(*RECORD), value_of(version_record()), 0, 0, 0))
             worker = Worker(load(None, ENVIRON | environ).config, store, generate=False)
             stack.push_async_callback(store.close)
             stack.push_async_callback(worker.stop)

@@ -185,7 +185,8 @@ async def _is_refused(
     rig: Rig, cluster: Cluster, replica: Replica, older: Sequence[str], says: tuple[str, str, str]
 ) -> None:
     """says: what the older build reports about its data directory, about a backup, and about its peers."""
-    backup = await cluster.backup()
+    backup, source = rig.directory / "backup", cluster.replicas[-1]
+    await run(*source.command("backup", "-o", str(backup)), environ={"RAFTMESH_CP_TOKEN": cluster.token})
     await replica.stop()
     replica.program = older
     await _starts_in_vain(rig, replica, says[0])

@@ -29,6 +29,7 @@ from cp.encryption.envelope import KeyProblem
 from cp.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.http.api_client import FAILURES, ApiClient, decoded, why
 from cp.settings.loader import ConfigError, load
+from raftstore.build import TooOld
 from raftstore.errors import Corrupt, StoreError
 from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
 from raftstore.private_files import private_file
@@ -103,6 +104,10 @@ def backup(args: argparse.Namespace) -> int:
             header = reader.finish().header
     except OSError as error:
         raise CommandError(f"--output {path}: cannot write: {error.strerror or error}") from error
+    except TooOld as error:
+        raise CommandError(
+            "the cluster is newer than this command; use the release of its replicas"
+        ) from error
     except StoreError as error:
         raise CommandError(f"the backup was not received completely ({error}); retry") from error
     where = "written to standard output" if is_piped else f"saved in {path}"
