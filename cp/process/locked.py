@@ -37,6 +37,8 @@ from raftstore.types import Put, SnapshotEnd, Txn
 log = logging.getLogger(__name__)
 
 RETRY_S_MIN, RETRY_S_MAX = 0.25, 5.0
+# How often a worker that has withdrawn asks the others, and checks that its replica does not lead.
+WITHDRAWN_S = 1.0
 # Nobody can be authenticated, so the API does not tell which key is missing, nor where Vault is.
 DETAIL = "this replica is locked: it lacks the key that encrypts secrets; see its log, or use another replica"
 TOO_OLD = (
@@ -91,7 +93,7 @@ def _locked_app(prefix: str, detail: str, registry: CollectorRegistry | None = N
 async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
     """Wait until no replica serves the records that this worker cannot read."""
     log.error("%s", worker.store.locked_reason)
-    workers, backoff = worker.context.workers, Backoff(RETRY_S_MIN, RETRY_S_MAX)
+    workers = worker.context.workers
     assert workers is not None, "only other replicas make a worker withdraw"
     answering = asyncio.create_task(workers.answer_queries(worker.unreadable.answering(lambda query: b"")))
     try:
@@ -100,7 +102,7 @@ async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
                 with contextlib.suppress(StoreError):
                     await _hand_over(worker.store.inner)
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(stop.wait(), backoff.failed())
+                await asyncio.wait_for(stop.wait(), WITHDRAWN_S)
                 return
         log.info("no replica has the records any more that this one cannot read; it starts to serve")
         await asyncio.sleep(RETRY_S_MIN)  # this replica's store may still be behind

@@ -44,6 +44,12 @@ async def _at_once(self: object) -> None:
     """Decide nothing."""
 
 
+ADMITS: dict[str, Patches] = {
+    "admits-older-builds": {
+        "raftstore.build:check_supported": lambda _: lambda *_: None,
+        "raftstore.net.transport:Transport._too_old": lambda _: lambda *_: None,
+    }
+}
 SKIPS: dict[str, Patches] = {
     "skips-what-it-cannot-read": {
         "cp.view.unreadable:UnreadableRecords._decide": lambda _: _at_once,
@@ -90,10 +96,7 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
     )
 
 
-@scenario(
-    VersionsAgree,
-    broken={"admits-older-builds": {"raftstore.replica.versions:Versions.follow": lambda _: lambda *_: None}},
-)
+@scenario(VersionsAgree, broken=ADMITS)
 async def older_build_after_an_upgrade(rig: Rig) -> None:
     """A successor's cluster has encryption at rest and a MeshIdentity; one replica goes back to this build."""
     cluster = await rig.cluster(settings={"encryption": {"key": new_master_key()}}, start=False)
