@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from raftstore.build import RELEASE, VERSION
 from raftstore.errors import Unavailable
 from raftstore.port import Member
 from raftstore.service.embedded import EmbeddedStore
@@ -22,7 +23,8 @@ async def test_one_alone_leads_and_has_its_quorum(tmp_path: Path) -> None:
     assert (status.id, status.role, status.leader, status.has_quorum) == ("n1", "leader", "n1", True)
     assert status.commit_index == status.applied_index == status.durable_index == outcome.index
     (me,) = status.members
-    assert me == Member("n1", me.address, "leader", connected=True) and status.read_only_reason == ""
+    assert me == Member("n1", me.address, "leader", connected=True, release=RELEASE, version=VERSION)
+    assert status.read_only_reason == ""
 
 
 async def test_a_leader_that_nobody_answers_says_so(tmp_path: Path) -> None:
