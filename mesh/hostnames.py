@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from mesh.formats import go_templates
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, Resource
+from mesh.work import spend
 
 # kind of a destination -> the member of a generator's selector for it
 SELECTORS: Mapping[str, str] = {
@@ -51,6 +52,7 @@ def render(generator: Resource, service: Resource, zone: str) -> str:
         "Mesh": service.mesh,
         "Zone": service.zone or zone,
     }
+    spend(10 + len(generator.spec.template) // 4)
     return go_templates.parse(generator.spec.template).render(fields, service.labels)
 
 

@@ -31,3 +31,13 @@ YAML_NUMBER_CHARS_MAX = 1_100
 TEMPLATE_CHARS_MAX = 4_096
 # Regular expressions written by users; compiling takes about 10 us per character.
 REGEX_CHARS_MAX = 1_024
+# Units of work (mesh/work) of one derivation, without those that it reads, and of one request: about two seconds.
+# The largest derivation of a mesh with 1,000 services needs a twentieth of it.
+WORK_MAX = 2_000_000
+# What is kept in the record of a resource that is set aside, to take its place. Escaping may double it.
+SUBSTITUTE_BYTES_MAX = 384 << 10
+# The size of a resource that is written (mesh/admission/sizes.py), such that it is checked and derived within WORK_MAX.
+LIST_ITEMS_MAX = 1_000
+MAP_ENTRIES_MAX = 256
+RESOURCE_VALUES_MAX = 50_000
+ROUTE_ENTRIES_MAX = 5_000

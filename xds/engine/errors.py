@@ -4,8 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from mesh.redaction import without_keys
+from mesh.work import Overrun
+from xds.engine.limits import ERROR_CHARS_MAX
+
 if TYPE_CHECKING:
     from xds.engine.derivation import Query
+
+FAILED_WITH = "failed with"
+"""In the summary of a failure, unless it is an overrun."""
 
 
 class DerivationFailed(Exception):
@@ -15,10 +22,16 @@ class DerivationFailed(Exception):
     one, and are replaced by the next run after one of its reads has changed.
     """
 
-    def __init__(self, query: Query, cause: Exception) -> None:
+    def __init__(self, query: Query, cause: Exception | Overrun) -> None:
         super().__init__(f"{query}: {type(cause).__name__}: {cause}")
         self.query = query
         self.cause = cause
+
+    @property
+    def summary(self) -> str:
+        """The derivation and its error, for users: without its arguments, which may be long and contain secrets."""
+        verb = "" if isinstance(self.cause, Overrun) else f"{FAILED_WITH} {type(self.cause).__name__}: "
+        return f"the derivation {self.query.derivation.name} {verb}{without_keys(str(self.cause))[:ERROR_CHARS_MAX]}"
 
 
 class Cycle(Exception):

@@ -13,6 +13,11 @@ Slices. `step(budget)` may stop between any two nodes, so that a long update doe
 newer view arrives meanwhile, its changes join the update, and a queued node runs once, on the newest view
 (latest wins). A reader that cannot wait uses `get`: only what that result needs runs, ahead of the queue.
 
+Budgets. Each run has a budget of work (mesh/work), and a costly one counts as several in a slice. An engine with
+`breakers` shares the event loop with others. There, `step` and `prepare` also stop inside a derivation whose reads make
+many others run: it is unwound and queued again, and finds their results when it starts anew. A derivation that exceeds
+its budget is unwound, too, and halts the engine's mesh.
+
 Errors are values: a derivation that raises is memoised as failed, its readers get DerivationFailed,
 and it runs again when something it read changes. So an invalid resource affects one result, not the whole update.
 
@@ -25,11 +30,12 @@ every replica, and these equal the results of an engine that starts empty on the
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, ParamSpec, TypeVar
 
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
+from mesh.work import Meter, Overrun, metered
 from xds.engine import limits
 from xds.engine.derivation import Derivation, IndexKey, Key, Query
 from xds.engine.edges import Edges, with_edge, without_edge
@@ -37,15 +43,25 @@ from xds.engine.errors import Cycle, DerivationFailed, EngineBusy
 from xds.engine.node import CLEAN, DIRTY, NEW, RUNNING, Node, Reads
 from xds.engine.pending_views import Changes
 from xds.engine.run_queue import RunQueue
+from xds.engine.turns import SHARED, Breakers
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Engine:
-    """Memoised derivations over a view that changes."""
+class _Unwind(BaseException):
+    """Ends all running derivations without a result."""
 
-    def __init__(self, view: Reader) -> None:
+
+class Engine:
+    """Memoised derivations over a view that changes. breakers, mesh: if it serves one mesh on a shared event loop."""
+
+    def __init__(self, view: Reader, breakers: Breakers | None = None, mesh: str = SHARED) -> None:
+        self._breakers = breakers
+        self._mesh = mesh
+        # While derivations may be unwound: the value of `ran` at which they are.
+        self._yield_at: int | None = None
+        self._meters: list[Meter] = []  # of the running derivations, outermost first
         self._view = view
         self._nodes: dict[Query, Node] = {}
         self._by_key: dict[Key, Edges[Node]] = {}
@@ -55,9 +71,8 @@ class Engine:
         self._changed_watched: dict[Query, None] = {}
         # Nodes found to be up to date by `get` during an update.
         self._settled: set[Node] = set()
-        self._running = 0
         self._created = 0
-        # The number of derivations that ran so far: the unit of slices.
+        # The number of derivations that ran so far, costly ones counted as several: the unit of slices.
         self.ran = 0
         # How often each derivation ran, by name: the tests check with it that only what changed runs.
         self.runs: Counter[str] = Counter()
@@ -72,8 +87,18 @@ class Engine:
         """Whether an update is unfinished, or changed results have not been reported."""
         return bool(self._changed_watched) or bool(self._queue)
 
+    @property
+    def halted(self) -> bool:
+        """Whether `step` and `prepare` run nothing, because the mesh is halted."""
+        return self._breakers is not None and self._mesh in self._breakers.halted
+
     def __len__(self) -> int:
         return len(self._nodes)
+
+    def reads_any(self, changes: Changes) -> bool:
+        """Whether a change invalidates a result."""
+        by_key, by_index = self._by_key.keys(), self._by_index.keys()
+        return not (by_key.isdisjoint(changes.keys) and by_index.isdisjoint(changes.index_keys))
 
     # -- reading ---------------------------------------------------------------------------
 
@@ -89,6 +114,10 @@ class Engine:
             self._orphans[node] = None
         self._settle(node)
         return _outcome(node)
+
+    def prepare(self, query: Query) -> bool:
+        """Work on a watched result, ahead of the queue. Returns whether `result` would now run nothing."""
+        return self._try(self._settle, self._nodes[query])
 
     def watch(self, query: Query) -> None:
         """Keep a result up to date, and name it in `advance` and `step` when it changes.
@@ -120,7 +149,7 @@ class Engine:
 
     def begin(self, view: Reader, changes: Changes) -> None:
         """Move to a newer view. Nodes that read a changed key are queued for `step`."""
-        if self._running:
+        if self._meters:
             raise EngineBusy("the engine cannot move to another view while a derivation runs")
         self._view = view
         self._settled.clear()
@@ -136,11 +165,12 @@ class Engine:
         Each change of a watched result is reported once. `pending` tells whether work is left.
         """
         end = self.ran + budget
-        while self.ran < end:
+        while self.ran < end and not self.halted:
             node = self._queue.pop()
-            if node is None:
+            if node is None or not self._try(self._run, node):
                 break
-            self._run(node)
+        if self.halted:
+            return ()
         if not self._queue or len(self._orphans) > limits.ORPHANS_MAX:
             self._collect()
         if not self._queue:
@@ -153,7 +183,7 @@ class Engine:
         """Move to a newer view and finish the update. Returns the watched results that changed."""
         self.begin(view, changes)
         changed = set(self.step(limits.ADVANCE_SLICE))
-        while self.pending:
+        while self.pending and not self.halted:
             changed.update(self.step(limits.ADVANCE_SLICE))
         return changed
 
@@ -172,6 +202,19 @@ class Engine:
                 node.state = DIRTY
                 self._queue.push(node)
 
+    def _try(self, work: Callable[[Node], None], node: Node) -> bool:
+        """Settle or run a node. Returns False if it was unwound."""
+        if self.halted:
+            return False
+        self._yield_at = None if self._breakers is None else self.ran + limits.YIELD_AFTER
+        try:
+            work(node)
+        except _Unwind:
+            return False
+        finally:
+            self._yield_at = None
+        return True
+
     def _settle(self, node: Node) -> None:
         """Bring a node up to date with the newest view, ahead of the queue."""
         if node.state is RUNNING:
@@ -188,13 +231,21 @@ class Engine:
 
     def _run(self, node: Node) -> None:
         first = node.state is NEW
-        recorder = _Recorder(self, node)
+        meter = Meter(node.query.derivation.name)
+        recorder = _Recorder(self, node, meter)
         node.state = RUNNING
-        self._running += 1
-        self.ran += 1
-        self.runs[node.query.derivation.name] += 1
-        value, failure = self._attempt(node, recorder)
-        self._running -= 1
+        self._meters.append(meter)
+        try:
+            value, failure = self._attempt(node, recorder, meter)
+        except _Unwind:
+            node.state = NEW if first else DIRTY
+            recorder.uses.update(dict.fromkeys(node.uses))  # all of them may be needed again
+            self._rewire(node, recorder)
+            self._queue.push(node)
+            raise
+        finally:
+            self._meters.pop()
+            self.ran += 1 + meter.spent // limits.WORK_PER_RUN
         node.state = CLEAN
         self._rewire(node, recorder)
         if not first and node.outcome_equals(value, failure):
@@ -204,13 +255,27 @@ class Engine:
             self._changed_watched[node.query] = None
         self._invalidate(node.dependents)
 
-    def _attempt(self, node: Node, recorder: _Recorder) -> tuple[Any, Exception | None]:
+    def _attempt(self, node: Node, recorder: _Recorder, meter: Meter) -> tuple[Any, Exception | None]:
+        overtime = -1 if self._yield_at is None else self.ran - self._yield_at
+        if overtime >= 0 and overtime >= self._work_to_repeat():
+            raise _Unwind
+        self.runs[meter.name] += 1
         try:
-            return node.query.derivation.fn(recorder, *node.query.args), None
+            return metered(meter, node.query.derivation.fn, recorder, *node.query.args), None
+        except Overrun as overrun:
+            failure = DerivationFailed(node.query, overrun.with_traceback(None))
+            if self._breakers is None or self._yield_at is None or self._mesh in self._breakers.tolerant:
+                return None, failure
+            self._breakers.halt(self._mesh, failure.summary)
+            raise _Unwind from None
         except DerivationFailed as failed:
             return None, failed
         except Exception as error:  # noqa: BLE001 - any exception is the value of this node
             return None, DerivationFailed(node.query, error)
+
+    def _work_to_repeat(self) -> int:
+        """What unwinding would waste, in derivations. At least as much is done before, which keeps the total linear."""
+        return sum([meter.spent for meter in self._meters]) // limits.WORK_PER_RUN
 
     def _rewire(self, node: Node, read: _Recorder) -> None:
         """Replace the edges of the previous run with those of this one."""
@@ -258,21 +323,31 @@ class Engine:
 
     # -- called by the recorder ---------------------------------------------------------------
 
-    def read(self, node: Node, query: Query) -> Node:
-        """The up-to-date node of `query`, which `node` reads."""
+    def read(self, node: Node, query: Query, uses: dict[Node, None]) -> Node:
+        """The up-to-date node of `query`, which `node` reads; it is added to `uses`."""
         used = self._node(query)
-        self._settle(used)
-        if node not in used.dependents:
-            used.dependents = with_edge(used.dependents, node)
+        try:
+            self._settle(used)
+        except _Unwind:
+            _link(node, used, uses)  # keeps what has been derived below it
+            raise
+        _link(node, used, uses)
         return used
+
+
+def _link(node: Node, used: Node, uses: dict[Node, None]) -> None:
+    if node not in used.dependents:
+        used.dependents = with_edge(used.dependents, node)
+    uses[used] = None
 
 
 class _Recorder:
     """The context of one run: reads from the view, and records each read."""
 
-    __slots__ = ("_engine", "_node", "_view", "index_keys", "keys", "uses")
+    __slots__ = ("_engine", "_meter", "_node", "_view", "index_keys", "keys", "uses")
 
-    def __init__(self, engine: Engine, node: Node) -> None:
+    def __init__(self, engine: Engine, node: Node, meter: Meter) -> None:
+        self._meter = meter
         self._engine = engine
         self._node = node
         self._view = engine.view
@@ -282,20 +357,24 @@ class _Recorder:
 
     def get(self, kind: str, mesh: str, name: str) -> Resource | None:
         self.keys[kind, mesh, name] = None
+        self._meter.spend(limits.READ_WORK)
         return self._view.get(kind, mesh, name)
 
     def list(self, kind: str, mesh: str | None = None) -> Sequence[Resource]:
         self.index_keys["kind", kind, mesh] = None
-        return self._view.list(kind, mesh)
+        resources = self._view.list(kind, mesh)
+        self._meter.spend(limits.READ_WORK + len(resources))
+        return resources
 
     def lookup(self, index: str, *parts: str) -> tuple[ResourceKey, ...]:
         self.index_keys[index, *parts] = None
-        return self._view.lookup(index, *parts)
+        keys = self._view.lookup(index, *parts)
+        self._meter.spend(limits.READ_WORK + len(keys))
+        return keys
 
     def derive(self, query: Query) -> Any:
-        used = self._engine.read(self._node, query)
-        self.uses[used] = None
-        return _outcome(used)
+        self._meter.spend(limits.READ_WORK)
+        return _outcome(self._engine.read(self._node, query, self.uses))
 
 
 def _outcome(node: Node) -> Any:

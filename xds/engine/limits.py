@@ -8,3 +8,17 @@ ORPHANS_MAX = 1_024
 # How many derivations `advance` runs between two checks of the queue. Only the overhead of these checks
 # depends on it; callers that must yield to the event loop use `step` with their own budget.
 ADVANCE_SLICE = 1_024
+
+# Units of work (mesh/work) of reading a resource, an index or another result, with what the reader usually does
+# with it. Each member of a list adds one.
+READ_WORK = 4
+
+# Units of work that count as one more derivation in a slice.
+WORK_PER_RUN = 250
+
+# A derivation whose reads have made this many others run is unwound, and starts again in a later slice with their
+# results: about a tenth of a second. Starting again costs its own work once more, so this is far more than a slice.
+YIELD_AFTER = 400
+
+# Of the error of a derivation, as users see it.
+ERROR_CHARS_MAX = 400

@@ -14,10 +14,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from mesh.formats.durations import parse_ns
+from mesh.work import spend
 from xds.proto import msg, pack_any, serialize, struct
 
 Draft = dict[str, Any]
 _SCALARS = frozenset({str, int, bool})
+_WORK_PER_MESSAGE = 4
 _NS = 1_000_000_000
 _ILLEGAL_IN_STATS = re.compile(r"[^a-zA-Z0-9_-]")
 
@@ -52,6 +54,7 @@ def serialized(name: str, draft: Mapping[str, Any]) -> bytes:
 
 
 def _members(draft: Mapping[str, Any]) -> dict[str, Any]:
+    spend(_WORK_PER_MESSAGE + len(draft))
     return {key: value if type(value) in _SCALARS else _built(value) for key, value in draft.items()}
 
 
@@ -61,6 +64,7 @@ def _built(value: Any) -> Any:
     if isinstance(value, Typed):
         return pack_any(message(value.name, value))
     if isinstance(value, Fields):
+        spend(_WORK_PER_MESSAGE * len(value))
         return struct(value)
     if isinstance(value, list | tuple):
         return [_built(item) for item in value]

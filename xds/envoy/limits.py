@@ -35,3 +35,7 @@ PASSED_OVER_MAX = 500
 
 # Commits that are reverted, one after the other, to find the one that set a value.
 COMMITS_TRIED_MAX = 500
+
+# After a slice of this many derivations (some 50 ms) a mesh pauses, for about a fifth of the time that it took.
+PAUSE_AFTER = 200
+PAUSE_S_PER_RUN = 0.00005

@@ -17,6 +17,7 @@ from mesh.policy.precedence import sort_policies
 from mesh.policy.values import Item, TargetRef, target_of
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, Resource
+from mesh.work import spend
 
 
 class Selection(NamedTuple):
@@ -69,6 +70,7 @@ class MatchedPolicies:
         sockets: dict[tuple[str, int], set[int]] = {}
         for endpoint, selected in self.by_endpoint.items():
             sockets.setdefault(endpoint.socket, set()).update(id(policy) for policy in selected)
+        spend(len(sockets) * len(self.policies) // 4)
         return {
             socket: tuple(policy for policy in self.policies if id(policy) in chosen)
             for socket, chosen in sockets.items()
@@ -108,6 +110,7 @@ def match_policies(
             passed.append((policy.meta, verdict))
             continue
         chosen.append(policy)
+        spend(len(verdict.endpoints))
         for endpoint in verdict.endpoints:
             by_endpoint.setdefault(endpoint, []).append(policy)
     per_endpoint = {e: tuple(by_endpoint[e]) for e in proxy.endpoints if e in by_endpoint}
@@ -117,6 +120,7 @@ def match_policies(
 def consider(reader: Reader, policy: Item, proxy: Proxy, *, shadow: bool = False) -> Selection:
     """Decide whether one policy applies to one proxy."""
     meta = policy.meta
+    spend(2 + (0 if target_of(policy)["kind"] == "Mesh" else len(proxy.endpoints)))
     if meta.shadow and not shadow:
         return Selection(template="is a shadow policy")
     if meta.not_confined:

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from mesh.policy.values import PolicyConfig
+from mesh.work import spend
 
 
 def merge_patch(target: Any, patch: Any) -> Any:
@@ -23,6 +24,7 @@ def merge_patch(target: Any, patch: Any) -> Any:
     if not isinstance(patch, Mapping):
         return patch
     result = dict(target) if isinstance(target, Mapping) else {}
+    spend(1 + len(patch))
     for key, value in patch.items():
         if value is None:
             result.pop(key, None)
@@ -92,6 +94,7 @@ def hash_matches(matches: Sequence[Mapping[str, Any]]) -> str:
 
     The rules API returns it (`httpMatches`), so the field order is fixed here.
     """
+    spend(5 + 5 * len(matches))
     canonical = [_canonical_match(match) for match in matches]
     return base64.b64encode(hashlib.sha256(msgspec.json.encode(canonical)).digest()).decode()
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
+from mesh.work import spend
 from xds.encode import merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy.draft import Fields, serialized
@@ -68,6 +69,7 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
         return ()
     labels = tuple((key, value) for key, value in facts.labels if key != DISPLAY_NAME)
     found = []
+    spend(len(facts.inbounds))
     for inbound in facts.inbounds:
         if selector.takes(inbound) and inbound.port not in closed_ports(ctx, "Dataplane", mesh, name):
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)

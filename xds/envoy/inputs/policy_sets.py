@@ -21,6 +21,7 @@ from mesh.policy.metadata import Meta
 from mesh.policy.precedence import sort_policies
 from mesh.policy.values import elements, target_of
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
+from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.envoy.inputs import policy_config
 from xds.envoy.inputs.other_zones import other_zones
@@ -75,12 +76,15 @@ def proxy_sets(ctx: Context, mesh: str, name: str, shadow: bool) -> ProxySets | 
     candidates = filter(None, (selector_of(ctx, *key) for key in sorted(keys)))
     verdicts = [(policy, consider(ctx, policy, proxy, shadow=shadow)) for policy in candidates]
 
+    sockets = [{endpoint.socket for endpoint in verdict.endpoints} for _, verdict in verdicts]
+
     def set_of(direction: Direction, socket: tuple[str, int] | None = None) -> PolicySet:
+        spend(len(verdicts))
         named = tuple(
             (policy.meta.kind, policy.meta.name)
-            for policy, verdict in verdicts
+            for (policy, verdict), selected in zip(verdicts, sockets, strict=True)
             if verdict.selected and policy.spec[direction]
-            if socket is None or any(endpoint.socket == socket for endpoint in verdict.endpoints)
+            if socket is None or socket in selected
         )
         return PolicySet(
             mesh, Scope(direction, proxy.meta.zone, proxy.meta.namespace, proxy.gateway, shadow), named

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from mesh.policy.merging.merge import hash_matches
+from mesh.work import spend
 from xds.envoy.draft import Draft, seconds, wrapped
 from xds.envoy.inputs.policy_config import KindConfigs, text_of
 from xds.envoy.percent import fraction
@@ -94,12 +95,14 @@ def sorted_routes(rules: Iterable[Rule], *, is_3_0: bool = False) -> tuple[Route
     """The routes of rules, one per match, most specific first."""
     found: list[tuple[Any, Route]] = []
     for rule in rules:
+        name, filters = rule.kri or hash_matches(list(rule.matches)), text_of(rule.filters)
+        spend(8 * len(rule.matches))
         for match in rule.matches or CATCH_ALL:
             route = Route(
-                name=rule.kri or hash_matches(list(rule.matches)),
+                name=name,
                 match=text_of(match),
                 splits=rule.splits,
-                filters=text_of(rule.filters),
+                filters=filters,
                 kri=rule.kri,
                 mirrors=rule.mirrors,
                 configs=rule.configs,
@@ -134,6 +137,7 @@ def route_drafts(routes: Iterable[Route]) -> list[tuple[Route, Draft]]:
 
 
 def _drafts(route: Route) -> Iterator[Draft]:
+    spend(30 + 3 * len(route.splits) + (len(route.match) + len(route.filters)) // 16)
     match = msgspec.json.decode(route.match)
     filters = msgspec.json.decode(route.filters)
     for path, prefix in _paths(match.get("path")):

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from mesh.policy.merging.typed import CONFIG_TYPES
+from mesh.work import spend
 from xds import proto
 from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
@@ -75,6 +76,7 @@ def _added(patch: str) -> Iterator[Item]:
     changes = msgspec.json.decode(patch).get("appendModifications") or ()
     for at, type_url, name, resource in proxypatch.additions(config):
         rest = text_of({"appendModifications": changes[at + 1 :]})
+        spend(len(rest) // 32)
         yield Item(type_url, name, added_resource.query(type_url, name, text_of(resource), rest))
 
 
@@ -113,6 +115,8 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
     plain: Encoded | None = ctx.derive(query)
     if plain is None:
         return None
+    # Converting it to JSON and back, and going through it for each modification.
+    spend(len(plain.body) // 2 + len(plain.body) * patch.count('"operation"') // 16 + len(patch) // 4)
     message = proto.parse(proto.msg_of_url(type_url), plain.body)
     return _patched(type_url, plain.name, origin, proto.to_json(message), patch)
 
@@ -120,6 +124,7 @@ def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, pat
 @derivation
 def added_resource(ctx: Context, type_url: str, name: str, text: str, patch: str) -> Encoded | None:
     """A resource that a patch adds. patch: the modifications that follow."""
+    spend(len(text) + len(patch) // 4)
     return _patched(type_url, name, ADDED, msgspec.json.decode(text), patch)
 
 

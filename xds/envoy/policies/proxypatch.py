@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from mesh.work import spend
 from xds import proto
 from xds.envoy.messages.json_patch import apply, merged
 from xds.envoy.messages.native import read
@@ -77,6 +78,7 @@ def additions(config: Any) -> Iterator[tuple[int, str, str, Json]]:
 
 def value_of(message: str, text: str) -> Json:
     """The value of a modification (YAML, with any form of field names) as canonical JSON. Raises ValueError."""
+    spend(50 + len(text))
     return proto.to_json(read(message, text).message)
 
 

@@ -18,6 +18,7 @@ class ConnectedProxy:
         self.query = plan
         self.plan: ProxyPlan | None = None
         self.watched = False  # whether the engine keeps the plan up to date; set when it is first applied
+        self.current_permissions: Query | None = None  # watched while the plan cannot be derived
         self.own = Layer()
         self.secrets = Layer()
         self.groups: dict[Query, Layer] = {}

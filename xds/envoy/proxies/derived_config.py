@@ -30,11 +30,13 @@ from xds.config_source import NodeInfo, OnChange, StreamRefused
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes, PendingViews
+from xds.engine.turns import SHARED, Breakers
 from xds.envoy.explain.config_dump import derived, render
 from xds.envoy.explain.dependencies import Explanation, explain
 from xds.envoy.inputs.client import Client
 from xds.envoy.inputs.identity_provider import IdentityProvider, NoIdentities
 from xds.envoy.limits import APPLY_COST, OTHERS_EVERY, PROXIES_MAX, SLICE
+from xds.envoy.plans.fallback import current_permissions, with_permissions
 from xds.envoy.plans.sidecar import ProxyPlan, sidecar_plan
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.derived_layers import DerivedLayers
@@ -76,7 +78,11 @@ class ProxyStream:
 
 
 class DerivedConfigSource:
-    """Derives the configuration of each proxy. Implements xds.config_source.ConfigSource."""
+    """Derives the configuration of each proxy. Implements xds.config_source.ConfigSource.
+
+    breakers, mesh: if it serves one of several meshes on an event loop; see mesh_sources.py. neighbours: the sources
+    of all those meshes, which share the limit of proxies.
+    """
 
     def __init__(
         self,
@@ -89,10 +95,14 @@ class DerivedConfigSource:
         shadow: bool = False,
         restrict_outbound: bool | None = None,
         log_dirs: tuple[str, ...] = (),
+        breakers: Breakers | None = None,
+        mesh: str = SHARED,
+        neighbours: Callable[[], Collection[DerivedConfigSource]] | None = None,
     ) -> None:
-        self.engine = Engine(view)
+        self.engine = Engine(view, breakers, mesh)
         self._layers = DerivedLayers(self.engine)
         self._secrets = ProxySecrets(identities or NoIdentities(), self._layers, self._notify)
+        self._neighbours = neighbours or (lambda: (self,))
         self._later = later
         self._linger = linger
         # Proxies without a stream that are kept for a while; each with the number of its last disconnect.
@@ -122,6 +132,12 @@ class DerivedConfigSource:
         self._slice_end = 0
         self._precomputation = Precomputation(self.engine)
         self._slice_scheduled = False
+        # The plans that cannot be derived, by the query for the permissions of their proxies.
+        self._failed_plans: dict[Query, Query] = {}
+
+    def __len__(self) -> int:
+        """The number of proxies, with those that have just disconnected."""
+        return len(self._proxies)
 
     # --- ConfigSource ----------------------------------------------------------------------------
 
@@ -142,9 +158,7 @@ class DerivedConfigSource:
         query = plan_of(node)(mesh, name, client)
         proxy = self._proxies.get(query)
         if proxy is None:
-            if len(self._proxies) >= PROXIES_MAX and self._lingering:
-                self._forget(next(iter(self._lingering)))
-            if len(self._proxies) >= PROXIES_MAX:
+            if not self._make_room():
                 raise StreamRefused(
                     "RESOURCE_EXHAUSTED",
                     f"replica: {PROXIES_MAX} proxies are connected, the maximum; connect to another replica",
@@ -159,6 +173,17 @@ class DerivedConfigSource:
         stream = ProxyStream(self, proxy, on_change)
         proxy.streams[stream] = None
         return stream
+
+    def _make_room(self) -> bool:
+        """Whether there is room for one more proxy, if need be in place of one that has disconnected."""
+        sources = self._neighbours()
+        return sum(map(len, sources)) < PROXIES_MAX or any(each._forget_oldest() for each in sources)
+
+    def _forget_oldest(self) -> bool:
+        oldest = next(iter(self._lingering), None)
+        if oldest is not None:
+            self._forget(oldest)
+        return oldest is not None
 
     def _apply_at_once(self, query: Query) -> bool:
         """Apply the plan of a proxy that connects, if this iteration's budget is not used up."""
@@ -194,6 +219,8 @@ class DerivedConfigSource:
         self._dequeue(proxy.query)
         if proxy.watched:
             self.engine.unwatch(proxy.query)
+        self._layers.failures.pop(proxy.query, None)
+        self._end_fallback(proxy)
         self._layers.set_items(proxy.own, ())
         for query in list(proxy.groups):
             self._release_group(proxy, query)
@@ -234,12 +261,22 @@ class DerivedConfigSource:
     def advance(self, view: Reader, changes: Changes) -> None:
         """Move to a newer view, at once or after older changes. Proxies are notified slice by slice, those whose own
         resource changed first."""
+        is_unaffected = self._later is not None and self.settled and not self.engine.reads_any(changes)
         self._pending_views.offer(view, changes)
         self._move_to_newest()
+        if is_unaffected and not self._pending_views:
+            self._pending_views.slice_done(finished=True)
+            self._run_callbacks()
+            return
         if self._later is None:
             self._run()
         elif not self._slice_scheduled:
             self._arm()
+
+    def resume(self) -> None:
+        """Continue after the mesh was halted."""
+        self._move_to_newest()
+        self._schedule()
 
     def when_derived(self, call: Callable[[], object]) -> None:
         """Call a function once the newest view is derived. Until then a proxy that connects may get an older state."""
@@ -252,7 +289,7 @@ class DerivedConfigSource:
 
     def _move_to_newest(self) -> None:
         """Move to the newest view, unless older changes have to be finished first."""
-        newer = self._pending_views.take()
+        newer = self._pending_views.take(at_once=self.engine.halted)
         if newer is None:
             return
         self.engine.begin(newer.view, newer)
@@ -289,7 +326,7 @@ class DerivedConfigSource:
         return not (of_view or self._queue or self._changed_groups or self.engine.pending)
 
     def _schedule(self) -> None:
-        if self._slice_scheduled or self.settled:
+        if self._slice_scheduled or self.settled or self.engine.halted:
             return
         if self._later is None:
             self._run()
@@ -358,6 +395,8 @@ class DerivedConfigSource:
                 is_new = applied is None and query in self._priority
                 if not is_new and self._layers.value(query) is not applied:
                     self._queue[query] = None
+            elif query in self._failed_plans:
+                self._queue[self._failed_plans[query]] = None
             elif query in self._layers.groups:
                 self._changed_groups[query] = None
             elif self._layers.holds(query) and self._layers.value(query) is None:
@@ -372,6 +411,8 @@ class DerivedConfigSource:
         if proxy is not None and not proxy.watched:
             proxy.watched = True
             self.engine.watch(query)
+        if until is not None and not self.engine.prepare(query):
+            return False
         value = self._layers.value(query)
         needs = self._needs_of_items if proxy is None else self._needs_of_plan
         if (
@@ -428,6 +469,10 @@ class DerivedConfigSource:
     def _replan(self, proxy: ConnectedProxy) -> None:
         """Apply a changed plan. A proxy whose Dataplane does not exist any more keeps its configuration."""
         plan = self._layers.value(proxy.query)
+        if proxy.query in self.failures and proxy.plan is not None:
+            plan = self._fallback(proxy, proxy.plan)
+        else:
+            self._end_fallback(proxy)
         if plan is None or plan is proxy.plan:
             return
         proxy.plan = plan
@@ -448,6 +493,23 @@ class DerivedConfigSource:
             self._layers.pending.setdefault(proxy, [])
         elif regrouped:
             self._notify_of_groups(proxy, before)
+
+    def _fallback(self, proxy: ConnectedProxy, last: ProxyPlan) -> ProxyPlan:
+        """The plan of a proxy whose present one cannot be derived: the last one, with the present permissions."""
+        if proxy.query.derivation is not sidecar_plan:
+            return last  # permissions do not apply at zone proxies for all meshes
+        if proxy.current_permissions is None:
+            proxy.current_permissions = Query(current_permissions, proxy.query.args)
+            self._failed_plans[proxy.current_permissions] = proxy.query
+            self.engine.watch(proxy.current_permissions)
+        return with_permissions(last, self._layers.value(proxy.current_permissions) or {})
+
+    def _end_fallback(self, proxy: ConnectedProxy) -> None:
+        if proxy.current_permissions is not None:
+            del self._failed_plans[proxy.current_permissions]
+            self._layers.failures.pop(proxy.current_permissions, None)
+            self.engine.unwatch(proxy.current_permissions)
+            proxy.current_permissions = None
 
     def _notify_of_groups(self, proxy: ConnectedProxy, before: set[tuple[str, str]]) -> None:
         """Notify a proxy whose set of groups changed: any name in the old or the new groups may be affected."""

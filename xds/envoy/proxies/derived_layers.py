@@ -77,9 +77,10 @@ class DerivedLayers:
         except DerivationFailed as failed:
             if query not in self.failures:
                 log.error(
-                    "configuration of proxies: derivation failed, the previous result stays: %s", failed
+                    "configuration of proxies: derivation failed, the previous result stays: %s",
+                    failed.summary,
                 )
-            self.failures[query] = str(failed)
+            self.failures[query] = failed.summary
             return None
         self.failures.pop(query, None)
         return value

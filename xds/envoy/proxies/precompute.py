@@ -9,12 +9,11 @@ then derived already.
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from xds.engine import DerivationFailed, Engine, Query
+from xds.engine import Engine, Query
 
 
 @dataclass(slots=True)
@@ -42,12 +41,12 @@ class Precomputation:
         if progress is None or progress.value is not value:
             watched = [] if progress is None else progress.watched
             progress = self._progress[query] = _Progress(value, iter(needs(value)), watched)
+        if progress.watched and not self._engine.prepare(progress.watched[-1]):  # it may have been unwound
+            return False
         for needed in progress.needs:
             self._engine.watch(needed)
             progress.watched.append(needed)
-            with contextlib.suppress(DerivationFailed):  # reported when the plan is applied
-                self._engine.result(needed)
-            if self._engine.ran >= until_ran:
+            if not self._engine.prepare(needed) or self._engine.ran >= until_ran:
                 return False
         return True
 

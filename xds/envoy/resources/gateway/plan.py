@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.policy.merging.merge import hash_matches
+from mesh.work import spend
 from xds.engine import Context
 from xds.envoy.inputs import policy_config
 from xds.envoy.inputs.client import Client
@@ -229,6 +230,7 @@ class _Planner:
         inbound = policy_config.inbound_configs(self.ctx, self.facts.mesh, names)
         policies = policy_config.listener_configs(self.ctx, self.facts.mesh, names)
         text = dict(policies).get("MeshHTTPRoute", "")
+        spend(len(text) // 32 + len(self.matched.inbound) // 8)
         return _Served(
             entry,
             names,

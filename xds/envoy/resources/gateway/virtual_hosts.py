@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Generic, NamedTuple, TypeVar
 
+from mesh.work import spend
 from xds.envoy.resources.gateway.hostnames import covers, intersection, specificity
 
 Routes = TypeVar("Routes")
@@ -41,6 +42,7 @@ def virtual_hosts(listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHo
     isolated: list[str] = []
     for listener in sorted(listeners, key=lambda listener: specificity(listener.hostname)):
         for host in _hosts_of(listener):
+            spend(len(isolated) // 2)
             if not any(covers(hostname, host.hostname) for hostname in isolated):
                 found.append(host)
         isolated.append(listener.hostname)
@@ -51,8 +53,10 @@ def virtual_hosts(listeners: Sequence[ListenerRoutes[Routes]]) -> list[VirtualHo
 def _hosts_of(listener: ListenerRoutes[Routes]) -> Iterator[VirtualHost[Routes]]:
     """The virtual hosts of a listener on its own."""
     routes = sorted(listener.routes, key=lambda pair: specificity(pair[0]))
+    spend(len(routes))
     common = {intersection(hostname, listener.hostname) for hostname, _ in routes}
     for host in sorted(hostname for hostname in common if hostname is not None):
+        spend(len(routes) // 2)
         fitting = tuple(found for hostname, found in routes if covers(hostname, host))
         yield VirtualHost(host, listener.hostname, fitting)
 
@@ -63,6 +67,7 @@ def foreign_hosts(
     """Virtual hosts without routes for the listeners whose requests would otherwise reach one of `hosts`, which belong
     to less specific listeners."""
     served = {host.hostname for host in hosts}
+    spend(len(listeners) * len(served) // 2)
     for hostname in listeners:
         if hostname not in served and any(covers(host, hostname) for host in served):
             yield VirtualHost(hostname, hostname, ())

@@ -1,0 +1,62 @@
+"""Counted budgets of work: no input can keep a function busy for long (ADR 68).
+
+`metered(meter, function, ...)` runs a function under a budget. Loops whose cost grows faster than their input call
+`spend`, which raises Overrun when the budget is used up. One unit is about a microsecond on a current processor, but it
+is counted, not measured: the same input gives the same result on every replica, however busy its machine is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+from mesh.limits import WORK_MAX
+
+R = TypeVar("R")
+
+
+class Overrun(BaseException):
+    """A function exceeded its budget. Not an Exception, so that code that tolerates bad input does not swallow it."""
+
+
+class Meter:
+    """The work of one function. name: for messages; never contains the contents of a resource.
+
+    cpu_s: the CPU time that the watchdog has seen the function use; it catches loops that do not call `spend`.
+    """
+
+    __slots__ = ("cpu_s", "limit", "name", "spent")
+
+    def __init__(self, name: str, limit: int = WORK_MAX) -> None:
+        self.name = name
+        self.limit = limit
+        self.spent = 0
+        self.cpu_s = 0.0
+
+    def spend(self, units: int) -> None:
+        """Count work. Raises Overrun."""
+        self.spent += units
+        if self.spent > self.limit:
+            raise Overrun(f"needs more than its budget of {self.limit:,} units of work")
+
+
+_CURRENT: ContextVar[Meter | None] = ContextVar("meter", default=None)
+
+
+def spend(units: int) -> None:
+    """Count work against the innermost budget, if there is one. Raises Overrun."""
+    if (meter := _CURRENT.get()) is not None:
+        meter.spend(units)
+
+
+def metered(meter: Meter, function: Callable[..., R], *args: Any) -> R:
+    """Call a function under a budget. Raises Overrun.
+
+    The watchdog may interrupt the function at any point, so it must not change state that outlives it.
+    """
+    token = _CURRENT.set(meter)
+    try:
+        return function(*args)
+    finally:
+        _CURRENT.reset(token)

@@ -1,0 +1,59 @@
+"""The plan of a proxy whose present plan cannot be derived: the last one, with the present permissions.
+
+Whatever has failed, a new denial takes effect. A listener whose permissions cannot be derived either is removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from mesh.policy.matching.proxy import proxy_in
+from xds.engine import Context, Query, derivation
+from xds.envoy.identity.permissions import KIND, permission_rules
+from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.policy_sets import members_of_kind, proxy_sets
+from xds.envoy.model.inbound import Inbound
+from xds.envoy.model.zone_proxy import ZoneListener
+from xds.envoy.plans.patched import patched_resource
+from xds.envoy.plans.sidecar import ProxyPlan
+from xds.envoy.resources.inbound import inbound_listener
+
+
+@derivation
+def current_permissions(ctx: Context, mesh: str, name: str, client: Client) -> dict[int, str]:
+    """The permissions at each port of a Dataplane. A port is left out if they differ between its addresses."""
+    resource, sets = ctx.get("Dataplane", mesh, name), proxy_sets(ctx, mesh, name, client.shadow)
+    if resource is None or sets is None:
+        return {}
+    by_port: dict[int, set[str]] = {}
+    for endpoint, policies in zip(proxy_in(ctx, resource).endpoints, sets.endpoints, strict=True):
+        rules = permission_rules(ctx, mesh, members_of_kind(ctx, policies, KIND), client.zone)
+        by_port.setdefault(endpoint.port, set()).add(rules)
+    return {port: rules.pop() for port, rules in by_port.items() if len(rules) == 1}
+
+
+def with_permissions(plan: ProxyPlan, by_port: Mapping[int, str]) -> ProxyPlan:
+    """A plan whose listeners have these permissions, without the listeners for which that is not possible."""
+    updated = ((item, _updated(item.query, by_port)) for item in plan.items)
+    return plan._replace(items=tuple(item._replace(query=query) for item, query in updated if query))
+
+
+def _updated(query: Query, by_port: Mapping[int, str]) -> Query | None:
+    value: Any = query.args[0] if query.args else None
+    if query.derivation is patched_resource:
+        inner = _updated(value, by_port)
+        return inner and Query(patched_resource, (inner, *query.args[1:]))
+    if isinstance(value, Inbound) and query.derivation is inbound_listener:
+        if (permissions := by_port.get(value.facts.port)) is None:
+            return None
+        others = tuple(pair for pair in value.rules if pair[0] != KIND)
+        return inbound_listener.query(
+            replace(value, rules=(*others, (KIND, permissions)) if permissions else others)
+        )
+    if isinstance(value, ZoneListener):
+        secured = (chain for chain in value.chains if chain.security is not None)
+        return query if all(chain.permissions == by_port.get(value.port) for chain in secured) else None
+    return query

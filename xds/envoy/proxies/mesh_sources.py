@@ -1,0 +1,151 @@
+"""The configuration of all proxies of a worker: one source for each mesh, and they take turns (ADR 68).
+
+Each mesh has its own engine, queues and pace of views, so its backlog is nobody else's. One slice runs in each
+iteration of the event loop, that of the mesh that has done least work. Zone ingresses and egresses for all meshes have
+a source of their own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Any
+
+from mesh.reader import Reader
+from xds.config_source import NodeInfo, OnChange
+from xds.engine.pending_views import Changes
+from xds.engine.turns import Breakers, Turns
+from xds.envoy.limits import LINGER_S, PAUSE_AFTER, PAUSE_S_PER_RUN
+from xds.envoy.proxies.derived_config import DerivedConfigSource, Later, ProxyStream
+
+Call = Callable[[], object]
+
+
+class MeshSources:
+    """Implements xds.config_source.ConfigSource.
+
+    Args:
+        soon: Calls a function in the next iteration of the event loop.
+        after: Calls a function after some seconds.
+        options: Those of each DerivedConfigSource.
+    """
+
+    def __init__(
+        self,
+        view: Reader,
+        breakers: Breakers,
+        soon: Later,
+        after: Callable[[float, Call], object],
+        **options: Any,
+    ) -> None:
+        self.view = view
+        self._breakers = breakers
+        self._soon = soon
+        self._after = after
+        self._options = options
+        self._sources: dict[str, DerivedConfigSource] = {}
+        self._turns = Turns()
+        self._slices: dict[str, Call] = {}  # the next slice of each mesh that has work
+        self._charged: dict[str, int] = {}  # the work of each engine until its last turn
+        self._is_scheduled = False
+        breakers.subscribe(lambda: soon(self._resume))
+
+    def connect(self, node: NodeInfo, on_change: OnChange) -> ProxyStream:
+        """See DerivedConfigSource.connect. While the mesh is halted, a new proxy waits for its first snapshot."""
+        mesh = node.id.partition(".")[0]
+        if mesh not in self._sources:
+            self._sources[mesh] = DerivedConfigSource(
+                self.view,
+                later=partial(self._request_turn, mesh),
+                linger=partial(self._linger, mesh),
+                breakers=self._breakers,
+                mesh=mesh,
+                neighbours=self._sources.values,
+                **self._options,
+            )
+        with self._breakers.running(mesh):
+            return self._sources[mesh].connect(node, on_change)
+
+    def source_of(self, mesh: str) -> DerivedConfigSource | None:
+        """The source of a mesh; None if none of its proxies is connected."""
+        return self._sources.get(mesh)
+
+    def advance(self, view: Reader, changes: Changes) -> None:
+        """Move all meshes to a newer view; those that it does not affect need no turn."""
+        self.view = view
+        for source in tuple(self._sources.values()):
+            source.advance(view, changes)
+
+    def when_derived(self, call: Call, meshes: Collection[str] | None = None) -> None:
+        """Call a function once the newest view is derived for some meshes ("": zone proxies), or for all."""
+        waiting = {mesh for mesh in (self._sources if meshes is None else meshes) if mesh in self._sources}
+
+        def derived(mesh: str) -> None:
+            waiting.remove(mesh)
+            if not waiting:
+                call()
+
+        if not waiting:
+            call()
+        for mesh in tuple(waiting):
+            self._sources[mesh].when_derived(partial(derived, mesh))
+
+    @property
+    def settled(self) -> bool:
+        """Whether everything is derived from the newest view, and all proxies are notified."""
+        return all(source.settled for source in self._sources.values())
+
+    def _request_turn(self, mesh: str, run_slice: Call) -> None:
+        self._slices[mesh] = run_slice
+        work = self._charge(mesh)
+        if work < PAUSE_AFTER:
+            self._queue(mesh)
+        else:  # a request needs many iterations of the event loop, and must not meet a long slice in each
+            self._after(work * PAUSE_S_PER_RUN, partial(self._queue, mesh))
+
+    def _charge(self, mesh: str) -> int:
+        ran = self._sources[mesh].engine.ran
+        work, self._charged[mesh] = ran - self._charged.get(mesh, 0), ran
+        self._turns.charge(mesh, work)
+        return work
+
+    def _queue(self, mesh: str) -> None:
+        self._turns.add(mesh)
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if self._turns and not self._is_scheduled:
+            self._is_scheduled = True
+            self._soon(self._run_turn)
+
+    def _run_turn(self) -> None:
+        mesh = self._turns.take()
+        try:
+            with self._breakers.running(mesh):
+                self._slices.pop(mesh)()
+        finally:
+            self._is_scheduled = False
+            self._schedule()
+        self._review(mesh)
+
+    def _linger(self, mesh: str, forget: Call) -> None:
+        def end() -> None:
+            forget()
+            self._review(mesh)
+
+        self._after(LINGER_S, end)
+
+    def _review(self, mesh: str) -> None:
+        """Report the failures of a mesh, and drop its source if it has neither proxies nor work."""
+        source = self._sources.get(mesh)
+        if source is None:
+            return
+        self._breakers.report_proxies(mesh, frozenset(source.failures.values()))
+        if not len(source) and source.settled and mesh not in self._slices:
+            del self._sources[mesh]
+            self._charged.pop(mesh, None)
+            self._turns.forget(mesh)
+
+    def _resume(self) -> None:
+        for source in tuple(self._sources.values()):
+            source.resume()
