@@ -25,11 +25,13 @@ TRANSACTION_BYTES_MAX = 8 * MIB
 TRANSACTION_DOCUMENTS_MAX = 1_000  # each may add guards, of which the store allows 2,000
 # No kind has more than about 20 nested levels; more than 64 can only be an attack.
 DOCUMENT_DEPTH_MAX = 64
-# YAML aliases may repeat a node many times: the expanded size counts.
+# YAML aliases may repeat a node many times: the expanded size counts, of all documents of a request together.
 DOCUMENT_NODES_MAX = 200_000
 # Parsing a value takes some 4 us in YAML, less than 1 us in JSON. YAML that is longer than a few resources (3 ms)
 # is parsed in a thread, to keep the event loop free.
 YAML_INLINE_BYTES_MAX = 8 << 10
+# Units of work (mesh/work) that a request may use on the event loop, some 50 ms; beyond that it runs in a thread.
+INLINE_WORK_MAX = 50_000
 # Kuma's: the default page and the largest one.
 PAGE_SIZE_DEFAULT = 100
 PAGE_SIZE_MAX = 1_000

@@ -146,6 +146,15 @@ def _by_token(insight: Resource) -> Iterable[Parts]:
         yield (str(credential.get("id", "")),)
 
 
+FAILURE_RECORD = "failure."
+"""The prefix of the names of the records of mesh/health/failures.py."""
+
+
+def _failure_record(record: Resource) -> Iterable[Parts]:
+    if record.name.startswith(FAILURE_RECORD):
+        yield ()
+
+
 _POLICIES = frozenset(kind.name for kind in KINDS.values() if kind.order is not None)
 _LABELLED = frozenset(
     {"Dataplane", "MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"}
@@ -171,6 +180,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("by_selected", ("mesh", "key", "value"), _SELECTING, _by_selected),
             Index("registered_by_token", ("id",), _INSIGHTS, _by_token),
             Index("by_copy_name", ("kind", "mesh", "name"), SHARED_KINDS, _by_copy_name),
+            Index("failure_record", (), frozenset({"Config"}), _failure_record),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )
     }

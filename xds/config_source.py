@@ -97,10 +97,10 @@ class Admission(Protocol):
 class Freshness(Protocol):
     """Delays a stream while its client may have a newer configuration than the source."""
 
-    async def wait(self, resumed: bool) -> None:
+    async def wait(self, resumed: bool, mesh: str = "") -> None:
         """Return to continue; raise StreamRefused to end the stream. Called before `Admission.admit`.
 
-        resumed: the client has resources from an earlier stream, here or at another replica.
+        resumed: the client has resources from an earlier stream, here or at another replica. mesh: of the client.
         """
 
     async def confirm(self) -> None:
@@ -110,7 +110,7 @@ class Freshness(Protocol):
 class AlwaysFresh:
     """For a single source, than which nothing can be newer."""
 
-    async def wait(self, resumed: bool) -> None:
+    async def wait(self, resumed: bool, mesh: str = "") -> None:
         return None
 
     async def confirm(self) -> None:

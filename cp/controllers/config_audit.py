@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from prometheus_client import Counter
 
@@ -26,17 +26,17 @@ NAMES_LOGGED_MAX = 20
 
 
 class Auditor:
-    """Audits the proxies of one worker, one every `interval_s` seconds."""
+    """Audits the proxies of one worker, one every `interval_s` seconds. source_of: the source of a mesh."""
 
     def __init__(
         self,
-        source: DerivedConfigSource,
+        source_of: Callable[[str], DerivedConfigSource | None],
         connections: Connections,
         zone: str,
         metrics: Metrics,
         interval_s: float,
     ) -> None:
-        self._source = source
+        self._source_of = source_of
         self._connections = connections
         self._zone = zone
         self._interval_s = interval_s
@@ -57,16 +57,19 @@ class Auditor:
 
     async def check_next(self) -> list[Difference]:
         """Audit the next proxy; returns the differences."""
-        while not self._source.settled:
-            await asyncio.sleep(UNSETTLED_RETRY_S)
         connection = self._next()
-        snapshot = connection.stream.snapshot() if connection is not None else None
-        if connection is None or connection.stream.node is None or snapshot is None:
+        if connection is None or (node := connection.stream.node) is None:
             return []
-        node, view, have = connection.stream.node, self._source.engine.view, held(snapshot)
+        source = self._source_of(node.id.partition(".")[0])
+        while source is not None and not source.settled and not source.engine.halted:
+            await asyncio.sleep(UNSETTLED_RETRY_S)
+        snapshot = connection.stream.snapshot() if connection in self._connections else None
+        if source is None or source.engine.halted or snapshot is None:
+            return []
+        view, have = source.engine.view, held(snapshot)
         try:
             found = await asyncio.to_thread(
-                audit, view, node, self._zone, have, self._source.restrict_outbound, self._source.log_dirs
+                audit, view, node, self._zone, have, source.restrict_outbound, source.log_dirs
             )
         except Exception:
             log.exception("cannot audit the configuration of %s", node.id)

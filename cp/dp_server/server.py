@@ -29,7 +29,7 @@ from cp.view.catch_up import CatchUp
 from cp.view.live import LiveView
 from mesh.resource import Resource
 from raftstore.port import Store
-from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.server.ads_server import AdsServer
 from xds.server.load_reports import LoadSink
 from xds.server.stream_admission import Gate
@@ -43,7 +43,7 @@ class Proxies:
         config: Config,
         store: Store,
         live: LiveView,
-        source: DerivedConfigSource,
+        source: MeshSources,
         connections: Connections,
         metrics: Metrics,
         instance: str,

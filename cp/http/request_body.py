@@ -69,8 +69,9 @@ async def read_documents(request: web.Request, limit: int) -> list[Any]:
     is_yaml = _is_yaml(request)
     raw = await _read(request, limit)
     documents = await parse_yaml(raw) if is_yaml else [_parse_json(raw)]
+    nodes = 0
     for document in documents:
-        check_document(document)
+        nodes = check_document(document, nodes)
     return documents
 
 
@@ -136,9 +137,11 @@ def parse_yaml_inline(raw: bytes) -> list[Any]:
         raise bad_request(f"body: is not valid YAML: {error}", TITLE) from error
 
 
-def check_document(document: Any) -> None:
-    """Refuse documents that are too large or cannot be represented in JSON. Raises Problem."""
-    nodes = 0
+def check_document(document: Any, nodes: int = 0) -> int:
+    """Refuse documents that are too large or cannot be represented in JSON. Raises Problem.
+
+    nodes: the number of values in the earlier documents of the request; returned with those of this one.
+    """
     pending = [(document, 0)]
     while pending:
         value, depth = pending.pop()
@@ -157,6 +160,7 @@ def check_document(document: Any) -> None:
             pending += [(child, depth + 1) for child in value]
         else:
             _check_scalar(value)
+    return nodes
 
 
 def _check_scalar(value: Any) -> None:

@@ -22,6 +22,7 @@ from cp.reconciliation.waiting import Wakeup
 from cp.settings.schema import MonitoringAssignmentServer
 from cp.view.live import LiveView
 from mesh.formats.durations import parse_ns
+from mesh.health.set_aside import EffectiveView
 from mesh.view import Changes, View
 from raftstore.types import Commit
 from xds.proto import from_json
@@ -59,10 +60,11 @@ class MonitoringAssignments:
     async def run(self) -> None:
         """Keep the targets up to date, from the first request on, until cancelled."""
         await self._asked.wait()
-        discovery = Discovery(self._live.view)
+        effective = EffectiveView(self._live.view)
+        discovery = Discovery(effective.view)
 
         def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-            discovery.follow(view, changes)
+            discovery.follow(*effective.follow(view, changes))
             self._changed.notify()
 
         unsubscribe = self._live.subscribe(follow)

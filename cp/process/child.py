@@ -66,12 +66,15 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
     """Run one worker process until `stop`. Raises Unusable."""
     configure_worker_gc(asyncio.get_running_loop())
     with loading():
+        from cp.isolation.watchdog import Watchdog
         from cp.metrics import ProcessRestarts
         from cp.process.locked import run_workers
         from cp.process.worker import Worker
         from raftstore.service.client import SocketStore
 
     store = SocketStore(settings.store_socket)
+
+    watchdog = Watchdog(Path(settings.run_dir) / f"worker-{number}.activity")
 
     def new_worker() -> Worker:
         worker = Worker(
@@ -81,6 +84,7 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
             shared_ports=settings.config.workers > 1,
             saves_calls=True,
             local_token=settings.local_token,
+            watchdog=watchdog,
         )
         if number == 0:
             worker.metrics.registry.register(ProcessRestarts(settings.restarts))
@@ -90,7 +94,8 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
     with contextlib.suppress(FileNotFoundError):
         Path(unix_sockets[number]).unlink()
     try:
-        await run_workers(stop, new_worker, unix_sockets)
+        with watchdog.watching():
+            await run_workers(stop, new_worker, unix_sockets)
     finally:
         await store.close()
 

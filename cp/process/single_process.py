@@ -7,8 +7,12 @@ several processes do, but no socket between store and worker.
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
+import sys
+from pathlib import Path
 
+from cp.isolation.watchdog import Watchdog
 from cp.login.local_token import new_token
 from cp.process.garbage_collection import configure_worker_gc
 from cp.process.locked import run_workers
@@ -30,14 +34,26 @@ async def run_embedded(config: Config) -> None:
     with unusable_store():
         store = await EmbeddedStore.open(store_config(config))
     try:
-        await serve(stop, store, config)
+        watchdog = Watchdog(Path(config.raft.data_dir) / "worker.activity", restart=_start_again)
+        with watchdog.watching():
+            await serve(stop, store, config, watchdog)
     finally:
         await store.close()
 
 
-async def serve(stop: asyncio.Event, store: EmbeddedStore, config: Config) -> None:
+def _start_again() -> None:
+    """Replace this process, which has no supervisor, by a new one with the same id. To the log it is a crash."""
+    arguments = [each for each in sys.orig_argv if each != "--recover-from-peers"]
+    os.execv(sys.executable, arguments)
+
+
+async def serve(
+    stop: asyncio.Event, store: EmbeddedStore, config: Config, watchdog: Watchdog | None = None
+) -> None:
     """Run the worker until `stop`. Raises the error of the store if it fails."""
     store.failed.add_done_callback(lambda _: stop.set())
-    await run_workers(stop, lambda: Worker(config, store, saves_calls=True, local_token=new_token()))
+    await run_workers(
+        stop, lambda: Worker(config, store, saves_calls=True, local_token=new_token(), watchdog=watchdog)
+    )
     if store.failed.done():
         await store.failed

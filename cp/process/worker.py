@@ -38,6 +38,8 @@ from cp.encryption.store import EncryptedStore
 from cp.enrollment.pruning import prune_enrollments
 from cp.external.authorities import ExternalAuthorities
 from cp.http.slow_clients import Site, timed
+from cp.isolation.controller import FailureController
+from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
 from cp.login.local_admin import LocalAdmin
 from cp.metrics import Metrics
@@ -64,11 +66,12 @@ from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
 from mesh.admission.effects import stored_without_effect
+from mesh.health.set_aside import EffectiveView
 from mesh.view import View
 from raftstore.port import Store, Workers
+from xds.engine.turns import Breakers
 from xds.envoy.inputs.identity_provider import IdentityProvider
-from xds.envoy.limits import LINGER_S
-from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.proxies.mesh_sources import MeshSources
 
 log = logging.getLogger(__name__)
 
@@ -90,9 +93,10 @@ class Worker:
         generate: bool = True,
         saves_calls: bool = False,
         local_token: str = "",
+        watchdog: Watchdog | None = None,
     ) -> None:
         """saves_calls, local_token: write the calls, and this token, to `raft.dataDir`; only if that is the directory
-        of this store."""
+        of this store. watchdog: of this process."""
         self.config = config
         workers = store if isinstance(store, Workers) else None
         self.traffic = Traffic(config, lambda: self.live.view, workers, number, saves=saves_calls)
@@ -128,7 +132,9 @@ class Worker:
         self.ports: dict[str, int] = {}
         self._shared_ports = shared_ports
         self._identities = identities
-        self._source: DerivedConfigSource | None = None
+        self._source: MeshSources | None = None
+        self._breakers = Breakers() if watchdog is None else watchdog.breakers()
+        self._watchdog = watchdog
         self._generate = generate
         self._provided = provided_by(config, self._external.absent_roots)
         self._stops: list[Callable[[], Awaitable[object]]] = []
@@ -169,6 +175,7 @@ class Worker:
             for message in stored_without_effect(self.live.view):
                 log.warning("%s", message)
         if self.config.mode == "zone":
+            self._isolate_failures()
             await self._serve_proxies()
             if self.number == 0 and self.config.monitoring_assignment_server.enabled:
                 await self._serve_prometheus()
@@ -208,7 +215,7 @@ class Worker:
         self.background.keep("provisioning", provisioner.run)
         self.background.keep("encryption", Rotation(store, config.raft).run)
         if self._generate and config.mode == "zone":
-            self.background.keep("generators", partial(keep_generating, config, store, live))
+            self.background.keep("generators", partial(keep_generating, config, store, live, self._breakers))
         if config.mode == "zone":
             self.background.keep(
                 "mTLS rollouts", partial(roll_out_mtls, config.raft.node_id, store, live, self._is_quiet)
@@ -225,6 +232,16 @@ class Worker:
             self._stops.append(zone_side.stop)
 
     # --- services -------------------------------------------------------------------------
+
+    def _isolate_failures(self) -> None:
+        """Find, report and set aside the resources that block derivations or make them fail."""
+        controller = FailureController(
+            self.config, self.store, self.live, self._breakers, self.connections, self.metrics, self.number
+        )
+        self.background.keep("failures", controller.run)
+        if (watchdog := self._watchdog) is not None:
+            text = "Times that the watchdog found this worker blocked."
+            self.metrics.gauge("watchdog_stalls", text, lambda: watchdog.stalls)
 
     def _collect_traffic(self) -> None:
         zone, edges_max = self.config.multizone.zone.name, self.config.traffic.metrics_edges
@@ -266,16 +283,20 @@ class Worker:
         issuer = Issuer(
             self.live, source_dir=self.config.general.data_source_dir, remotely=self._external.issue
         )
-        source = DerivedConfigSource(
-            self.live.view,
+        effective = EffectiveView(self.live.view)
+        source = MeshSources(
+            effective.view,
+            self._breakers,
+            loop.call_soon,
+            loop.call_later,
             identities=self._identities or issuer,
-            later=loop.call_soon,
-            linger=partial(loop.call_later, LINGER_S),
             zone=self.config.multizone.zone.name,
             restrict_outbound=self.config.defaults.restrict_outbound,
             log_dirs=self.config.defaults.access_log_dirs,
         )
-        unsubscribe = self.live.subscribe(lambda view, changes, _: source.advance(view, changes))
+        unsubscribe = self.live.subscribe(
+            lambda view, changes, _: source.advance(*effective.follow(view, changes))
+        )
         self._source = source
         self.metrics.registry.register(ProxyCertificates(issuer))
         proxies = Proxies(
@@ -299,7 +320,7 @@ class Worker:
         self.background.keep("steps of transitions", noting)
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name
-            auditor = Auditor(source, self.connections, zone, self.metrics, interval_s)
+            auditor = Auditor(source.source_of, self.connections, zone, self.metrics, interval_s)
             self.background.keep("consistency checks", auditor.run)
 
         async def stop() -> None:

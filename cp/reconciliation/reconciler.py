@@ -223,6 +223,9 @@ class Reconciler:
     def failed(self, attempt: Attempt, error: StoreError, now: float) -> None:
         """The store did not decide."""
         if isinstance(error, TooLarge):
+            if len(attempt.keys) == 1:
+                key = attempt.keys[0][0]
+                log.error("%s %s in mesh %r cannot be written: %s", key.kind, key.name, key.mesh, error)
             for key in self._release(attempt):
                 self._alone.add(key)
                 self.enqueue(key, now + PAUSE_S_MAX if len(attempt.keys) == 1 else 0.0)

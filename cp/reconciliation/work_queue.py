@@ -67,10 +67,10 @@ class WorkQueue(Generic[Item]):
         if entry.due_s is None or due_s < entry.due_s:
             self._wait(item, entry, due_s)
 
-    def take(self, now_s: float) -> list[Item]:
+    def take(self, now_s: float, at_most: float = math.inf) -> list[Item]:
         """The due items, earliest first. Each is in progress until `done` or `failed`."""
-        taken = []
-        while (due_s := self.next_s()) is not None and due_s <= now_s:
+        taken: list[Item] = []
+        while len(taken) < at_most and (due_s := self.next_s()) is not None and due_s <= now_s:
             item = heapq.heappop(self._waiting)[2]
             entry = self._entries[item]
             entry.due_s, entry.in_progress = None, True

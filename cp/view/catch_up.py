@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 
 from cp.limits import CATCH_UP_RETRY_S, INDEX_WAIT_S, NEW_PROXY_WAIT_S, RESUMED_PROXY_WAIT_S
@@ -28,8 +28,8 @@ from xds.config_source import StreamRefused
 log = logging.getLogger(__name__)
 
 
-# Calls its argument once the configuration is derived from the present view.
-WhenDerived = Callable[[Callable[[], object]], object]
+# Calls its first argument once the configuration of some meshes is derived from the present view.
+WhenDerived = Callable[[Callable[[], object], Collection[str]], object]
 
 
 class CatchUp:
@@ -47,17 +47,17 @@ class CatchUp:
         """Number of waiting streams."""
         return sum(not each.done() for each in self._waiting)
 
-    async def wait(self, resumed: bool) -> None:
+    async def wait(self, resumed: bool, mesh: str = "") -> None:
         """Return once the view is at least as new as what a connecting proxy may have. Raises StreamRefused.
 
-        resumed: the proxy already has a configuration.
+        resumed: the proxy already has a configuration. mesh: of the proxy; "" for a zone proxy.
         """
         loop = asyncio.get_running_loop()
         until = loop.time() + (RESUMED_PROXY_WAIT_S if resumed else NEW_PROXY_WAIT_S)
         if not await self._current(until):
             if resumed or not self._was_current:
                 raise _stale(self._live.stale_reason)
-        elif resumed and not await self._derived(until):
+        elif resumed and not await self._derived(until, mesh):
             raise _stale("changes are still being processed")
 
     async def confirm(self) -> None:
@@ -72,10 +72,10 @@ class CatchUp:
         self._asked.set()
         return await _done(current, until)
 
-    async def _derived(self, until: float) -> bool:
-        """Wait until the configuration is derived from the view."""
+    async def _derived(self, until: float, mesh: str) -> bool:
+        """Wait until the configuration of a mesh is derived from the view."""
         derived: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._when_derived(partial(_settle, derived))
+        self._when_derived(partial(_settle, derived), [mesh])
         return await _done(derived, until)
 
     async def run(self) -> None:

@@ -23,6 +23,7 @@ from typing import Literal, NamedTuple
 from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
 from cp.settings.schema import Config
 from cp.view.live import LiveView
+from mesh.health.set_aside import effective
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -240,7 +241,7 @@ class Impacts:
             if self._forget is not None:
                 self._forget.cancel()
             try:
-                derivation = await self._at(view)
+                derivation = await self._at(effective(view))
                 meshes = meshes_of(view, (key for key, _ in changes))
                 found = await asyncio.to_thread(derivation.impact, changes, meshes, with_paths)
             except BaseException:
@@ -263,8 +264,8 @@ class Impacts:
         return self._derivation
 
     def _written_since(self, before: View, view: View) -> set[ResourceKey] | None:
-        """Keys written between two views; None if the history does not reach back that far."""
-        if view.index < before.index:
+        """Keys written between two views; None if the history does not reach that far, or has failures."""
+        if view.index < before.index or any(each.lookup("failure_record") for each in (before, view)):
             return None
         try:
             commits = self._live.history.after(before.index)

@@ -25,6 +25,7 @@ from typing import TypeVar
 
 from cp.auth import tokens
 from cp.auth.roles import Edit
+from cp.http.costly_requests import within_budget
 from cp.limits import INDEX_WAIT_S, KEYS_PER_WRITE_MAX, WRITE_RACES_MAX, WRITE_TIMEOUT_S
 from cp.metrics import Metrics
 from cp.problems import Problem
@@ -72,6 +73,11 @@ def allow_everything(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> 
     """Authorization of the control plane's own writes."""
 
 
+async def checked(check: Callable[[View], T], view: View) -> T:
+    """Check or plan a write, under the budget of a request. Raises Problem."""
+    return await within_budget("checking this write", "write fewer resources at once", check, view)
+
+
 class ResourceWriter:
     """Writes resources through one worker's store and view."""
 
@@ -112,7 +118,7 @@ class ResourceWriter:
             )
 
         async def decided() -> Plan:
-            return planned(self._live.view) if own else await self.judged(planned)
+            return await (checked(planned, self._live.view) if own else self.judged(planned))
 
         for attempt in range(WRITE_RACES_MAX):
             made = await decided()
@@ -146,11 +152,11 @@ class ResourceWriter:
         with a view that has everything committed by now."""
         view = self._live.view
         try:
-            return judge(view)
+            return await checked(judge, view)
         except Problem as refused:
             if refused.status not in _STATE_MAY_REFUSE or not await self._has_more_than(view):
                 raise
-        return judge(self._live.view)
+        return await checked(judge, self._live.view)
 
     async def _has_more_than(self, view: View) -> bool:
         """Catch up with the leader; returns whether there was anything new. Without a leader there is not."""

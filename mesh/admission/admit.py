@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesh.admission import kuma_lines, labels, removed_forms
+from mesh.admission import kuma_lines, labels, removed_forms, sizes
 from mesh.admission.available_services import with_available_services, with_serving_kept
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, without_effect
@@ -71,6 +71,9 @@ def admit_document(
         return AdmissionResult(refusal=refused.detail)
     before = reader or NoResources()
     previous = before.get(*decoded.key)
+    # First, as all other checks take time. What is stored may be written again: a running proxy registers anew.
+    if (too_large := sizes.faults(decoded)) and not (previous and sizes.is_no_larger(decoded, previous)):
+        return AdmissionResult(faults=too_large)
     # Clients cannot set the status: the control plane observes it.
     status = previous.status if previous is not None else None
     resource = replace(complete(decoded, control_plane, previous), status=status)

@@ -28,6 +28,7 @@ from mesh.kinds.removed import REMOVED
 from mesh.limits import DOCUMENT_BYTES_MAX, DOCUMENT_DEPTH_MAX
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
+from mesh.work import spend
 
 __all__ = [
     "DEFAULT_MESH",
@@ -44,6 +45,8 @@ __all__ = [
 
 # Types check the form of a duration, not its range. One that is out of range has six consecutive digits.
 _SIX_DIGITS = re.compile(rb"[0-9]{6}")
+# Of decoding a document and of admitting it, which is counted here because it must be before either.
+_WORK_PER_VALUE = 8
 _encode = msgspec.json.Encoder(order=None).encode
 _decode = msgspec.json.Decoder().decode
 
@@ -105,6 +108,7 @@ def _to_json(document: Mapping[str, Any]) -> bytes:
         raise Undecodable(f"the document cannot be represented as JSON: {error}") from None
     if len(raw) > DOCUMENT_BYTES_MAX:
         raise Undecodable(f"the document has {len(raw)} bytes; at most {DOCUMENT_BYTES_MAX} are allowed")
+    spend(_WORK_PER_VALUE * raw.count(b","))
     may_be_deep = raw.count(b"{") + raw.count(b"[") > DOCUMENT_DEPTH_MAX
     if may_be_deep and _is_deep(raw):
         raise Undecodable(
@@ -235,7 +239,7 @@ def unknown_fields(document: Mapping[str, Any]) -> list[str]:
     if "apiVersion" in document:
         document = from_kubernetes(dict(document), kind)
     if not kind.wrapped:
-        own = {key: value for key, value in document.items() if key not in _HEAD_NAMES}
+        own = {key: value for key, value in document.items() if key not in {*_HEAD_NAMES, "status"}}
         return structural.unknown_fields(kind.spec_type, protobuf_json.normalized(kind.spec_type, own), "")
     beside = sorted(str(key) for key in document.keys() - _HEAD_NAMES - {"spec", "status", "snis"})
     return [*beside, *structural.unknown_fields(kind.spec_type, document.get("spec", {}), "spec")]

@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from mesh.health.failures import failures
 from mesh.health.permissions import mismatches
 from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
@@ -29,6 +30,8 @@ _REPLACE = (
     "restart it if it was started under an earlier release; the new token is shown from its next connection on"
 )
 CODES: dict[str, tuple[Severity, str]] = {
+    "set-aside": ("error", "simplify or split it and apply it again, or delete it"),
+    "derivation-failed": ("error", "correct or delete it; if it is valid, report the error as a bug"),
     "no-healthy-endpoint": ("error", "start its proxies and applications, or delete their Dataplanes"),
     "configuration-rejected": ("error", "correct or undo the change that caused it"),
     "authority-expired": ("error", _ROTATE),
@@ -144,6 +147,13 @@ def unenforced_policies(reader: Reader) -> Iterator[Trouble]:
     for mesh in reader.list("Mesh"):
         for policy, code, message in mismatches(reader, mesh.name):
             yield trouble(code, (*policy.key, policy.zone), message)
+
+
+def failed_resources(reader: Reader) -> Iterator[Trouble]:
+    """The resources that are set aside, or from which something cannot be derived."""
+    for key, failure in failures(reader).items():
+        code = "set-aside" if failure.set_aside else "derivation-failed"
+        yield trouble(code, (*key, ""), failure.message, failure.error)
 
 
 def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Trouble]:

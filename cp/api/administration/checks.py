@@ -12,6 +12,7 @@ import math
 import shutil
 import time
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -41,9 +42,11 @@ from kds.permissions import WITHOUT_TOKEN
 from kds.rules.sharing import held_back
 from kds.rules.token_keys import is_private
 from kds.takeover import is_of_earlier_release, why_refused
+from mesh.admission import sizes
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.reader import Reader
+from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError
@@ -51,6 +54,7 @@ from raftstore.port import Status
 
 CheckStatus = Literal["ok", "warning", "error"]
 EXPIRES_NOW_S = 7 * 86_400
+LARGE_RESOURCES_MAX = 20
 DISK_FREE_MIN = 1 << 30  # bytes; a log and its snapshots need a few hundred megabytes
 DISK_FREE_PART_MIN = 0.05
 
@@ -70,6 +74,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         now_ms = time.time_ns() // 1_000_000
         found = await asyncio.to_thread(lambda: list(checks_of_settings(context.config, context.live.view)))
         found += await _checks_of_cluster(context)
+        found += await asyncio.to_thread(size_checks, context.live.view)
         return json_answer(
             {
                 "id": context.config.raft.node_id,
@@ -215,6 +220,18 @@ def _encryption(context: Context, status: Status) -> Iterator[Check]:
     yield from (Check("encryption", "warning", each) for each in found["warnings"])
     if not found["warnings"] and found["state"] != "off":
         yield Check("encryption", "ok", f"{found['state']}, with master key {found['masterKey']}")
+
+
+def size_checks(view: View) -> list[Check]:
+    """The first few stored resources that exceed the limits of a write. It reads every resource."""
+    written = (each for each in view.unordered() if KINDS[each.kind].path and not KINDS[each.kind].read_only)
+    large = ((each, fault) for each in written for fault in sizes.faults(each)[:1])
+    return [
+        Check(
+            "sizes", "warning", f"{each.kind} {each.name} in mesh {each.mesh!r}: {fault.field} {fault.reason}"
+        )
+        for each, fault in islice(large, LARGE_RESOURCES_MAX)
+    ]
 
 
 def _traffic(view: View) -> Iterable[Check]:

@@ -8,22 +8,34 @@ Key material is omitted unless the caller may read it (cp/api/requests/kinds.py:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 import orjson
 from aiohttp import web
 
 from cp.limits import DOCUMENTS_BYTES_MAX
 from mesh.documents.codec import to_json
+from mesh.health.failures import Failure
 from mesh.policy.inspection.telemetry_backends import KINDS as COMPUTED
 from mesh.redaction import may_hold_keys, redacted
-from mesh.resource import Resource
+from mesh.resource import Resource, ResourceKey
 
 SeesKeys = Callable[[Resource], bool]
 
 
 def _nobody(resource: Resource) -> bool:
     return False
+
+
+def with_failure(text: bytes, failure: Failure | None) -> bytes:
+    """The JSON of a resource with the condition `Derived` in its status, if it has failed. Also for kinds that have no
+    status otherwise: clients ignore it there."""
+    if failure is None:
+        return text
+    document = orjson.loads(text)
+    status = document.setdefault("status", {})
+    status["conditions"] = [*(status.get("conditions") or ()), failure.condition]
+    return orjson.dumps(document)
 
 
 class Documents:
@@ -55,9 +67,18 @@ class Documents:
         return text
 
     def page(
-        self, total: int, resources: Iterable[Resource], following: str | None, sees_keys: SeesKeys = _nobody
+        self,
+        total: int,
+        resources: Iterable[Resource],
+        following: str | None,
+        sees_keys: SeesKeys = _nobody,
+        failures: Mapping[ResourceKey, Failure] | None = None,
     ) -> web.Response:
         """A page of a list, in the format of Kuma's API. following: the URL of the next page, or None."""
-        items = b",".join([self.of(resource, with_keys=sees_keys(resource)) for resource in resources])
+        texts = []
+        for resource in resources:
+            text = self.of(resource, with_keys=sees_keys(resource))
+            texts.append(with_failure(text, failures.get(resource.key)) if failures else text)
+        items = b",".join(texts)
         body = b'{"total":%d,"items":[%b],"next":%b}' % (total, items, orjson.dumps(following))
         return web.Response(body=body, content_type="application/json")

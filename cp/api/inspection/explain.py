@@ -28,6 +28,7 @@ from cp.http.answers import json_answer
 from cp.problems import Problem, bad_parameter, not_found
 from cp.view.history import History
 from mesh.documents.codec import rfc3339
+from mesh.health.set_aside import effective
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -77,7 +78,7 @@ def routes(context: Context) -> list[web.RouteDef]:
             raise Problem(
                 405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
             )
-        view = await view_for(request, context)
+        view = effective(await view_for(request, context))
         question = _question(request, context, view)
         async with queue.next():
             return json_answer(await asyncio.to_thread(_answer, question))

@@ -18,6 +18,7 @@ from cp.certificates.placeholders import Placeholders
 from cp.http.answers import json_answer
 from cp.problems import Problem, bad_parameter, not_found
 from cp.settings.schema import Config
+from mesh.health.set_aside import effective
 from mesh.resource import ResourceKey
 from mesh.view import View
 from xds.config_source import NodeInfo
@@ -41,7 +42,7 @@ def routes(context: Context) -> list[web.RouteDef]:
                 405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
             )
         shadow, includes = shadow_of(request), _includes(request)
-        view = await view_for(request, context)
+        view = effective(await view_for(request, context))
         node = _node(view, context, mesh, name)
         # In a thread: deriving a proxy of a large mesh must not block the event loop.
         found = await asyncio.to_thread(_answer, view, node, context.config, shadow, "diff" in includes)

@@ -11,6 +11,7 @@ import secrets
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.encoding.documents import with_failure
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed, view_for
 from cp.api.requests.failures import REQUEST_ID
@@ -25,6 +26,7 @@ from cp.write.checks import check_target
 from cp.write.operations import DeleteOp, Expect, PutOp
 from cp.write.writer import Origin
 from mesh.documents.codec import to_kubernetes
+from mesh.health.failures import failures
 from mesh.naming import parse_kri
 from mesh.policy.inspection.telemetry_backends import with_status
 from mesh.redaction import redacted
@@ -176,7 +178,8 @@ def _answer(request: web.Request, context: Context, resource: Resource | None, v
         raise not_found(RETRIEVE)
     resource = with_status(resource, view)
     etag = f'"{resource.version}"'
-    if request.headers.get("If-None-Match", "").removeprefix("W/") == etag:
+    failure = failures(view).get(resource.key)
+    if failure is None and request.headers.get("If-None-Match", "").removeprefix("W/") == etag:
         return web.Response(status=304, headers={"ETag": etag})
     form = request.query.get("format", "universal")
     with_keys = sees_keys(request, context)(resource)
@@ -185,5 +188,5 @@ def _answer(request: web.Request, context: Context, resource: Resource | None, v
         return json_answer(manifest, 200, {"ETag": etag}, with_keys=with_keys)
     if form != "universal":
         raise bad_parameter("format", f"{form!r} is not allowed; allowed: universal, kubernetes, k8s")
-    body = context.documents.of(resource, with_keys=with_keys)
+    body = with_failure(context.documents.of(resource, with_keys=with_keys), failure)
     return web.Response(body=body, content_type="application/json", headers={"ETag": etag})

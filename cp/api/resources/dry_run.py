@@ -31,6 +31,7 @@ from cp.write.impact import Impact, Impacts, ProxyChange, meshes_of
 from cp.write.lost_identities import is_arrival_record
 from cp.write.operations import Operation
 from cp.write.planner import Plan, plan
+from cp.write.writer import checked
 from mesh.documents.codec import to_document
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -53,7 +54,8 @@ class DryRuns:
         context = self._context
         with_proxies = flag(request, "proxies", otherwise=True)
         view = await view_for(request, context)
-        made = plan(view, operations, context.config, allowed=allowed_for(request, context))
+        allowed = allowed_for(request, context)
+        made = await checked(lambda base: plan(base, operations, context.config, allowed=allowed), view)
         changes = list(changes_of(view, made))
         body: Json = {
             "dryRun": True,

@@ -16,6 +16,7 @@ from cp.http.answers import json_answer
 from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from cp.problems import Problem, bad_parameter, not_found, not_valid
 from mesh.errors import FieldError
+from mesh.health.failures import failures
 from mesh.kinds.removed import removed_kind
 from mesh.policy.inspection.telemetry_backends import with_status
 from mesh.registry import Kind
@@ -70,7 +71,9 @@ class _Lists:
             found = [resource for resource in found if all(accept(resource) for accept in keep)]
         following = next_page(request, self._context, offset + size, len(found))
         shown = [with_status(resource, view) for resource in found[offset : offset + size]]
-        return self._context.documents.page(len(found), shown, following, sees_keys(request, self._context))
+        return self._context.documents.page(
+            len(found), shown, following, sees_keys(request, self._context), failures(view)
+        )
 
 
 def next_page(request: web.Request, context: Context, offset: int, total: int, **pinned: str) -> str | None:

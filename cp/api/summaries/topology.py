@@ -32,6 +32,7 @@ from mesh.health.topology import Topology, topology_of
 from mesh.health.troubles import (
     Trouble,
     by_urgency,
+    failed_resources,
     missing_identities,
     trouble,
     troubles_of,
@@ -123,6 +124,7 @@ class _Handlers:
         now_s, config = time_ms / 1000, self._context.config
         return by_urgency(
             [
+                *failed_resources(view),
                 *troubles_of(topology, now_s),
                 *missing_identities(view, topology, on_global=config.mode == "global"),
                 *unenforced_policies(view),

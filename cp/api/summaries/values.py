@@ -13,6 +13,7 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.http.answers import json_answer
 from cp.problems import bad_parameter, not_found
+from mesh.health.set_aside import effective
 from mesh.hostnames import SELECTORS
 from mesh.policy.inspection.provenance import Callee, sections_of
 from mesh.view import View
@@ -22,7 +23,7 @@ def routes(context: Context) -> list[web.RouteDef]:
     """The route of this module."""
 
     async def values(request: web.Request) -> web.Response:
-        view = await view_for(request, context)
+        view = effective(await view_for(request, context))
         dataplane = view.get("Dataplane", request.match_info["mesh"], request.match_info["name"])
         if dataplane is None:
             raise not_found("Could not retrieve Dataplane")

@@ -5,6 +5,8 @@
     take(now, clock)         the due writes, each with the guard of what it relied on
     written(key), failed()   the outcome of each; a failure is followed by a pause
 
+Each mesh has its own engine and queue, and the meshes take turns: the backlog of one does not delay another.
+
 A generated resource without proxies is kept for a grace period, marked by a label, as
 its proxies may be restarting; policies and clients that refer to it are not affected.
 """
@@ -12,14 +14,14 @@ its proxies may be restarting; policies and clients that refer to it are not aff
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
 
 import msgspec
 
 from cp.controllers.generators import ingresses, services, workloads
 from cp.controllers.generators.addresses import Addresses
-from cp.controllers.generators.limits import CONNECTING_S, SLICE
+from cp.controllers.generators.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.controllers.generators.serving import is_served
 from cp.controllers.generators.statuses import address_of, found_of, observed, status_of
 from cp.reconciliation.work_queue import AT_ONCE, WorkQueue
@@ -34,6 +36,7 @@ from mesh.resource import DISPLAY_NAME, MANAGED_BY, WORKLOAD, Resource, Resource
 from mesh.view import Changes, View
 from raftstore.types import Absent, Delete, Guard, Key, Put, VersionIs, Write
 from xds.engine import DerivationFailed, Engine, Query
+from xds.engine.turns import Breakers, Turns
 
 LEAVING = "kuma.io/deletion-grace-period-started-at"
 """Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
@@ -43,17 +46,33 @@ MANAGERS = {"MeshService": services.MANAGER, "Workload": workloads.MANAGER}
 KINDS = (*SELECTORS, "Workload", *LABELLED_KINDS)
 
 
-class Generators:
-    """The generators of one zone, on one view."""
+@dataclass(slots=True)
+class _OfMesh:
+    """The derivations of one mesh, and its resources that may have to be written."""
 
-    def __init__(self, config: Config, view: View) -> None:
+    engine: Engine
+    due: WorkQueue[ResourceKey] = field(default_factory=WorkQueue)
+
+
+class Generators:
+    """The generators of one zone, on one view.
+
+    breakers: if they share an event loop; then `take` leaves out the meshes for which `step` has work left.
+    failures: why resources are not as they should be, by key. runs: how often each derivation ran, by name.
+    """
+
+    def __init__(self, config: Config, view: View, breakers: Breakers | None = None) -> None:
+        self.failures: dict[ResourceKey, str] = {}
+        self.runs: Counter[str] = Counter()
+        self._breakers = breakers or Breakers()
+        self._is_sliced = breakers is not None
         self._config = config
         self._view = view
-        self._engine = Engine(view)
+        self._meshes: dict[str, _OfMesh] = {}
+        self._turns = Turns()
         self._addresses = Addresses(config.ipam)
         self._has_address: dict[ResourceKey, str] = {}
         self._watched: dict[ResourceKey, tuple[Query, ...]] = {}
-        self._due: WorkQueue[ResourceKey] = WorkQueue()
         self._leaving: dict[ResourceKey, float] = {}  # when to delete it, by the clock of `take`
         # When to write a change that waits for others (`_pause_s`), by the same clock.
         self._paused_s: dict[ResourceKey, float] = {}
@@ -70,17 +89,21 @@ class Generators:
         """Number of generated resources."""
         return len(self._watched)
 
-    @property
-    def runs(self) -> Counter[str]:
-        """How often each derivation ran, by name."""
-        return self._engine.runs
+    def _of(self, mesh: str) -> _OfMesh:
+        if mesh not in self._meshes:
+            engine = Engine(self._view, self._breakers if self._is_sliced else None, mesh)
+            engine.runs = self.runs
+            self._meshes[mesh] = _OfMesh(engine)
+        return self._meshes[mesh]
 
     # --- following --------------------------------------------------------------------------------
 
     def follow(self, view: View, changes: Changes) -> None:
         """Move to a newer view."""
         self._view = view
-        self._engine.begin(view, changes)
+        for each in self._meshes.values():
+            each.engine.begin(view, changes if each.engine.reads_any(changes) else Changes.none())
+        self.resume()
         for key in changes.keys:
             if key.kind in KINDS:
                 self._look_at(key)
@@ -91,15 +114,35 @@ class Generators:
                 case "by_label", "Dataplane", str(mesh), label, str(value) if label == WORKLOAD:
                     self._look_at_workload(mesh, value)
 
+    def resume(self) -> None:
+        """Queue the meshes that have work; also after one was halted."""
+        for mesh, each in self._meshes.items():
+            if each.engine.pending:
+                self._turns.add(mesh)
+
     def step(self) -> bool:
-        """Run some derivations. Returns True while there are more."""
-        for query in self._engine.step(SLICE):
-            self._due.add(_key_of(query))
-        return self._engine.pending
+        """Run some derivations of the mesh whose turn it is. Returns True while there are more."""
+        if not self._turns:
+            return False
+        mesh = self._turns.take()
+        each = self._of(mesh)
+        before = each.engine.ran
+        with self._breakers.running(mesh):
+            for query in each.engine.step(SLICE):
+                each.due.add(_key_of(query))
+        self._turns.charge(mesh, each.engine.ran - before)
+        if each.engine.pending and not each.engine.halted:
+            self._turns.add(mesh)
+        elif not len(each.engine) and not len(each.due):
+            del self._meshes[mesh]
+            self._turns.forget(mesh)
+        return bool(self._turns)
 
     def next_s(self) -> float | None:
         """When the next write is due, by the clock of `take`; None if only a change can make one due."""
-        return AT_ONCE if self._engine.pending else self._due.next_s()
+        running = [each for each in self._meshes.values() if not each.engine.halted]
+        times = (AT_ONCE if each.engine.pending else each.due.next_s() for each in running)
+        return min((each for each in times if each is not None), default=None)
 
     def _look_at_workload(self, mesh: str, name: str) -> None:
         """A workload, and the service of Dataplanes that only have its label."""
@@ -107,30 +150,42 @@ class Generators:
         self._look_at(ResourceKey("MeshService", mesh, name))
 
     def _look_at(self, key: ResourceKey) -> None:
-        self._due.add(key)
+        self._of(key.mesh).due.add(key)
         if key not in self._watched:
+            self._turns.add(key.mesh)
             self._watched[key] = _queries_of(key)
             for query in self._watched[key]:
-                self._engine.watch(query)
+                self._of(key.mesh).engine.watch(query)
 
     def _forget(self, key: ResourceKey) -> None:
         for query in self._watched.pop(key, ()):
-            self._engine.unwatch(query)
+            self._of(key.mesh).engine.unwatch(query)
+        self._turns.add(key.mesh)  # its next step drops the results
         self._addresses.release(key, self._has_address.pop(key, None))
         self._leaving.pop(key, None)
         self._paused_s.pop(key, None)
 
     # --- writing ----------------------------------------------------------------------------------
 
-    def take(self, now_s: int, clock_s: float) -> Iterator[tuple[ResourceKey, Write, Guard]]:
+    def take(
+        self, now_s: int, clock_s: float, set_aside: Collection[ResourceKey] = ()
+    ) -> Iterator[tuple[ResourceKey, Write, Guard]]:
         """The due writes; call `written` or `failed` for each afterwards.
 
-        now_s: Unix seconds. clock_s: seconds of a monotonic clock.
+        now_s: Unix seconds. clock_s: seconds of a monotonic clock. set_aside: resources of which the view has a
+        substitute, or nothing; they are not written.
         """
-        for key in sorted(self._due.take(clock_s)):
-            write = self._write(key, now_s, clock_s)
+        due: list[ResourceKey] = []
+        for each in self._meshes.values():
+            if not self._is_sliced:
+                due += each.due.take(clock_s)
+            elif not each.engine.pending and not each.engine.halted:
+                due += each.due.take(clock_s, ROUND_KEYS)
+        for key in sorted(due):
+            self.failures.pop(key, None)
+            write = None if key in set_aside else self._write(key, now_s, clock_s)
             if write is None:
-                self._due.done(key)
+                self._of(key.mesh).due.done(key)
             else:
                 stored = self._view.get(*key)
                 record = Key(*key)
@@ -138,24 +193,30 @@ class Generators:
 
     def written(self, key: ResourceKey) -> None:
         """The write was applied."""
-        self._due.done(key)
+        self._of(key.mesh).due.done(key)
+
+    def refused(self, key: ResourceKey, reason: str) -> None:
+        """The store will never accept the write. The resource is tried again when what it depends on changes."""
+        self.failures[key] = f"the store refuses what is generated for it: {reason}"
+        self._of(key.mesh).due.done(key)
 
     def failed(self, key: ResourceKey, clock_s: float) -> None:
         """The write was not applied: a guard failed, or the store was unavailable. It is retried after a pause."""
-        self._due.failed(key, clock_s)
+        self._of(key.mesh).due.failed(key, clock_s)
 
     def _write(self, key: ResourceKey, now_s: int, clock_s: float) -> Write | None:
         stored = self._view.get(*key)
         try:
             wanted = self._wanted(key, stored)
-        except DerivationFailed:
+        except DerivationFailed as failed:
+            self.failures[key] = failed.summary
             return None  # the stored resource stays; a change of what was read marks it again
         if wanted is None:
             if stored is None:
                 if key.kind != "MeshService" or not self._has_dataplanes(*key[1:]):
                     self._forget(key)  # else it is kept, as its mesh may generate MeshServices later
                 return None
-            if key.kind == "MeshService" and not self._engine.get(services.generates, key.mesh):
+            if key.kind == "MeshService" and not self._of(key.mesh).engine.get(services.generates, key.mesh):
                 return Delete(Key(*key))  # the user switched them off: no proxy is about to return
             return self._leave(stored, now_s, clock_s)
         self._leaving.pop(key, None)
@@ -167,7 +228,7 @@ class Generators:
             return None
         pause_s = _pause_s(stored, wanted)
         if pause_s and clock_s < self._paused_s.setdefault(key, clock_s + pause_s):
-            self._due.add(key, self._paused_s[key])
+            self._of(key.mesh).due.add(key, self._paused_s[key])
             return None
         self._paused_s.pop(key, None)
         return Put(Key(*key), encode_value(wanted))
@@ -187,7 +248,7 @@ class Generators:
         )
         if ends_s <= clock_s:
             return Delete(Key(*stored.key))
-        self._due.add(stored.key, ends_s)
+        self._of(stored.mesh).due.add(stored.key, ends_s)
         return None
 
     # --- what is wanted ---------------------------------------------------------------------------
@@ -198,13 +259,15 @@ class Generators:
         if key.kind in LABELLED_KINDS:
             if stored is None or not self._is_local(stored):
                 return stored
-            made = replace(stored, labels=serving_labels(stored, serving=self._engine.get(is_served, *key)))
+            made = replace(
+                stored, labels=serving_labels(stored, serving=self._of(key.mesh).engine.get(is_served, *key))
+            )
             return self._ingress(made) if key.kind == "ZoneIngress" else made
         if stored is None or self._is_ours(stored):
             made = self._generated(key, stored)
         if made is None or stored is None or key.kind not in SELECTORS:
             return made
-        found = self._engine.get(found_of, *key)
+        found = self._of(key.mesh).engine.get(found_of, *key)
         address = self._addresses.claim(key, address_of(stored))
         self._has_address[key] = address
         is_local = self._is_local(stored)
@@ -213,7 +276,7 @@ class Generators:
         return replace(made, status=status_of(stored, found, address, local=is_local))
 
     def _ingress(self, stored: Resource) -> Resource:
-        found = self._engine.get(ingresses.services_behind, stored.name)
+        found = self._of(stored.mesh).engine.get(ingresses.services_behind, stored.name)
         if found is None:
             return stored
         return replace(stored, spec=msgspec.structs.replace(stored.spec, available_services=found))
@@ -223,12 +286,12 @@ class Generators:
         if key.kind == "MeshService":  # policies and clients select it by this label
             resource = replace(resource, labels={**resource.labels, DISPLAY_NAME: key.name})
         if key.kind == "MeshService":
-            spec = self._engine.get(services.wanted_service, key.mesh, key.name)
+            spec = self._of(key.mesh).engine.get(services.wanted_service, key.mesh, key.name)
             if spec is None:
                 return None
             resource = replace(resource, spec=spec)
         elif key.kind == "Workload":
-            status = self._engine.get(workloads.wanted_workload, key.mesh, key.name)
+            status = self._of(key.mesh).engine.get(workloads.wanted_workload, key.mesh, key.name)
             if status is None:
                 return None
             resource = replace(resource, spec=EmptySpec(), status=status)

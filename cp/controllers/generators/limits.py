@@ -18,3 +18,9 @@ LEADER_S = 1.0
 
 # The longest sleep of a leader before it checks its leadership.
 IDLE_S = 30.0
+
+# Slices after which the meshes that are derived get their writes, although others are not.
+ROUND_SLICES = 32
+
+# Resources of one mesh that are compared and written in one round: up to a tenth of a second.
+ROUND_KEYS = 1_000

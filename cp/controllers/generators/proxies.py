@@ -9,6 +9,7 @@ from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
 from mesh.proxies.serving import takes_traffic
 from mesh.resource import SERVICE_TAG, Resource
+from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.envoy.identity.spiffe import spiffe_ids_of
 from xds.envoy.inputs.dataplanes import closed_ports
@@ -95,6 +96,7 @@ def _is_selected(dataplane: Resource, selector: Selector) -> bool:
     networking = dataplane.spec.networking
     if networking is None:
         return False
+    spend(2 * len(networking.inbound))
     tagged = [inbound.tags or {} for inbound in networking.inbound if inbound.state != "Ignored"]
     if networking.gateway is not None:
         tagged = [networking.gateway.tags or {}]

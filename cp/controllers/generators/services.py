@@ -17,6 +17,7 @@ from mesh.kinds.services.meshservice import Identity, MeshService, Port, Selecto
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.serving import takes_traffic
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource
+from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.envoy.identity.spiffe import spiffe_ids_of
 from xds.envoy.inputs.dataplanes import closed_ports
@@ -101,6 +102,7 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
 def _inbounds(dataplane: Resource, service: str) -> list[Inbound]:
     networking = dataplane.spec.networking
     inbounds = networking.inbound if networking is not None else ()
+    spend(len(inbounds))
     return [each for each in inbounds if each.state != "Ignored" and each.service == service]
 
 

@@ -107,14 +107,14 @@ async def test_the_rebuild_has_the_settings_of_the_worker() -> None:
     source = DerivedConfigSource(view, later=asyncio.get_running_loop().call_soon, restrict_outbound=False)
     assert audit(view, node("web"), "", snapshot_of(DerivedConfigSource(view, restrict_outbound=False)))
     async with connected(source, connections):
-        assert await Auditor(source, connections, "", Metrics(), 1.0).check_next() == []
+        assert await Auditor(lambda mesh: source, connections, "", Metrics(), 1.0).check_next() == []
 
 
 async def test_a_derivation_that_misses_an_event_is_caught(caplog: pytest.LogCaptureFixture) -> None:
     """A derivation that reads what is not recorded does not hear of it: as if it were not told."""
     view, metrics, connections = world(), Metrics(), Connections()
     source = DerivedConfigSource(view, later=asyncio.get_running_loop().call_soon)
-    auditor = Auditor(source, connections, "", metrics, 1.0)
+    auditor = Auditor(lambda mesh: source, connections, "", metrics, 1.0)
     assert await auditor.check_next() == []  # nobody is connected
     async with connected(source, connections):
         assert await auditor.check_next() == []
@@ -133,7 +133,7 @@ async def test_a_proxy_that_has_left_is_not_judged() -> None:
     """It keeps what it had when it left, and a round over many proxies takes long."""
     view, connections = world(dataplane("web-2", 8080, networking=TRANSPARENT)), Connections()
     source = DerivedConfigSource(view, later=asyncio.get_running_loop().call_soon)
-    auditor = Auditor(source, connections, "", Metrics(), 1.0)
+    auditor = Auditor(lambda mesh: source, connections, "", Metrics(), 1.0)
     async with connected(source, connections):
         async with connected(source, connections, "web-2"):
             assert len(connections) == 2
@@ -166,7 +166,7 @@ async def test_it_waits_until_the_wave_is_over() -> None:
     view, changes = changed(view)
     source.advance(view, changes)
     assert not source.settled
-    checking = asyncio.create_task(Auditor(source, connections, "", Metrics(), 1.0).check_next())
+    checking = asyncio.create_task(Auditor(lambda mesh: source, connections, "", Metrics(), 1.0).check_next())
     await asyncio.sleep(0)
     assert not checking.done()
     await turn()

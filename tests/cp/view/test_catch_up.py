@@ -38,7 +38,7 @@ class Quorum(MemoryStore):
 
 @contextlib.asynccontextmanager
 async def catching_up(
-    store: MemoryStore, index: int = 7, when_derived: WhenDerived = lambda call: call()
+    store: MemoryStore, index: int = 7, when_derived: WhenDerived = lambda call, meshes: call()
 ) -> AsyncIterator[tuple[CatchUp, LiveView]]:
     live = LiveView(store)
     live.view, live.ready = View.of([], index), True
@@ -133,7 +133,10 @@ def test_a_stream_waits_for_the_view_to_reach_what_is_committed() -> None:
 def test_who_has_a_configuration_waits_for_what_is_derived_from_the_view() -> None:
     async def work() -> None:
         awaited: list[Callable[[], object]] = []
-        async with catching_up(MemoryStore(), when_derived=awaited.append) as (catch_up, _):
+        async with catching_up(MemoryStore(), when_derived=lambda call, meshes: awaited.append(call)) as (
+            catch_up,
+            _,
+        ):
             assert await outcome(catch_up, False) == (0.0, "")
             resumed = [asyncio.create_task(outcome(catch_up, True)) for _ in range(2)]
             await asyncio.sleep(1.0)

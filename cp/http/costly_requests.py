@@ -1,0 +1,36 @@
+"""Runs the pure part of a request under a budget of work, and off the event loop if it is costly (ADR 68)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
+
+from cp.limits import INLINE_WORK_MAX
+from cp.problems import Problem
+from mesh.work import Meter, Overrun, metered
+
+R = TypeVar("R")
+
+# One thread: more would only compete with the event loop for the processor.
+_THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="costly")
+
+
+async def within_budget(name: str, remedy: str, function: Callable[..., R], *args: Any) -> R:
+    """Call a function without side effects. Once it proves costly, it is started again in a thread.
+
+    name: what it does, as the subject of a sentence. Raises Problem (422) with the remedy if it exceeds its budget.
+    """
+    try:
+        inline = Meter(name, INLINE_WORK_MAX)
+        try:
+            return metered(inline, function, *args)
+        except Overrun:
+            if inline.spent <= inline.limit:  # the watchdog has interrupted it
+                raise
+        return await asyncio.get_running_loop().run_in_executor(
+            _THREAD, metered, Meter(name), function, *args
+        )
+    except Overrun as overrun:
+        raise Problem(422, "Too costly", f"{name} {overrun}; {remedy}") from None

@@ -1,0 +1,300 @@
+"""Turns what blocks or fails in one worker into records of the log, and lets halted meshes run again.
+
+    a mesh is halted        find the resource, set it aside, resume
+    a derivation fails      find the resource and report it, for as long as it fails
+    a generator fails       report its resource
+    a resource has changed  delete the record about its earlier version
+
+Every worker does this for itself; the first record about a resource counts for all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections import Counter
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+
+from prometheus_client.metrics_core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from cp.isolation import limits
+from cp.isolation.culprits import Culprit, choose_substitute, find_culprit
+from cp.isolation.trials import Inconclusive, Question, run_trial
+from cp.limits import INDEX_WAIT_S
+from cp.metrics import Metrics
+from cp.proxy_lifecycle.connections import Connections
+from cp.reconciliation.provisioning import ACTOR
+from cp.reconciliation.waiting import Wakeup
+from cp.settings.schema import Config
+from cp.view.live import LiveView
+from mesh.documents.codec import encode_value
+from mesh.health.failures import GENERATORS, Failure, failures, record_key, recorded
+from mesh.health.set_aside import effective
+from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
+from mesh.resource import Resource, ResourceKey
+from mesh.view import Changes, View
+from raftstore.errors import Compacted, StoreError
+from raftstore.port import Store
+from raftstore.types import Absent, Commit, Delete, Guard, Key, Put, Txn, VersionIs
+from xds.config_source import NodeInfo
+from xds.engine.errors import FAILED_WITH
+from xds.engine.turns import SHARED, Breakers
+
+log = logging.getLogger(__name__)
+
+RETRY_S = 1.0
+MESH_SET_ASIDE = "its Mesh is set aside"
+
+
+class FailureController(Collector):
+    """See the module. It is also the collector of the metrics about failures."""
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        live: LiveView,
+        breakers: Breakers,
+        connections: Connections,
+        metrics: Metrics,
+        number: int,
+    ) -> None:
+        self._config = config
+        self._store = store
+        self._live = live
+        self._breakers = breakers
+        self._connections = connections
+        self._reporter = f"{config.raft.node_id}/{number}"
+        self._trial = partial(run_trial, config)
+        self._wakeup = Wakeup()
+        self._causes: dict[tuple[str, str], Failure] = {}  # by mesh and error
+        self._failing_since_s: dict[tuple[str, str], float] = {}
+        self._unexplained_until_s: dict[str, float] = {}
+        # The failures that were known when the search began, for each halted mesh.
+        self._halted_with: dict[str, dict[ResourceKey, Failure]] = {}
+        self._halt_meshes_set_aside(live.view)
+        metrics.registry.register(self)
+
+    def collect(self) -> Iterator[Metric]:
+        text = "Resources that are set aside, or from which something cannot be derived."
+        failed = GaugeMetricFamily("resource_failures", text, labels=["mesh", "resource_type", "reason"])
+        present = failures(self._live.view).values()
+        for labels, count in Counter(
+            (f.key.mesh, f.key.kind, f.condition["reason"]) for f in present
+        ).items():
+            failed.add_metric(labels, count)
+        yield failed
+        text = (
+            "Meshes whose configuration this worker does not derive until the cause of a stall is set aside."
+        )
+        yield GaugeMetricFamily("meshes_halted", text, len(self._breakers.halted))
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        ends = self._live.subscribe(self._follow), self._breakers.subscribe(self._wakeup.notify)
+        try:
+            while True:
+                try:
+                    await self._wakeup.wait(await self._reconcile())
+                except StoreError as error:
+                    log.warning("a record about a failed resource is not written yet: %s", error)
+                    await asyncio.sleep(RETRY_S)
+        finally:
+            for end in ends:
+                end()
+
+    def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
+        if view.lookup("failure_record") or ("failure_record",) in changes.index_keys:
+            self._halt_meshes_set_aside(view)
+            self._wakeup.notify()
+
+    def _halt_meshes_set_aside(self, view: View) -> None:
+        """Nothing can be derived without a Mesh, so one that has no substitute keeps its mesh halted."""
+        halted = self._breakers.halted
+        present = failures(view).values()
+        meshes = {f.key.name for f in present if f.key.kind == "Mesh" and f.set_aside and not f.substitute}
+        for mesh in meshes:
+            halted[mesh] = MESH_SET_ASIDE
+        for mesh in [
+            each for each, reason in halted.items() if reason == MESH_SET_ASIDE and each not in meshes
+        ]:
+            self._breakers.resume(mesh)
+
+    async def _reconcile(self) -> float | None:
+        """Returns the time of the event loop at which to do it again."""
+        for mesh, reason in list(self._breakers.halted.items()):
+            if reason != MESH_SET_ASIDE:
+                await self._release(mesh, reason)
+        now_s = asyncio.get_running_loop().time()
+        for mesh in [each for each, until_s in self._unexplained_until_s.items() if until_s <= now_s]:
+            del self._unexplained_until_s[mesh]
+            self._breakers.tolerant.discard(mesh)
+        await self._find_causes(now_s)
+        await self._update_records()
+        waiting = (
+            s + limits.FAILURE_SETTLE_S for key, s in self._failing_since_s.items() if key not in self._causes
+        )
+        return min((*waiting, *self._unexplained_until_s.values()), default=None)
+
+    # --- halted meshes --------------------------------------------------------------------
+
+    async def _release(self, mesh: str, reason: str) -> None:
+        """Set aside one resource that blocks a mesh; resume the mesh if there is no more."""
+        if mesh not in self._halted_with:
+            self._halted_with[mesh] = failures(self._live.view)
+            text = "%s is halted while the cause is sought; its proxies keep their configuration: %s"
+            log.error(text, _title(mesh), reason)
+        if await self._set_one_aside(mesh):
+            self._wakeup.notify()  # other meshes first
+            return
+        if self._halted_with.pop(mesh) == failures(self._live.view):
+            log.warning("%s: no resource is found to be the cause; none is set aside", _title(mesh))
+            if mesh in self._unexplained_until_s:  # again: without this, it might never be derived
+                self._breakers.tolerant.add(mesh)
+            self._unexplained_until_s[mesh] = asyncio.get_running_loop().time() + limits.TOLERANT_S
+        if self._breakers.halted.get(mesh) != MESH_SET_ASIDE:
+            self._breakers.resume(mesh)
+
+    async def _set_one_aside(self, mesh: str) -> bool:
+        """Returns whether a culprit was found, and there may be more."""
+        view = effective(self._live.view)
+        try:
+            culprit = await find_culprit(self._trial, Question(mesh, [*self._nodes(view, mesh), None]), view)
+            return culprit is not None and await self._set_aside(culprit, view)
+        except Inconclusive as error:
+            log.error("%s: the cause cannot be sought: %s", _title(mesh), error)
+            return False
+
+    async def _set_aside(self, culprit: Culprit, view: View) -> bool:
+        """Returns False if nothing more can be done."""
+        resource = culprit.resource
+        stored = self._live.view.get(*resource.key)
+        known = failures(self._live.view).get(resource.key)
+        if stored is None:  # it was deleted meanwhile, unless it is a substitute that has another name
+            return effective(self._live.view).get(*resource.key) is None
+        if known is not None and known.set_aside and not _is_substitute(known, resource):
+            return True  # another worker was faster
+        earlier = [] if known is not None and known.set_aside else list(self._earlier_versions(resource))
+        failure = await choose_substitute(self._trial, culprit, view, earlier)
+        if failure.holds(self._live.view) and await self._write(failure.key, failure):
+            _log(failure)
+        return self._breakers.halted.get(culprit.question.mesh) != MESH_SET_ASIDE
+
+    def _earlier_versions(self, resource: Resource) -> Iterator[Resource]:
+        """As far as the history has them, newest first."""
+        for _ in range(limits.EARLIER_VERSIONS_MAX):
+            try:
+                earlier = self._live.history.at(resource.version - 1).get(*resource.key)
+            except Compacted:
+                return
+            if earlier is None:
+                return
+            yield (resource := earlier)
+
+    def _nodes(self, view: View, mesh: str) -> list[NodeInfo]:
+        """The proxies of a mesh: first those of this worker, then all that have ever connected."""
+        streams = (connection.stream for connection in self._connections)
+        nodes = {
+            each.node.id: each.node for each in streams if each.node and each.node.id.startswith(f"{mesh}.")
+        }
+        for kind in ("ZoneIngress", "ZoneEgress") if mesh == SHARED else ("Dataplane",):
+            for insight in view.list(INSIGHT_OF_KIND[kind], mesh):
+                metadata = {
+                    "dataplane.proxyType": TYPE_OF_KIND[kind],
+                    **(getattr(insight.spec, "metadata", None) or {}),
+                }
+                nodes.setdefault(node_id := f"{mesh}.{insight.name}", NodeInfo(node_id, metadata=metadata))
+        return list(nodes.values())
+
+    # --- derivations that fail ------------------------------------------------------------
+
+    async def _find_causes(self, now_s: float) -> None:
+        failing = [
+            (mesh, error)
+            for mesh, errors in self._breakers.of_proxies.items()
+            for error in sorted(errors)[: limits.ERRORS_PER_MESH_MAX]
+        ]
+        self._failing_since_s = {key: self._failing_since_s.get(key, now_s) for key in failing}
+        self._causes = {k: f for k, f in self._causes.items() if k in failing and f.holds(self._live.view)}
+        for key in failing:
+            if key not in self._causes and self._failing_since_s[key] + limits.FAILURE_SETTLE_S <= now_s:
+                if (cause := await self._cause_of(*key)) is not None:
+                    self._causes[key] = cause
+                self._failing_since_s[key] = asyncio.get_running_loop().time() + limits.FAILURE_SETTLE_S
+
+    async def _cause_of(self, mesh: str, error: str) -> Failure | None:
+        """The failure of the resource that causes an error; else of the Mesh, or of a zone proxy. None if the
+        error is an overrun, and its cause has been set aside."""
+        if FAILED_WITH not in error and await self._set_one_aside(mesh):
+            return None
+        view = effective(self._live.view)
+        try:
+            culprit = await find_culprit(self._trial, Question(mesh, self._nodes(view, mesh), error), view)
+        except Inconclusive:
+            culprit = None
+        owners = (view.get("Mesh", "", mesh), *view.list("ZoneIngress"), *view.list("ZoneEgress"))
+        resource = culprit.resource if culprit is not None else next(filter(None, owners), None)
+        if resource is None:
+            return None
+        return Failure(resource.key, error, version=resource.version, reporter=self._reporter)
+
+    # --- records --------------------------------------------------------------------------
+
+    async def _update_records(self) -> None:
+        """Write what this worker has to report; delete what it reported and has ended, and what is outdated."""
+        wanted = {failure.key: failure for failure in self._causes.values()}
+        generated = self._breakers.of_generators
+        for key, error in islice((generated or {}).items(), limits.GENERATED_FAILURES_MAX):
+            wanted[key] = Failure(key, error, reporter=GENERATORS)
+        own = (self._reporter,) if generated is None else (self._reporter, GENERATORS)
+        for failure in recorded(self._live.view):
+            if not failure.holds(self._live.view) or (failure.reporter in own and failure.key not in wanted):
+                await self._write(failure.key, None, failure)
+        for key, failure in wanted.items():
+            if (
+                key not in failures(self._live.view)
+                and failure.holds(self._live.view)
+                and await self._write(key, failure)
+            ):
+                _log(failure)
+
+    async def _write(
+        self, key: ResourceKey, failure: Failure | None, expected: Failure | None = None
+    ) -> bool:
+        """Replace the record about a resource; delete it for None, if it is still `expected`. Raises StoreError."""
+        record, stored = Key(*record_key(key)), self._live.view.get(*record_key(key))
+        if expected is not None and expected not in recorded(self._live.view):
+            return False
+        guard: Guard = Absent(record) if stored is None else VersionIs(record, stored.version)
+        txn = Txn(
+            writes=(Delete(record) if failure is None else Put(record, encode_value(failure.record)),),
+            guards=(guard,),
+            actor=ACTOR,
+            cause=f"{_name(key)} {'does not fail any more' if failure is None else 'fails'}"[:500],
+            request_id=f"failure-{secrets.token_hex(12)}",
+            via=self._config.raft.node_id,
+        )
+        outcome = await self._store.submit(txn)
+        await self._live.wait_for(outcome.index, INDEX_WAIT_S)
+        return outcome.applied
+
+
+def _is_substitute(failure: Failure, resource: Resource) -> bool:
+    """Whether what blocks is the substitute of a resource that is set aside already."""
+    return bool(failure.substitute) and encode_value(resource).decode() == failure.substitute
+
+
+def _title(mesh: str) -> str:
+    return "the configuration of zone proxies" if mesh == SHARED else f"mesh {mesh}"
+
+
+def _name(key: ResourceKey) -> str:
+    return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
+
+
+def _log(failure: Failure) -> None:
+    log.error("%s %s: %s", _name(failure.key), failure.message, failure.error)

@@ -1,0 +1,41 @@
+"""The limits of the watchdog and of trials, with their reasons."""
+
+# Up to RESTART_AFTER_S, times are seconds of CPU time.
+
+# The watchdog looks this often. An idle process uses no CPU time, and so is never woken.
+TICK_S = 0.25
+
+# A derivation or request that has run for this long without a pause is interrupted: twice what its counted budget
+# allows, and well below the timeouts of the pings of proxies.
+STALL_S = 4.0
+
+# The same in a trial. It is less, so that what was interrupted once does not pass its trial by chance.
+TRIAL_STALL_S = 3.0
+
+# A process in which no Python code has run for this long is stuck in native code, and is ended by the kernel. A full
+# garbage collection of several gigabytes takes less.
+NATIVE_STALL_S = 10.0
+
+# A worker whose event loop has not turned for this long, outside of anything that can be interrupted, is restarted. The
+# first view of a very large cluster takes some seconds.
+RESTART_AFTER_S = 60.0
+
+# A trial that has not ended after this much wall time proves nothing.
+TRIAL_WALL_S = 600
+
+# A failure must last this long before its cause is sought: many end with the next change.
+FAILURE_SETTLE_S = 1.0
+
+# If twice within this time no resource is the cause of an overrun, those of the mesh count as ordinary failures
+# for as long.
+TOLERANT_S = 60.0
+
+# Different errors of one mesh whose causes are sought, and generated resources whose failures are recorded.
+ERRORS_PER_MESH_MAX = 5
+GENERATED_FAILURES_MAX = 100
+
+# Earlier versions that are tried in place of a resource.
+EARLIER_VERSIONS_MAX = 3
+
+# Inbounds and outbounds of an ordinary proxy.
+ORDINARY_PORTS = 8

@@ -1,0 +1,176 @@
+"""What derivations read in place of a resource that is set aside (ADR 68).
+
+The resource stays in the view, where the API reads, changes and deletes it. The *effective view* has a substitute:
+an earlier version if one is known, so that proxies keep what they have, else nothing. The substitute of a
+MeshTrafficPermission never allows a client that the permission itself would deny.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import lru_cache
+from typing import NamedTuple
+
+import msgspec
+
+from mesh.documents.codec import decode_value, encode_value
+from mesh.health.failures import Failure, digest_of, failures, record_key
+from mesh.kinds.policy_structs import Match, SpiffeIDMatch
+from mesh.kinds.security import meshtls
+from mesh.kinds.security import meshtrafficpermission as permission
+from mesh.limits import SUBSTITUTE_BYTES_MAX
+from mesh.redaction import redacted
+from mesh.registry import KINDS
+from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
+from mesh.view import Changes, View
+
+_EVERY_CLIENT = Match(spiffe_id=SpiffeIDMatch("Prefix", "spiffe://"))
+
+
+class Substitute(NamedTuple):
+    """resource: None for nothing. effect: for users, as the end of a sentence."""
+
+    resource: Resource | None
+    effect: str
+
+
+def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Substitute]:
+    """What may take the place of a resource, best first. earlier: its earlier versions, newest first."""
+    if resource.kind == permission.KIND.name:
+        yield from _of_permission(resource, earlier[0] if earlier else None)
+        return
+    if resource.kind == meshtls.KIND.name:  # without it, or as it was, proxies might accept plain text
+        yield Substitute(_only_mode(resource), "only its mode is used, if that is Strict")
+    for version in earlier:
+        if _can_be_recorded(version):
+            yield Substitute(version, f"its earlier version {version.version} is used instead")
+    is_mesh = resource.kind == "Mesh"
+    yield Substitute(None, "no change in this mesh reaches its proxies" if is_mesh else "it has no effect")
+
+
+def _can_be_recorded(resource: Resource) -> bool:
+    """Records are small, and are not encrypted."""
+    is_secret = KINDS[resource.kind].admin_only or redacted(resource) != resource
+    return not is_secret and len(encode_value(resource)) <= SUBSTITUTE_BYTES_MAX
+
+
+def _only_mode(policy: Resource) -> Resource:
+    modes = {each.default.mode for each in (*policy.spec.from_, *policy.spec.rules)}
+    rule = meshtls.Rule(meshtls.PolicyConfig(mode="Strict" if "Strict" in modes else None))
+    return replace(policy, spec=meshtls.MeshTLS(policy.spec.target_ref, rules=(rule,)))
+
+
+def _of_permission(policy: Resource, earlier: Resource | None) -> Iterator[Substitute]:
+    spec: permission.MeshTrafficPermission = policy.spec
+    before = earlier.spec if earlier is not None else permission.MeshTrafficPermission()
+    reduced = replace(policy, spec=_without_new_allows(spec, before))
+    if reduced.spec != spec and _can_be_recorded(reduced):
+        yield Substitute(
+            reduced, "its denials apply, but it allows only what its previous version allowed, too"
+        )
+    denies = any(map(_denies, spec.from_)) or any(rule.default.deny for rule in spec.rules)
+    if not denies and not spec.rules:
+        yield Substitute(None, "it allows nobody")
+        return
+    # A denial in `rules` overrides every other permission. Even empty `rules` keep `from` of others from allowing.
+    rule = permission.Rule(permission.RuleConfig(deny=(_EVERY_CLIENT,) if denies else None))
+    labels = {key: value for key, value in policy.labels.items() if "kuma.io/" in key and key != DISPLAY_NAME}
+    closed = permission.MeshTrafficPermission(spec.target_ref, rules=(rule,))
+    effect = "the proxies that it selects deny every client, as its denials cannot be derived"
+    yield Substitute(
+        replace(policy, name=record_key(policy.key).name, labels=labels, spec=closed),
+        effect if denies else "it allows nobody",
+    )
+
+
+def _denies(entry: permission.From) -> bool:
+    return entry.default.action in (None, "Deny")
+
+
+def _without_new_allows(
+    spec: permission.MeshTrafficPermission, before: permission.MeshTrafficPermission
+) -> permission.MeshTrafficPermission:
+    known = {msgspec.json.encode(entry) for entry in before.from_}
+    entries = tuple(each for each in spec.from_ if _denies(each) or msgspec.json.encode(each) in known)
+    lists = (
+        clients
+        for rule in before.rules
+        for clients in (rule.default.allow, rule.default.allow_with_shadow_deny)
+    )
+    allowed = {client for clients in lists for client in clients or ()}
+
+    def kept(clients: Sequence[Match] | None) -> tuple[Match, ...] | None:
+        return tuple(client for client in clients or () if client in allowed) or None
+
+    configs = (rule.default for rule in spec.rules)
+    rules = tuple(
+        permission.Rule(permission.RuleConfig(each.deny, kept(each.allow_with_shadow_deny), kept(each.allow)))
+        for each in configs
+    )
+    return permission.MeshTrafficPermission(spec.target_ref, entries, rules)
+
+
+def failure_of(resource: Resource, error: str, substitute: Substitute) -> Failure:
+    """The failure that sets a resource aside."""
+    other = substitute.resource
+    return Failure(
+        resource.key,
+        error,
+        substitute.effect,
+        resource.version,
+        digest_of(resource) if KINDS[resource.kind].is_destination else "",
+        set_aside=True,
+        substitute="" if other is None else encode_value(other).decode(),
+        substitute_name="" if other is None else other.name,
+    )
+
+
+def replacements(view: View, set_aside: Sequence[Failure]) -> dict[ResourceKey, Resource | None]:
+    """The changes that turn a view into the effective one."""
+    changes: dict[ResourceKey, Resource | None] = {}
+    for failure in set_aside:
+        resource = view.get(*failure.key)
+        if resource is not None and (
+            failure.substitute or resource.kind != "Mesh"
+        ):  # else its mesh is halted
+            changes[failure.key] = None
+            if failure.substitute:
+                substitute = _substitute(failure, resource.created_ms, resource.modified_ms)
+                changes[substitute.key] = replace(substitute, status=resource.status)
+    return changes
+
+
+@lru_cache(maxsize=256)
+def _substitute(failure: Failure, created_ms: int, modified_ms: int) -> Resource:
+    key = failure.key._replace(name=failure.substitute_name)
+    return decode_value(key, failure.substitute.encode(), failure.version, created_ms, modified_ms)
+
+
+def _present_replacements(view: View) -> dict[ResourceKey, Resource | None]:
+    return replacements(view, [failure for failure in failures(view).values() if failure.set_aside])
+
+
+def effective(view: View) -> View:
+    """The view that derivations read."""
+    changes = _present_replacements(view)
+    return view.with_changes(view.index, changes.items())[0] if changes else view
+
+
+class EffectiveView:
+    """Follows a view, at the cost of its changes. set_aside: the keys at which `view` differs from the real one."""
+
+    def __init__(self, view: View) -> None:
+        self.set_aside = _present_replacements(view)
+        self.view = effective(view)
+
+    def follow(self, view: View, changes: Changes) -> tuple[View, Changes]:
+        """The effective view after some changes of the real one, and how it has changed."""
+        before, self.set_aside = self.set_aside, _present_replacements(view)
+        if before or self.set_aside:
+            keys = {*changes.keys, *before, *self.set_aside}
+            wanted = [(key, self.set_aside[key] if key in self.set_aside else view.get(*key)) for key in keys]
+            changed, changes = self.view.with_changes(view.index, wanted)
+            view = changed if self.set_aside else view
+        self.view = view
+        return view, changes
