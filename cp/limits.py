@@ -118,6 +118,15 @@ CATCH_UP_RETRY_S = 0.2
 NEW_PROXY_WAIT_S = 5.0
 # A proxy with a configuration can wait longer; after this time another replica may be reachable.
 RESUMED_PROXY_WAIT_S = 60.0
+# Interval at which a worker checks that a quorum still confirms its view, and the timeout of that check.
+QUORUM_CHECK_S = 2.0
+# A worker is cut off when these checks have failed for this long, and for three election timeouts.
+CUT_OFF_S = 5.0
+# The same if there is a quorum, but the view lags behind it: other replicas may be as busy.
+LAGGING_S = 15.0
+# How long a worker that is cut off keeps a proxy at its first, second and each later visit.
+STAYS_S = (2.0, 10.0, RESUMED_PROXY_WAIT_S)
+VISITORS_MAX = 100_000
 # Maximum interval between checks for expired tokens: the system clock may be changed, or the machine suspended.
 CLOCK_CHECK_S = 60.0
 # Tokens that are checked in one event-loop iteration after a signing key has changed, at some 0.1 ms each.

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from dp.http.client import Address, Failed, request
 from dp.http.messages import Answer, Request
+from dp.reports import REJECTED
 
 TIMEOUT_S = 1.0
 HEADERS = {"x-powered-by": "raftmesh"}
@@ -17,14 +18,14 @@ class Readiness:
     """envoy: its admin interface, None before it is started. awaits: what is missing, "" if nothing is.
 
     refusal: why the control planes refuse the proxy, "" if they do not. problem: why Envoy gets no traffic although
-    it is live, "" if it does.
+    it is live, "" if it does; None until that is known.
     """
 
     awaits: Callable[[], str] = lambda: ""
     envoy: Address | None = None
     is_stopping: bool = False
     refusal: str = ""
-    problem: str = ""
+    problem: str | None = None
 
     def answer(self, asked: Request) -> Answer:
         """Envoy's own state, unless the runner knows better."""
@@ -42,6 +43,9 @@ class Readiness:
             return Answer(503, "NOT_READY: the bootstrap has not been received yet", headers=HEADERS)
         try:
             found = request(self.envoy, "GET", "/ready", timeout_s=TIMEOUT_S)
+            is_unknown = found.status == 200 and self.problem != ""
+            if is_unknown and request(self.envoy, "GET", REJECTED, timeout_s=TIMEOUT_S).text.strip():
+                return Answer(503, "NOT_READY: Envoy has not accepted all its configuration", headers=HEADERS)
         except Failed:
             return Answer(503, "envoy not ready", headers=HEADERS)
         return Answer(found.status, found.body, headers=HEADERS)

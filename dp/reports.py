@@ -34,7 +34,13 @@ RETRY_S: Final = 0.25
 CHECK_S: Final = 1.0
 ASK_S: Final = 3.0
 ASK_PAUSE_S_MAX: Final = 10.0
-_REJECTED: Final = r"/stats?usedonly&type=Counters&filter=_manager\.[lc]ds\.update_rejected$"
+PROBLEM_PAUSE_S_MAX: Final = 4.0
+# After this many requests without a response, a proxy whose Envoy is live counts as ready.
+FAILURES_MAX: Final = 3
+# After this time without a configuration, the runner asks why.
+START_S: Final = 5.0
+_NO_REPORTS: Final = "Kuma and older releases of raftmesh take no reports"
+REJECTED: Final = r"/stats?usedonly&type=Counters&filter=_manager\.[lc]ds\.update_rejected$"
 
 
 def run_id_of(secret: str) -> str:
@@ -102,31 +108,49 @@ class Reports:
     async def watch(self, admin: Admin, on_problem: Callable[[str], None]) -> None:
         """Report the cache's error, and ask what Envoy's rejections mean for its traffic, until cancelled.
 
-        on_problem: called with the reason why the proxy is not ready, and with "" when there is none any more.
+        on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
         """
-        told, problem, pause_s = ("", ""), "", CHECK_S
+        await self._explain_start(admin)
+        told, problem, failures, pause_s = ("", ""), "", 0, 0.0
         while True:
             await asyncio.sleep(pause_s)
+            pause_s = max(pause_s, CHECK_S)
             try:
-                _, rejected = await admin.request("GET", _REJECTED)
+                _, rejected = await admin.request("GET", REJECTED)
                 news = (rejected.strip(), self._cache_error())
-                if news == told and not problem:
-                    continue
-                async with asyncio.timeout(ASK_S):
-                    recorded = await self._report(goodbye=False)
+                if news != told or problem:
+                    async with asyncio.timeout(ASK_S):
+                        recorded = await self._report(goodbye=False)
+                    before, problem = problem, _problem(recorded) if news[0] else ""
+                    if recorded.refused_ports and problem != before:
+                        log.error("envoy: %s; `raftmesh doctor dataplane` shows why", problem)
+                    pause_s = min(2 * pause_s, PROBLEM_PAUSE_S_MAX) if problem else CHECK_S
+                    told, failures = news, 0
             except Failed:
                 continue
-            except (NotRecorded, TimeoutError):
-                pause_s = min(2 * pause_s, ASK_PAUSE_S_MAX)
-                continue
-            before, problem = problem, _problem(recorded) if news[0] else ""
-            told, pause_s = (
-                news,
-                min(2 * pause_s, ASK_PAUSE_S_MAX) if problem and problem == before else CHECK_S,
-            )
+            except (NotRecorded, TimeoutError) as error:
+                failures, pause_s = failures + 1, min(2 * pause_s, ASK_PAUSE_S_MAX)
+                if failures < FAILURES_MAX and getattr(error, "may_succeed", True):
+                    continue
             on_problem(problem)
-            if recorded.refused_ports and problem != before:
-                log.error("envoy: %s; `raftmesh doctor dataplane %s` shows why", problem, self._options.name)
+
+    async def _explain_start(self, admin: Admin) -> None:
+        """Return once Envoy has a configuration. If that takes long, log what the control planes say."""
+        clock, logged = asyncio.get_running_loop().time, ""
+        ask_at = clock() + START_S
+        while True:
+            await asyncio.sleep(RETRY_S)
+            with contextlib.suppress(Failed):
+                if await admin.is_initialized():
+                    return
+            if clock() < ask_at:
+                continue
+            try:
+                await self._report(goodbye=False)
+            except NotRecorded as error:
+                if logged != (logged := str(error)) and not logged.endswith(_NO_REPORTS):
+                    log.warning("control plane: has not registered this proxy yet: %s", logged)
+            ask_at = clock() + ASK_PAUSE_S_MAX
 
     async def _report(self, *, goodbye: bool) -> Recorded:
         """Ask one control plane after the other, without waiting long for any. Raises NotRecorded."""
@@ -166,7 +190,7 @@ class Reports:
                 return Recorded(str(found["state"]), list(map(int, found["refusedPorts"])))
         text = " ".join(response.text.split())[:200]
         if response.status in (404, 405):
-            text = "Kuma and older releases of raftmesh take no reports"
+            text = _NO_REPORTS
         return NotRecorded(f"{address}: {text}", may_succeed=response.status in (409, 429, 503))
 
 

@@ -239,6 +239,9 @@ def ca_secret_name(mesh: str, *, unified: bool = False) -> str:
 
 TRUST_BUNDLE_SECRET = "system_trust_bundle"
 NO_DESTINATION_INBOUND = "self_transparentproxy_no_destination_inbound"
+# How the names of a proxy's own certificates begin, and those of the CAs that it trusts.
+IDENTITY_SECRETS = (identity_secret_name(""), identity_secret_name("", unified=True), "kri_mid_")
+CA_SECRETS = (ca_secret_name(""), ca_secret_name("", unified=True), TRUST_BUNDLE_SECRET)
 
 
 def admin_name(*, unified: bool = False) -> str:

@@ -97,11 +97,15 @@ class Admission(Protocol):
 class Freshness(Protocol):
     """Delays a stream while its client may have a newer configuration than the source."""
 
-    async def wait(self, resumed: bool, mesh: str = "") -> None:
+    async def wait(self, resumed: bool, node_id: str) -> bool:
         """Return to continue; raise StreamRefused to end the stream. Called before `Admission.admit`.
 
-        resumed: the client has resources from an earlier stream, here or at another replica. mesh: of the client.
+        resumed: the client has resources from an earlier stream, here or at another replica.
+        Returns whether those may still be newer; then the client only gets its certificate, until `catch_up` returns.
         """
+
+    async def catch_up(self, node_id: str) -> None:
+        """Return once the source has all that was committed before this call."""
 
     async def confirm(self) -> None:
         """Return once a quorum has confirmed that this replica is current; raise StreamRefused if none does soon."""
@@ -110,7 +114,10 @@ class Freshness(Protocol):
 class AlwaysFresh:
     """For a single source, than which nothing can be newer."""
 
-    async def wait(self, resumed: bool, mesh: str = "") -> None:
+    async def wait(self, resumed: bool, node_id: str) -> bool:
+        return False
+
+    async def catch_up(self, node_id: str) -> None:
         return None
 
     async def confirm(self) -> None:

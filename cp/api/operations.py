@@ -119,7 +119,7 @@ OPERATIONS: dict[str, Spec] = {
     "GET /healthy": _op("control plane", "Liveness", json(obj({"status": TEXT}))),
     "GET /ready": _op(
         "control plane",
-        "Readiness: whether reads and proxies can be served",
+        "Readiness: whether this replica has a quorum, and should get clients and proxies",
         {
             str(status): json(obj({"status": TEXT, "index": NUMBER, "writable": FLAG}))
             for status in (200, 503)

@@ -8,6 +8,8 @@ connect to the next address in their list.
 It is cautious on purpose: it waits after the set of replicas has changed, ends few streams at a time, and ignores a
 surplus within the tolerance. A proxy that reconnects to the same replica (it may have no other address) is not
 disconnected again for some time.
+
+A worker that is cut off from its cluster ends all its streams (`send_away_while_cut_off`).
 """
 
 from __future__ import annotations
@@ -17,14 +19,17 @@ import logging
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 
 from cp.proxy_lifecycle.connections import Connection, Connections
 from cp.settings.schema import Streams
+from cp.view.catch_up import CatchUp
 from cp.view.live import LiveView
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Member, Store
+from xds.types import LISTENER, ROUTE, SECRET
 
 log = logging.getLogger(__name__)
 
@@ -34,6 +39,8 @@ SURPLUS_MIN = 3
 # A proxy that was disconnected and came back is not disconnected again for this long.
 SENT_AWAY_S = 3600.0
 SENT_AWAY_KEPT = 10_000
+# Interval at which a worker that is cut off looks for streams to end.
+LOOK_S = 0.5
 
 
 def streams_by_instance(view: View) -> dict[str, int]:
@@ -162,6 +169,43 @@ class Balancer:
     def _newest_first(self) -> list[Connection]:
         """The newest first: those are the proxies that came because another replica failed."""
         return sorted(self._connections, key=lambda each: each.since_ms, reverse=True)
+
+
+async def send_away_while_cut_off(
+    catch_up: CatchUp, live: LiveView, connections: Connections, per_second: float
+) -> None:
+    """End the streams of a worker that is cut off, so that their proxies try other replicas, until cancelled.
+
+    A proxy that comes back is kept for longer each time (cp/view/catch_up.py). per_second: 0 for no limit.
+    """
+    clock = asyncio.get_running_loop().time
+    while True:
+        await catch_up.until_cut_off()
+        visits, leave_at = catch_up.visits, dict.fromkeys(connections, clock())
+        log.warning("sending %d proxies to other replicas: %s", len(leave_at), live.cut_off)
+        while visits is catch_up.visits:
+            now = clock()
+            leave_at = {
+                each: leave_at[each] if each in leave_at else now + visits.stay_s(each.stream.node_id)
+                for each in connections
+            }
+            due = (each.stream for each, at in leave_at.items() if at <= now and _can_leave(each))
+            for stream in list(islice(due, math.ceil(per_second * LOOK_S) or None)):
+                visits.count(stream.node_id)
+                stream.end(
+                    "UNAVAILABLE", f"this replica is cut off: {live.cut_off}; connect to another replica"
+                )
+            await asyncio.sleep(LOOK_S)
+
+
+def _can_leave(connection: Connection) -> bool:
+    """Whether a proxy has a configuration. One that got half of it here would get no more if it came back."""
+    session = connection.stream.session
+    return (
+        session.only_certificates
+        or session.had_some(LISTENER)
+        or session.has_answered(LISTENER, ROUTE, SECRET)
+    )
 
 
 def own_prefix(instance: str, node_id: str) -> str:

@@ -87,12 +87,16 @@ class RunnerReports:
 
     async def _record(self, key: ResourceKey, report: Report) -> DiscoverySubscription:
         """Write a report to an insight, again after a conflict. Returns the stream with it."""
+        if self._live.cut_off:
+            raise BootstrapError(503, f"this replica cannot write: {self._live.cut_off}")
         index = await self._store.read_index(timeout_s=INDEX_WAIT_S)
         while await self._live.wait_for(index, INDEX_WAIT_S):
             insight = self._live.view.get(*key)
             last = newest(insight)
             if insight is None or last is None or last.run_id != run_id_of(report.secret):
-                raise BootstrapError(409, "secret: does not belong to the Envoy that connected last")
+                raise BootstrapError(
+                    409, "the proxy's newest recorded stream is not that of this runner's Envoy"
+                )
             state = "goodbye" if report.goodbye else last.state
             wanted = replace(last, state=state, cache_error=report.cache_error)
             if wanted == last:

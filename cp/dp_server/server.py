@@ -9,7 +9,7 @@ from aiohttp import web
 
 from cp.auth.token_watch import TokenWatch
 from cp.certificates.server_tls import server_context, server_files, trust_anchors
-from cp.dp_server.balance import Balancer
+from cp.dp_server.balance import Balancer, send_away_while_cut_off
 from cp.dp_server.bootstrap import Bootstrap, Settings
 from cp.dp_server.enrollment import Enroller
 from cp.dp_server.listener import DpServer
@@ -51,12 +51,9 @@ class Proxies:
         issued: CertificateOf,
         loads: LoadSink | None = None,
     ) -> None:
-        self._config = config
-        self._live = live
+        self._config, self._store, self._live, self._connections = config, store, live, connections
         self._renewal = TokenRenewal(store, live, config)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews)
-        self._enroller = Enroller(config, store, live)
-        self._reports = RunnerReports(store, live, self._admission)
         self._tokens = ProxyTokens(TokenWatch(live), self._admission.check)
         self._registrar = Registrar(
             config,
@@ -81,7 +78,7 @@ class Proxies:
             store, connections, streams, instance, config.raft.node_id, alone=config.workers == 1
         )
         gate = Gate(streams.admission_per_second, streams.admission_burst)
-        self._catch_up = CatchUp(store, live, source.when_derived)
+        self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
         self._publish(metrics, gate)
         self._background = metrics.background_tasks()
         hds = config.dp_server.hds
@@ -146,7 +143,9 @@ class Proxies:
         )
         app = web.Application()
         app.add_routes(Bootstrap(settings, self._find, self._admission).routes())
-        app.add_routes([*self._renewal.routes(), *self._enroller.routes(), *self._reports.routes()])
+        app.add_routes(self._renewal.routes())
+        app.add_routes(Enroller(self._config, self._store, self._live).routes())
+        app.add_routes(RunnerReports(self._store, self._live, self._admission).routes())
         self._server = DpServer(
             self._ads,
             app,
@@ -159,6 +158,9 @@ class Proxies:
         self._background.keep("catching up for proxies", self._catch_up.run)
         self._background.keep("statuses of proxies", self._reporter.run)
         streams = self._config.xds_server.streams
+        if self._config.raft.tls_dir:  # otherwise there is no other replica
+            cut_off = (self._catch_up, self._live, self._connections, streams.drain_per_second)
+            self._background.keep("sending proxies away", lambda: send_away_while_cut_off(*cut_off))
         if streams.balance_per_second and streams.balance_interval:
             self._background.keep("balance", lambda: self._balancer.run(self._live))
 

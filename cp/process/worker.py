@@ -57,6 +57,7 @@ from cp.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.telemetry.export import Telemetry
 from cp.traffic.metrics import TrafficMetrics
 from cp.traffic.service import Traffic
+from cp.view.catch_up import CatchUp
 from cp.view.cluster_version import start_at_newest
 from cp.view.live import LiveView
 from cp.view.progress import answering
@@ -179,8 +180,13 @@ class Worker:
             await self._serve_proxies()
             if self.number == 0 and self.config.monitoring_assignment_server.enabled:
                 await self._serve_prometheus()
-        elif self.number == 0:
-            await self._serve_zones()
+        else:
+            catch_up = CatchUp(
+                self.store, self.live, lambda call, meshes: call(), self.config.raft.election_timeout
+            )
+            self.background.keep("checks of the quorum", catch_up.run)
+            if self.number == 0:
+                await self._serve_zones()
         if self.number == 0:
             self._reconcile()
 

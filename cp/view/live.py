@@ -89,6 +89,8 @@ class LiveView:
         self.ready = False
         self.informed = False  # see catch_up
         self.stale_reason = ""  # why other replicas may have newer state, "" if not; see cp/view/catch_up.py
+        self.was_current = False  # a quorum has confirmed the view since this worker started
+        self.cut_off = ""  # why no quorum has confirmed it for some time, "" if one has
         self.history = History(self.view)
 
     @property

@@ -80,6 +80,11 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "start their runners with --access-log-dir, or add the directory to the setting defaults.accessLogDirs",
     ),
+    "cache-not-written": (
+        "warning",
+        "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "
+        "configuration, or not at all, if no control plane answers",
+    ),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),
@@ -197,9 +202,13 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Trouble]:
         yield trouble("configuration-rejected", subject, f"rejects its configuration: {what}", first.message)
     if proxy.status == "offline":
         yield trouble("proxy-offline", subject, "is disconnected" if proxy.since else "has never connected")
-    elif proxy.unready_ports:
+    elif proxy.unready_ports and not proxy.rejections:
         ports = ", ".join(map(str, proxy.unready_ports))
         yield trouble("inbound-not-ready", subject, f"is not ready on port {ports}")
+    if proxy.cache_error:
+        yield trouble(
+            "cache-not-written", subject, "has a runner that cannot write its cache", proxy.cache_error
+        )
     if expires := proxy.certificate_expires:
         try:
             end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)

@@ -47,8 +47,8 @@ def closed_ports_in(insight: Resource | None) -> ClosedPorts:
 
 def said_goodbye(insight: Resource | None) -> bool:
     """Whether a proxy is known to stop, or to have stopped, on purpose."""
-    streams = insight.spec.subscriptions if insight is not None else ()
-    return bool(streams) and streams[-1].state in ("draining", "goodbye")
+    newest = insight.spec.subscriptions[-1:] if insight is not None else ()
+    return any(each.state in ("draining", "goodbye") for each in newest)
 
 
 def takes_traffic(inbound: Any, closed: ClosedPorts) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -10,7 +11,7 @@ import grpc.aio
 import pytest
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from cp.up.client import Api
+from cp.up.client import Api, ApiError
 from cp.up.cluster import Replica
 from cp.up.local import LocalMesh
 from cp.up.proxies import MESH, dataplane
@@ -97,7 +98,14 @@ async def test_a_replica_that_returns_without_a_quorum_takes_no_new_endpoints_fr
     await third.process.stop()
 
     await returning.process.start()
-    await until("the replica that returned answers", lambda: api.ready(returning.api))
+
+    async def serves_proxies() -> bool:
+        with contextlib.suppress(ApiError):
+            return bool((await api.get(returning.api, "/cluster")).get("staleReason"))
+        return False
+
+    await until("the replica that returned says why proxies wait", serves_proxies)
+    assert not await api.ready(returning.api)
     sent.clear()
     again = proxies.connect(envoy, returning)
 

@@ -98,6 +98,11 @@ def rejected_names(names: Iterable[str], message: str) -> tuple[str, ...]:
     names = list(names)
     if len(names) == 1:
         return (names[0],)
+    return named_in(names, message)
+
+
+def named_in(names: Iterable[str], message: str) -> tuple[str, ...]:
+    """Those of the names that an error message mentions."""
     return tuple(
         name for name in names if re.search(rf"(?<![\w.:/-]){re.escape(name)}(?![\w/-]|[.:]\w)", message)
     )

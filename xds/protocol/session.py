@@ -30,6 +30,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
 from mesh.redaction import without_keys
 from xds.limits import (
     ERROR_CHARS_MAX,
@@ -43,7 +44,7 @@ from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.status import StreamStatus
 from xds.protocol.subscription import InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
-from xds.types import CLUSTER, ENDPOINT, LISTENER, Delta, Encoded, Snapshot
+from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta, Encoded, Snapshot
 
 # A first request without names means "everything" for these types only (xDS protocol).
 WILDCARD_TYPES = frozenset((CLUSTER, LISTENER))
@@ -61,10 +62,15 @@ class ProtocolError(Exception):
 
 
 class Session(ABC):
-    """The state of one stream. `control_plane` names this replica in each response."""
+    """The state of one stream. `control_plane` names this replica in each response.
+
+    only_certificates: the client's configuration may be newer than the snapshot, so it is only sent its own
+    certificates, and only if it trusts the same CAs as the snapshot.
+    """
 
     def __init__(self, control_plane: str = "") -> None:
         self.status = StreamStatus()
+        self.only_certificates = False
         self._control_plane = control_plane
         self._subscriptions: dict[str, Subscription] = {}
         self._ordered: list[Subscription] = []
@@ -146,7 +152,8 @@ class Session(ABC):
 
     def deadline(self) -> float | None:
         """The time at which to call `tick`; None if nothing is held back."""
-        at = math.inf if self._snapshot is None or self._closed else self._waits.deadline()
+        is_idle = self._snapshot is None or self._closed or self.only_certificates
+        at = math.inf if is_idle else self._waits.deadline()
         return None if math.isinf(at) else at
 
     def tick(self, now: float) -> list[Effect]:
@@ -203,6 +210,10 @@ class Session(ABC):
     def _frame(self, subscription: Subscription, content: ResponseContent, nonce: str) -> bytes | None:
         """The bytes of a response; None if this variant of the protocol sends none."""
 
+    def _is_repeated(self, subscription: Subscription, response: InFlight, message: str) -> bool:
+        """Whether a NACK only repeats earlier rejections, so that what is new in the response was accepted."""
+        return False
+
     def _settled(self, subscription: Subscription, response: InFlight, accepted: bool) -> None:
         """Called before a response is recorded as accepted or rejected."""
         return
@@ -226,7 +237,9 @@ class Session(ABC):
         response = subscription.take(request.response_nonce)
         if response is None:
             return []
-        accepted = not request.HasField("error_detail")
+        accepted = not request.HasField("error_detail") or self._is_repeated(
+            subscription, response, request.error_detail.message[:ERROR_CHARS_MAX]
+        )
         self._settled(subscription, response, accepted)
         if not accepted:
             # Envoy quotes what it rejects, including private keys.
@@ -288,6 +301,8 @@ class Session(ABC):
         effects: list[Effect] = []
         if self._snapshot is None or self._closed:
             return effects
+        if self.only_certificates:
+            return self._send_certificates(now)
         self._waits.begin(self._snapshot)
         for subscription in self._ordered:
             if subscription.rejected.entries:
@@ -301,6 +316,28 @@ class Session(ABC):
                     effects += self._send(subscription, now)
                     progress |= len(subscription.dirty) < before
         return effects
+
+    def _send_certificates(self, now: float) -> list[Effect]:
+        secrets, resources = self._subscriptions.get(SECRET), self._resources(SECRET)
+        if secrets is None or secrets.in_flight:
+            return []
+        for name in secrets.names:
+            found = resources.get(name)
+            if name.startswith(CA_SECRETS) and (
+                found is None or secrets.has.get(name, found.version) != found.version
+            ):
+                return []
+        due = (
+            resources[name] for name in sorted(secrets.dirty) if name in resources and name in secrets.names
+        )
+        upserts = [
+            each
+            for each in due
+            if each.name.startswith(IDENTITY_SECRETS)
+            and secrets.has.get(each.name) != each.version
+            and not secrets.rejected.refuses(each.name, each.version)
+        ]
+        return self._respond(secrets, ResponseContent(upserts, []), now) if upserts else []
 
     def _send(self, subscription: Subscription, now: float) -> list[Effect]:
         type_url, waits = subscription.type_url, self._waits

@@ -18,12 +18,15 @@ from typing import Any
 from xds.encode import sotw_response, version_of
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
+from xds.protocol.rejections import named_in
 from xds.protocol.session import WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import InFlight, ResponseContent, Subscription
 from xds.types import CLUSTER, LISTENER, Encoded
 
 # Types whose responses are complete: what they leave out is removed.
 COMPLETE_TYPES = frozenset((CLUSTER, LISTENER))
+# How Envoy begins the message about a response of which it has applied the valid resources.
+_PARTLY_REJECTED = "Error adding/updating"
 
 
 class SotwSession(Session):
@@ -83,7 +86,7 @@ class SotwSession(Session):
     def _frame(self, subscription: Subscription, content: ResponseContent, nonce: str) -> bytes | None:
         type_url = subscription.type_url
         sent = self._sent.setdefault(type_url, {})
-        candidates = dict(self._accepted.get(type_url, {}))
+        candidates = self._carried(subscription) | self._accepted.get(type_url, {})
         for earlier in sent.values():
             candidates |= earlier
         candidates |= {resource.name: resource for resource in content.upserts}
@@ -94,6 +97,24 @@ class SotwSession(Session):
         sent[nonce] = state
         resources = state.values() if type_url in COMPLETE_TYPES else content.upserts
         return sotw_response(type_url, state_version(state), nonce, resources, self._control_plane)
+
+    def _carried(self, subscription: Subscription) -> dict[str, Encoded]:
+        """The rejected resources that responses repeat. The client may run a version from an earlier stream, which this
+        one cannot send, and it would remove that if the name were left out."""
+        if not subscription.has_unnamed or subscription.type_url not in COMPLETE_TYPES:
+            return {}
+        resources = self._resources(subscription.type_url)
+        return {
+            name: resources[name]
+            for name, rejection in subscription.rejected.entries.items()
+            if name in subscription.never_accepted
+            and name in resources
+            and rejection.message.startswith(_PARTLY_REJECTED)
+        }
+
+    def _is_repeated(self, subscription: Subscription, response: InFlight, message: str) -> bool:
+        is_carried = message.startswith(_PARTLY_REJECTED) and named_in(self._carried(subscription), message)
+        return bool(is_carried) and not named_in(response.upserts, message)
 
     def _settled(self, subscription: Subscription, response: InFlight, accepted: bool) -> None:
         sent = self._sent[subscription.type_url]

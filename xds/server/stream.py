@@ -177,7 +177,7 @@ class Stream:
         # The same object until the stream ends: other modules distinguish the streams of a proxy by its identity.
         node = self.session.status.node = replace(node, address=self._address, resumed=resumed)
         try:
-            await self._freshness.wait(resumed, node.id.partition(".")[0])
+            self.session.only_certificates = await self._freshness.wait(resumed, node.id)
             # First, so that no proxy has to wait behind clients without a valid token.
             await self._authentication.admit(node, self.headers)
             self._on_authenticated(node.id)
@@ -199,6 +199,10 @@ class Stream:
             self.end("INTERNAL", "internal error while opening the stream; search the control plane's log")
             return
         self._on_change(())
+        if self.session.only_certificates:
+            await self._freshness.catch_up(node.id)
+            self.session.only_certificates = False
+            self._on_change(())
 
     # --- effects -------------------------------------------------------------------------------
 

@@ -98,23 +98,29 @@ class _Meta:
         return json_answer({"status": "healthy"})
 
     async def ready(self, request: web.Request) -> web.Response:
-        """Readiness: whether reads and proxies can be served.
+        """Readiness: whether clients and proxies should be sent to this replica.
 
-        A replica without quorum is ready, since it serves its view; `writable` is false then, and `current` is false
-        if a newer state is known to exist. Not ready are a replica that was removed, whose view no longer changes,
-        and one that has received nothing of the cluster's log yet.
+        Not ready are a replica that was removed, one that has had no quorum since its start, and one that is cut off
+        (cp/view/catch_up.py); `reason` says which. They still answer reads from their view. During an election a
+        replica stays ready, but is not `writable`.
         """
         live = self._context.live
-        status = await _status(self._context)
-        removed = status is not None and any(member.role == "removed" for member in status.members)
-        ready = live.ready and live.informed and not removed
+        status = None if live.cut_off else await _status(self._context)
+        reason = (
+            "no quorum confirms this replica's view; see `raftmesh cluster members`" if live.cut_off else ""
+        )
+        if status is not None and any(member.role == "removed" for member in status.members):
+            reason = "this replica was removed from the cluster"
+        elif not (reason or (live.ready and live.informed and live.was_current)):
+            reason = "no quorum has confirmed this replica's view yet"
+        ready = not reason
         body = {
             "status": "ready" if ready else "not ready",
             "index": live.index,
             "current": not live.stale_reason,
             "writable": bool(status and status.has_quorum and status.leader and not status.read_only_reason),
         }
-        return json_answer(body, 200 if ready else 503)
+        return json_answer(body) if ready else json_answer(body | {"reason": reason}, 503)
 
     async def consistent(self, request: web.Request) -> web.Response:
         """Compare this worker's view with the store. Differences are logged, and repaired before the response."""

@@ -108,7 +108,8 @@ def expirations(context: Context, reader: Reader) -> Iterator[Expiration]:
 def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
     """The part of the list that is the same at every replica."""
     yield from _of_cas(reader, context.source_files.read)
-    yield from _of_proxies(reader)
+    # Tokens are renewed without a quorum too, but that cannot be recorded.
+    yield from (each for each in _of_proxies(reader) if not (each.renews and context.live.stale_reason))
     for link in known_links(context.config, reader):
         if link.token_expires_s:  # a connected zone that renews may have a token for a minute
             notice_s = 0 if link.token_renews and link.connected else TOKEN_NOTICE_S

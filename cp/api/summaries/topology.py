@@ -122,10 +122,14 @@ class _Handlers:
 
     def _troubles(self, view: View, topology: Topology, time_ms: int) -> list[Trouble]:
         now_s, config = time_ms / 1000, self._context.config
+        # Certificates are renewed without a quorum too, but that cannot be recorded.
+        unrecorded = (
+            ("certificate-expired", "certificate-expiring") if self._context.live.stale_reason else ()
+        )
         return by_urgency(
             [
                 *failed_resources(view),
-                *troubles_of(topology, now_s),
+                *(each for each in troubles_of(topology, now_s) if each.code not in unrecorded),
                 *missing_identities(view, topology, on_global=config.mode == "global"),
                 *unenforced_policies(view),
                 *(

@@ -24,9 +24,11 @@ def is_served(ctx: Context, kind: str, mesh: str, name: str) -> bool:
     behind = []
     for key in ctx.lookup("by_label", "Dataplane", mesh, ZONE_INGRESS_LISTENER, "enabled"):
         dataplane = ctx.get(*key)
-        networking = dataplane.spec.networking if dataplane is not None else None
-        for listener in networking.listeners if networking is not None else ():
-            addresses = (listener.address or networking.address, networking.advertised_address)
+        if dataplane is None:
+            continue
+        networking = dataplane.spec.networking
+        for listener in networking.listeners:
+            addresses = (listener.address, networking.advertised_address)
             if listener.port == resource.spec.port and resource.spec.address in addresses:
                 behind.append(listener.port not in closed_ports(ctx, *key))
     # The Dataplane of a stopped proxy is deleted after some time, and its address must not come back then.

@@ -10,7 +10,7 @@ from cp.proxy_lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealt
 from cp.proxy_lifecycle.presence import belongs_to_proxy
 from cp.reconciliation.reconciler import Attempt
 from mesh.documents.codec import decode, decode_value
-from mesh.kinds.observability.insights import DataplaneInsight
+from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Put, Write
@@ -107,3 +107,16 @@ def test_a_dataplane_still_belongs_to_its_proxy() -> None:
     users = replace(own, spec=DataplaneInsight(registered_version=None))
     attempt = Rig(proxy, users).report(BAD, 5)
     assert attempt is not None and len(attempt.txn.writes) == 1
+
+
+def test_the_first_report_of_a_draining_envoy_counts_but_not_against_the_next_envoy() -> None:
+    def insight(stream_id: str) -> Resource:
+        spec = DataplaneInsight(subscriptions=(DiscoverySubscription(id=stream_id),))
+        return Resource("DataplaneInsight", "default", "web", spec=spec, version=6)
+
+    for stream_id, states in (("old", ["draining"]), ("next", [])):
+        rig = Rig(dataplane(), insight(stream_id))
+        rig.core.checking(rig.key, {"draining": Check(None, 3.0, finds_drain=True)}, 0)
+        rig.core.report(rig.key, {"draining": "HEALTHY"}, 1.0, "old")
+        writes = [write for each in rig.core.reconciler.step(rig.view, 1.0) for write in each.txn.writes]
+        assert [stored(each).spec.subscriptions[-1].state for each in writes] == states

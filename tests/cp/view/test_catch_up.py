@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
-from cp.limits import NEW_PROXY_WAIT_S, RESUMED_PROXY_WAIT_S
+from cp.limits import CUT_OFF_S, LAGGING_S, NEW_PROXY_WAIT_S, QUORUM_CHECK_S, RESUMED_PROXY_WAIT_S, STAYS_S
 from cp.view.catch_up import CatchUp, WhenDerived
 from cp.view.live import LiveView
 from mesh.view import View
@@ -18,6 +18,7 @@ from tests.virtualtime import MEETINGS, run
 from xds.config_source import StreamRefused
 
 NO_QUORUM = "no quorum: of n1, n2, n3 only n1 can be reached"
+ONLY_CERTIFICATES = "only certificates"
 
 
 class Quorum(MemoryStore):
@@ -38,11 +39,14 @@ class Quorum(MemoryStore):
 
 @contextlib.asynccontextmanager
 async def catching_up(
-    store: MemoryStore, index: int = 7, when_derived: WhenDerived = lambda call, meshes: call()
+    store: MemoryStore,
+    index: int = 7,
+    when_derived: WhenDerived = lambda call, meshes: call(),
+    checks: bool = False,
 ) -> AsyncIterator[tuple[CatchUp, LiveView]]:
     live = LiveView(store)
     live.view, live.ready = View.of([], index), True
-    catch_up = CatchUp(store, live, when_derived)
+    catch_up = CatchUp(store, live, when_derived, 0.5 if checks else None)
     running = asyncio.create_task(catch_up.run())
     if isinstance(store, Quorum):  # the question at the start
         store.answers.put_nowait(index)
@@ -58,11 +62,11 @@ async def outcome(catch_up: CatchUp, resumed: bool) -> tuple[float, str]:
     loop = asyncio.get_running_loop()
     began = loop.time()
     try:
-        await catch_up.wait(resumed)
+        is_stale = await catch_up.wait(resumed)
     except StreamRefused as refused:
         assert refused.code == "UNAVAILABLE"
         return round(loop.time() - began, 3), refused.detail
-    return round(loop.time() - began, 3), ""
+    return round(loop.time() - began, 3), ONLY_CERTIFICATES if is_stale else ""
 
 
 def lost() -> MemoryStore:
@@ -75,14 +79,16 @@ def test_without_a_quorum_since_the_start_everybody_is_sent_on_and_told_why() ->
     async def work() -> None:
         async with catching_up(lost()) as (catch_up, live):
             new, resumed = await asyncio.gather(outcome(catch_up, False), outcome(catch_up, True))
-            assert (new[0], resumed[0]) == (NEW_PROXY_WAIT_S, RESUMED_PROXY_WAIT_S)
+            assert new[0] == NEW_PROXY_WAIT_S and CUT_OFF_S <= resumed[0] < CUT_OFF_S + 1
+            later = [(await outcome(catch_up, True))[0] for _ in range(3)]
+            assert later == [STAYS_S[1], RESUMED_PROXY_WAIT_S, RESUMED_PROXY_WAIT_S]
             assert NO_QUORUM in new[1] and NO_QUORUM in resumed[1] and live.stale_reason == NO_QUORUM
             assert len(catch_up) == 0
 
     run(work())
 
 
-def test_when_the_quorum_was_lost_later_only_who_has_nothing_is_served() -> None:
+def test_when_the_quorum_was_lost_later_a_configured_proxy_only_gets_certificates() -> None:
     async def work() -> None:
         store = MemoryStore()
         async with catching_up(store) as (catch_up, live):
@@ -90,11 +96,56 @@ def test_when_the_quorum_was_lost_later_only_who_has_nothing_is_served() -> None
             store.refuse = Unavailable(NO_QUORUM)
             new, resumed = await asyncio.gather(outcome(catch_up, False), outcome(catch_up, True))
             assert new == (NEW_PROXY_WAIT_S, "")
-            assert resumed[0] == RESUMED_PROXY_WAIT_S and NO_QUORUM in resumed[1]
+            assert resumed[0] >= CUT_OFF_S and resumed[1] == ONLY_CERTIFICATES
+            assert await outcome(catch_up, True) == (0.0, ONLY_CERTIFICATES)
+            released = asyncio.create_task(catch_up.catch_up())
+            await asyncio.sleep(100.0)
+            assert not released.done()
             store.refuse = None
             await asyncio.sleep(1.0)
+            assert released.done()
             assert live.stale_reason == "", "also when nobody connects"
             assert await outcome(catch_up, True) == (0.0, "")
+
+    run(work())
+
+
+def test_a_worker_without_streams_notices_that_it_is_cut_off_but_not_an_election() -> None:
+    async def work() -> None:
+        store = MemoryStore()
+        async with catching_up(store, checks=True) as (_, live):
+            await asyncio.sleep(0.1)
+            for _ in range(5):
+                store.refuse = Unavailable("no leader")
+                await asyncio.sleep(CUT_OFF_S - 0.5)
+                assert (live.cut_off, live.stale_reason) == ("", "")
+                store.refuse = None
+                await asyncio.sleep(1.0)
+            store.refuse = Unavailable(NO_QUORUM)
+            await asyncio.sleep(QUORUM_CHECK_S + CUT_OFF_S + 0.5)
+            assert live.cut_off == NO_QUORUM
+            store.refuse = None
+            await asyncio.sleep(0.5)
+            assert live.cut_off == ""
+
+    run(work())
+
+
+def test_one_late_check_cuts_no_worker_off_but_a_lasting_lag_does() -> None:
+    async def work() -> None:
+        store = Quorum()
+        async with catching_up(store, checks=True) as (_, live):
+            await asyncio.sleep(100.0)
+            store.answers.put_nowait(Unavailable("timed out"))
+            await asyncio.sleep(0.1)
+            assert live.cut_off == ""
+            store.answers.put_nowait(7)
+            for _ in range(10):
+                store.answers.put_nowait(9)
+            await asyncio.sleep(LAGGING_S)
+            assert live.cut_off == ""
+            await asyncio.sleep(LAGGING_S)
+            assert live.cut_off == "the view is at index 7 of 9"
 
     run(work())
 

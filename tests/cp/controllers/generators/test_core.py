@@ -13,6 +13,8 @@ from cp.controllers.generators.limits import CONNECTING_S
 from cp.reconciliation.work_queue import RETRY_S_MAX
 from cp.settings.loader import load
 from mesh.documents.codec import decode_value, to_document
+from mesh.features import version_record
+from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
@@ -500,3 +502,41 @@ def test_a_write_that_fails_is_offered_again_after_pauses_that_grow() -> None:
         pause_s, clock_s = due_s - clock_s, due_s
     assert pause_s == RETRY_S_MAX
     assert world.settle() == 2
+
+
+def in_state(kind: str, name: str, **fields: Any) -> Any:
+    found = insight(name, True) | {"type": kind}
+    found["subscriptions"][0] |= fields
+    return found if kind == "DataplaneInsight" else {key: found[key] for key in found if key != "mesh"}
+
+
+@pytest.mark.parametrize("fields", [{"state": "starting"}, {"state": "goodbye"}, {"refusedPorts": [8080]}])
+def test_a_proxy_that_takes_no_traffic_is_not_healthy(fields: dict[str, Any]) -> None:
+    world = World(MESH, dataplane("web-1", 8080), in_state("DataplaneInsight", "web-1", **fields))
+    world.settle()
+    found = world.document("MeshService", "web")
+    assert found["spec"]["state"] == "Unavailable" and not found["status"]["dataplaneProxies"].get("healthy")
+
+
+def test_other_zones_are_told_which_ingresses_take_no_traffic() -> None:
+    networking = {"address": "10.0.0.7", "port": 10001}
+    listeners = {"address": "10.0.0.7", "listeners": [{"type": "ZoneIngress", **networking}]}
+    world = World(
+        MESH,
+        {"type": "ZoneIngress", "name": "in", "networking": networking},
+        {"type": "Dataplane", "mesh": "default", "name": "in", "networking": listeners},
+        {"type": "MeshZoneAddress", "mesh": "default", "name": "own", "spec": networking},
+        {"type": "MeshZoneAddress", "mesh": "default", "name": "balancer", "spec": networking | {"port": 1}},
+    )
+
+    def labelled(**fields: Any) -> list[str]:
+        world.put(*(in_state(kind, "in", **fields) for kind in ("ZoneIngressInsight", "DataplaneInsight")))
+        world.settle()
+        return [
+            each.name for kind in LABELLED_KINDS for each in world.view.list(kind) if not is_serving(each)
+        ]
+
+    assert labelled(state="goodbye") == [], "a replica of the former version would never remove the label"
+    world.move(version_record())
+    assert labelled(state="goodbye") == ["in", "own"]
+    assert labelled() == []

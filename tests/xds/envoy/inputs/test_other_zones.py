@@ -154,3 +154,11 @@ def test_references_of_a_dataplane_by_name_reach_global_and_other_zones() -> Non
     assert cluster_at(kind="MeshService", name="api") == "default_api__far_msvc_80"
     assert cluster_at(kind="MeshMultiZoneService", name="api") == "default_api___mzsvc_80"
     assert cluster_at(kind="MeshService", name="absent") == ""
+
+
+def test_an_ingress_that_takes_no_traffic_is_no_endpoint() -> None:
+    stopped = ingress("stopped") | {"labels": {"raftmesh.io/serving": "false"}}
+    assert assignment(stopped, name="api") == []
+    assert assignment(stopped, ingress("behind-the-same-address"), name="api") == [
+        ("far", "203.0.113.2", 30001, 3)
+    ]
