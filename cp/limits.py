@@ -127,6 +127,11 @@ LAGGING_S = 15.0
 # How long a worker that is cut off keeps a proxy at its first, second and each later visit.
 STAYS_S = (2.0, 10.0, RESUMED_PROXY_WAIT_S)
 VISITORS_MAX = 100_000
+# After a restore, the time in which running proxies reconnect: Envoy pauses for up to 30 s between attempts. Until then
+# no proxy's endpoints are replaced by different ones (cp/restore/).
+RECONNECT_S = 35.0
+# The longest time for which new proxies then wait for those that were connected when the backup was made.
+UNRETURNED_S_MAX = 90.0
 # Maximum interval between checks for expired tokens: the system clock may be changed, or the machine suspended.
 CLOCK_CHECK_S = 60.0
 # Tokens that are checked in one event-loop iteration after a signing key has changed, at some 0.1 ms each.

@@ -50,12 +50,20 @@ def version_of(body: bytes) -> str:
 def encode(type_url: str, name: str, message: Any | bytes) -> Encoded:
     """Encode one resource: its message, or the deterministic bytes of its message."""
     body = message if isinstance(message, bytes) else serialize(message)
-    version = version_of(body)
+    return _framed(type_url, name, body, version_of(body))
+
+
+def _framed(type_url: str, name: str, body: bytes, version: str) -> Encoded:
     # Resource{version = 1, resource = 2, name = 3} inside DeltaDiscoveryResponse.resources = 2.
     named = field(3, name.encode())
     frame = field(2, field(1, version.encode()) + field(2, any_bytes(type_url, body)) + named)
     end = len(frame) - len(named)
     return Encoded(name, version, frame, end - len(body), end)
+
+
+def with_version(type_url: str, resource: Encoded, version: str) -> Encoded:
+    """The resource under another version than its hash."""
+    return _framed(type_url, resource.name, resource.body, version)
 
 
 def any_bytes(type_url: str, body: bytes) -> bytes:

@@ -17,3 +17,11 @@ class NeverBackwards(Violation):
 
 class VersionsAgree(Violation):
     """A replica served from a log that it does not understand, or an upgrade or its way back cost requests."""
+
+
+class StepsAreAcknowledged(Violation):
+    """A step of a switch of mTLS was taken before every live proxy had applied the one before, or waited in silence."""
+
+
+class ClocksDoNoHarm(Violation):
+    """A replica whose clock is off cost a proxy its certificate or its stream, or did not report its clock."""

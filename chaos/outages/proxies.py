@@ -13,6 +13,7 @@ import yaml
 from chaos.outages.clusters import START_S
 from chaos.outages.machines import Machine
 from chaos.trials import RigFailed, until
+from dp.envoy.process import find_envoy
 
 # A service NAME speaks HTTP. The same application is also the service NAME-tcp, for which the proxies open a new
 # connection with a new handshake each time.
@@ -81,6 +82,7 @@ class Proxy(Machine):
     document: dict[str, Any]
     token: str
     options: list[str]
+    kuma_dp = ""  # the program of Kuma's runner, to run instead of `dp run`; it takes one control plane
     _application: asyncio.Server | None = None
 
     async def start(self, *, wait: bool = True) -> None:
@@ -93,8 +95,18 @@ class Proxy(Machine):
         document.write_text(yaml.safe_dump(self.document))
         token.touch(0o600)
         token.write_text(self.token)
+        command = ["dp", "run"]
+        if self.kuma_dp:
+            self.program = [self.kuma_dp]
+            command = [
+                "run",
+                "--dns-enabled=false",
+                f"--binary-path={find_envoy('')}",
+                f"--work-dir={self.directory}",
+            ]
+            self.environ["KUMA_READINESS_UNIX_SOCKET_DISABLED"] = "true"
         await self.launch(
-            "dp", "run", f"--dataplane-file={document}", f"--dataplane-token-file={token}", *self.options
+            *command, f"--dataplane-file={document}", f"--dataplane-token-file={token}", *self.options
         )
         if wait:
             await until(f"{self.name} is ready", self.is_ready, START_S, 0.25)

@@ -394,6 +394,18 @@ OPERATIONS: dict[str, Spec] = {
         "Delete the records that no replica can read",
         json(obj({"deleted": array(TEXT), "remaining": NUMBER})),
     ),
+    "GET /cluster/held": _op(
+        "cluster", "Show the changes that proxies are not sent after a restore", json(ANYTHING)
+    ),
+    "POST /cluster/held/confirm": _op(
+        "cluster", "Send held changes, by their tokens", json(ANYTHING), body=ANYTHING
+    ),
+    "GET /cluster/mtls-steps/{mesh}": _op(
+        "cluster", "Show the proxies that a switch of mTLS waits for", json(ANYTHING)
+    ),
+    "POST /cluster/mtls-steps/{mesh}/skip": _op(
+        "cluster", "Switch mTLS without some proxies", json(ANYTHING), body=ANYTHING
+    ),
     "GET /cluster/encryption": _op("cluster", "Show the state of the encryption at rest", json(ANYTHING)),
     "POST /cluster/encryption/rotate": _op("cluster", "Rotate its keys", json(ANYTHING), body=ANYTHING),
     "GET /cluster/backup": _op(

@@ -65,6 +65,8 @@ _TABLE = {
         POST /cluster/snapshot
         POST /cluster/finish-upgrade
         POST /cluster/discard-unreadable
+        POST /cluster/held/confirm
+        POST /cluster/mtls-steps/{mesh}/skip
         GET /cluster/backup
         GET /cluster/encryption
         POST /cluster/encryption/rotate
@@ -137,6 +139,8 @@ _TABLE = {
         POST /logout
         GET /cluster
         GET /cluster/progress
+        GET /cluster/held
+        GET /cluster/mtls-steps/{{mesh}}
         GET /global-link
         GET /zone-links
         GET /zone-links/{{zone}}

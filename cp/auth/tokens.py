@@ -314,6 +314,15 @@ def _signed_claims(token: str, pems: Sequence[bytes]) -> dict[str, Any]:
     return jwt.decode(token, read_public_key(pems[-1]), algorithms=[ALGORITHM], options=options)
 
 
+def time_for(token: str, bounds: tuple[float, float]) -> float:
+    """The time at which to verify a token while it is only known to be within these bounds (Unix seconds)."""
+    earliest, latest = bounds
+    begins = (
+        unverified_claims(token).get("nbf") if earliest < latest and len(token) <= TOKEN_CHARS_MAX else None
+    )
+    return min(begins, latest) if isinstance(begins, int | float) and begins > earliest else earliest
+
+
 def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
     expires, begins = claims.get("exp"), claims.get("nbf", 0)
     if not isinstance(expires, int | float) or isinstance(expires, bool):

@@ -20,6 +20,7 @@ from mesh.formats.durations import parse_long_ms, parse_s
 from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf, CaCert, CertificateAuthorityBackend, external_roots
 from mesh.kinds.mesh_backends import read_conf
 from mesh.limits import NEW_RSA_BITS_MAX
+from mesh.proxies.mtls_rollout import departing_backend
 from mesh.reader import Reader
 from xds.envoy.inputs.secret_material import without_private_keys
 
@@ -78,7 +79,7 @@ def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None
 
     Raises NoAuthority if it is not usable, NotReadYet while one of its files is being read.
     """
-    found = enabled(reader, mesh)
+    found = enabled(reader, mesh) or departing_backend(reader, mesh)
     if found is None:
         return None
     if found.type in EXTERNAL_TYPES:

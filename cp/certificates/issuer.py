@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
@@ -21,6 +20,7 @@ from cp.certificates.signing import IssueRemotely, NotSigned, Signing, authority
 from cp.certificates.source_files import NotReadYet, SourceFiles
 from cp.certificates.x509 import KeyType, NoAuthority
 from cp.reconciliation.waiting import timer_s
+from cp.view.clock import Clock
 from cp.view.live import LiveView
 from mesh.kinds.security.transition import rotating_roots
 from mesh.reader import Reader
@@ -78,26 +78,27 @@ class Handle:
 class Issuer:
     """Implements xds.envoy.inputs.identity_provider.IdentityProvider. Used on the loop; `close` when the worker stops.
 
-    now_s: returns Unix seconds, for the times in certificates. source_dir: `general.dataSourceDir`.
+    clock: for the times in certificates; the view's by default. source_dir: `general.dataSourceDir`.
     """
 
     def __init__(
         self,
         live: LiveView,
-        now_s: Callable[[], float] = time.time,
+        clock: Clock | None = None,
         *,
         source_dir: str = "",
         remotely: IssueRemotely | None = None,
     ) -> None:
         self._live = live
         self._files = SourceFiles(source_dir, self._look_again)
-        self._now_s = now_s
+        self._clock = clock or live.clock
+        self._now_s = self._clock.latest
         self._schedule = RenewalSchedule()
         self._handles: dict[Entry, Handle] = {}
         self._problems: dict[str, str] = {}
         self._of_proxy: dict[tuple[str, str], list[Handle]] = {}
         self._rotating: dict[str, bytes] = {}
-        self._signing = Signing(now_s, remotely)
+        self._signing = Signing(self._clock, remotely)
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._unsubscribe = live.subscribe(self._moved)

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from cp.certificates.authorities import Backend, External
 from cp.certificates.x509 import Authority, KeyType, Leaf
+from cp.view.clock import Clock
 
 
 class NotSigned(ValueError):
@@ -26,13 +27,14 @@ class Remote(NamedTuple):
 
 
 class Order(NamedTuple):
-    """A certificate that is needed. now_s: Unix seconds."""
+    """A certificate that is needed. now_s: Unix seconds. offset_s: how far the system clock is ahead."""
 
     mesh: str
     now_s: float
     lifetime_s: float
     uris: Sequence[str]
     key: KeyType
+    offset_s: float = 0.0
 
 
 IssueRemotely = Callable[[Remote, Order], Awaitable[Leaf]]
@@ -47,10 +49,10 @@ def authority_of(backend: Backend) -> Authority | Remote:
 
 
 class Signing:
-    """Used on the loop; `close` when the worker stops. now_s: returns Unix seconds."""
+    """Used on the loop; `close` when the worker stops."""
 
-    def __init__(self, now_s: Callable[[], float], remotely: IssueRemotely | None = None) -> None:
-        self._now_s = now_s
+    def __init__(self, clock: Clock, remotely: IssueRemotely | None = None) -> None:
+        self._clock = clock
         self._remotely = remotely
         self._thread = ThreadPoolExecutor(1, "certificates")
         self._slow_thread = ThreadPoolExecutor(1, "slow certificates")
@@ -59,14 +61,18 @@ class Signing:
         self, authority: Authority | Remote, mesh: str, lifetime_s: float, uris: Sequence[str], key: KeyType
     ) -> Leaf:
         """A new key with its certificate. Raises NotSigned; ValueError for invalid names or an expired authority."""
+        await self._clock.check()
+        begin_s, now_s = self._clock.valid_from(), self._clock.latest()
         if isinstance(authority, Authority):
             return await asyncio.get_running_loop().run_in_executor(
                 self._slow_thread if authority.slow else self._thread,
-                lambda: authority.issue(self._now_s(), lifetime_s, uris=uris, key=key),
+                lambda: authority.issue(now_s, lifetime_s, begin_s=begin_s, uris=uris, key=key),
             )
         if self._remotely is None:
             raise ValueError("this process has no external authorities")
-        return await self._remotely(authority, Order(mesh, self._now_s(), lifetime_s, uris, key))
+        return await self._remotely(
+            authority, Order(mesh, now_s, lifetime_s, uris, key, self._clock.offset_s())
+        )
 
     def close(self) -> None:
         """End the threads."""

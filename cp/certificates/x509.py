@@ -104,16 +104,20 @@ class Authority:
         now_s: float,
         lifetime_s: float,
         *,
+        begin_s: float | None = None,
         uris: Sequence[str] = (),
         dns: str = "",
         key: KeyType = "ecdsa",
     ) -> Leaf:
-        """A leaf certificate for clients and servers with these names; it expires with its authority at the latest."""
+        """A leaf certificate for clients and servers with these names; it expires with its authority at the latest.
+
+        begin_s: from when it is valid, if that is before `now_s`.
+        """
         private = new_key(key)
         names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(uri) for uri in uris]
         if dns:
             names.append(x509.DNSName(dns))
-        begin, end = now_s - SKEW_S, min(now_s + lifetime_s, self.not_after_s)
+        begin, end = (begin_s or now_s) - SKEW_S, min(now_s + lifetime_s, self.not_after_s)
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         builder = (
             certificate_builder(x509.Name([]), self.certificate.subject, private.public_key(), begin, end)

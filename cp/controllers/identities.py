@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-import time
 from collections.abc import Sequence
 
 from cp.certificates.source_files import SourceFiles
@@ -56,7 +55,9 @@ async def reconcile_identities(config: Config, store: Store, live: LiveView) -> 
                 await asyncio.sleep(0)
                 due.discard(mesh)
                 view = live.view
-                changes = list(changes_of(view, mesh, config.multizone.zone.name, files.read, time.time()))
+                changes = list(
+                    changes_of(view, mesh, config.multizone.zone.name, files.read, live.clock.now())
+                )
                 if changes and not await _submit(store, _transaction(view, changes, config.raft.node_id)):
                     due.add(mesh)
             await wakeup.wait(clock() + RETRY_S if due else resync_s)

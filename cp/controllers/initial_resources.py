@@ -16,6 +16,7 @@ from cp.auth import tokens
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.certificates.provisioned_authorities import admin_authority, builtin_authority, identity_authorities
 from cp.reconciliation.provisioning import Absent, Need
+from cp.restore.epoch import new_epoch
 from cp.settings.federation import is_federated, signs_dataplane_tokens
 from cp.settings.schema import Config
 from kds.rules.outgoing import CLUSTER_ID
@@ -105,6 +106,7 @@ def _bind_administrators(reader: Reader, now_s: float) -> list[dict[str, Any]]:
 def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
     if config.mode == "zone":
         yield from admin_authority(reader)
+        yield from new_epoch(reader)
     elif reader.get("Config", "", CLUSTER_ID) is None:
         yield Need("id of the clusters under this Global", "", _cluster_id)
     issues_zone_tokens = (

@@ -1,45 +1,45 @@
 """Moves the proxies of a mesh step by step when mTLS is switched on or off (mesh/proxies/mtls_rollout.py).
 
-A step ends when all connected proxies have applied it. Before clients send TLS, that includes a certificate for each.
-The leader only knows what the proxies of its own worker have acknowledged. So a step lasts for some time after that,
-in which the others have it, too. One proxy that gets no certificate must not keep a mesh open: each step has a limit.
-It does not run while proxies wait for an external authority, whose outage would otherwise become one of the mesh.
+A step ends when every proxy has its token in its insight, whichever replica serves it
+(cp/proxy_lifecycle/applied_steps.py), and never because time has passed. A silent proxy may still be serving, so it is
+waited for until it returns, is deleted, or an operator skips it. Meanwhile servers accept plain text.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
-from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
 
+from cp.proxy_lifecycle.presence import is_open, newest
 from cp.reconciliation.leadership import leads
 from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.waiting import Wakeup
 from cp.view.live import LiveView
+from cp.write.lost_identities import some_of
+from kds.submission import decided
 from mesh.documents.codec import encode_value
-from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.security.secrets import ConfigSpec
-from mesh.proxies.mtls_rollout import OFF, PREFIX, SENDS_PLAIN, next_step, recorded, target
+from mesh.proxies.mtls_rollout import PREFIX, next_step, recorded, token_of
+from mesh.proxies.serving import said_goodbye
 from mesh.resource import Resource
 from mesh.view import Changes, View
-from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Absent, Commit, Delete, Guard, Key, Put, Txn, VersionIs, Write
 
 log = logging.getLogger(__name__)
 
-# Seconds from when the proxies of the leader have a change until those of all replicas do, usually milliseconds.
-SETTLE_S = 5.0
-# Seconds after which a step ends although proxies have no certificate. They cannot reach others then.
-STEP_S_MAX = 120.0
+# + the name of a mesh: the proxies that an operator has excluded from the present switch, one a line.
+SKIPPED = "mtls-skipped."
 # Seconds between two looks while mTLS is being switched.
 LOOK_S = 0.5
+# Seconds between two lines in the log about a step that waits.
+WARN_S = 30.0
 
 
 class Step(NamedTuple):
-    """The next write for a mesh: another step, or the end. late: the proxies that still have no certificate.
+    """The next writes for a mesh: another step, or the end.
 
     guards: neither the record nor the Mesh has changed. Otherwise a user who switches back when the last step ends
     would switch all proxies at once.
@@ -47,42 +47,24 @@ class Step(NamedTuple):
 
     mesh: str
     guards: tuple[Guard, ...]
-    write: Write
-    late: tuple[str, ...] = ()
+    writes: tuple[Write, ...]
 
 
-class Rollouts:
-    """Which steps are over. Pure; clock_s: seconds of a monotonic clock."""
-
-    def __init__(self) -> None:
-        # (name and version of a record) -> since when it exists, and since when all proxies are ready for what follows.
-        self._began: dict[tuple[str, int], float] = {}
-        self._ready: dict[tuple[str, int], float] = {}
-
-    def due(self, view: View, clock_s: float, *, is_quiet: bool = True) -> Iterator[Step]:
-        """The writes that are due. is_quiet: whether the proxies of this worker have acknowledged everything."""
-        records = records_in(view)
-        known = {(record.name, record.version) for record in records}
-        self._began = {key: self._began.get(key, clock_s) for key in known}
-        self._ready = {key: since for key, since in self._ready.items() if key in known}
-        for record in records:
-            name, key = record.name.removeprefix(PREFIX), (record.name, record.version)
-            mesh, unchanged = view.get("Mesh", "", name), VersionIs(Key(*record.key), record.version)
-            if mesh is None:
-                yield Step(name, (unchanged, Absent(Key("Mesh", "", name))), Delete(Key(*record.key)))
-                continue
-            step = recorded(record)
-            needs_certificates = step == SENDS_PLAIN and target(mesh.spec) != OFF
-            late = tuple(without_certificate(view, name)) if needs_certificates else ()
-            if late and mesh.spec.enabled_ca.type in EXTERNAL_TYPES:
-                self._began[key] = clock_s
-            is_ready = is_quiet and not late
-            if not is_ready:
-                self._ready.pop(key, None)
-            is_settled = is_ready and clock_s >= self._ready.setdefault(key, clock_s) + SETTLE_S
-            if is_settled or clock_s >= self._began[key] + STEP_S_MAX:
-                guards = unchanged, VersionIs(Key(*mesh.key), mesh.version)
-                yield Step(name, guards, _write(record, next_step(step, mesh.spec)), late)
+def due(view: View) -> Iterator[Step]:
+    """The writes for the meshes whose step is over."""
+    for record in records_in(view):
+        name, key = record.name.removeprefix(PREFIX), Key(*record.key)
+        mesh, unchanged = view.get("Mesh", "", name), VersionIs(key, record.version)
+        end = Delete(key), Delete(Key("Config", "", SKIPPED + name))
+        if mesh is None:
+            yield Step(name, (unchanged, Absent(Key("Mesh", "", name))), end)
+        elif not awaited(view, name):
+            step = next_step(recorded(record), mesh.spec)
+            put = Put(
+                key,
+                encode_value(Resource(*record.key, labels=record.labels, spec=ConfigSpec(config=str(step)))),
+            )
+            yield Step(name, (unchanged, VersionIs(Key(*mesh.key), mesh.version)), (put,) if step else end)
 
 
 def records_in(view: View) -> list[Resource]:
@@ -90,61 +72,82 @@ def records_in(view: View) -> list[Resource]:
     return [record for record in view.list("Config") if record.name.startswith(PREFIX)]
 
 
-def without_certificate(view: View, mesh: str) -> Iterator[str]:
-    """The connected proxies of a mesh that have not received a certificate."""
-    for insight in view.list("DataplaneInsight", mesh):
-        certificate = insight.spec.mtls
-        if insight.spec.is_online and (certificate is None or not certificate.issued_backend):
-            yield insight.name
+def awaited(view: View, mesh: str) -> dict[str, str]:
+    """The proxies that the present step of a mesh waits for, each with the reason; none if there is no step."""
+    token, found = token_of(view, mesh), {}
+    skipped = set(_skipped(view, mesh))
+    for insight in view.list("DataplaneInsight", mesh) if token else ():
+        stream = newest(insight)
+        if stream is None or insight.name in skipped or view.get("Dataplane", mesh, insight.name) is None:
+            continue
+        status = stream.status
+        if not is_open(stream):
+            if not said_goodbye(insight):
+                found[insight.name] = "not connected, but perhaps still serving"
+        elif status is None or token not in status.applied_steps:
+            reason = "has not acknowledged the step, or has no certificate yet"
+            if status is not None and status.held is not None:
+                reason = "held after a restore; see `raftmesh cluster held`"
+            elif status is not None and status.rejections:
+                reason = "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
+            found[insight.name] = reason
+    return found
 
 
-def _write(record: Resource, step: int | None) -> Write:
-    if step is None:
-        return Delete(Key(*record.key))
-    return Put(Key(*record.key), encode_value(Resource(*record.key, spec=ConfigSpec(config=str(step)))))
+def waiting_message(view: View, mesh: str) -> str:
+    """For whom the present step of a mesh waits, and the way out; "" if for nobody."""
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in awaited(view, mesh).items():
+        by_reason.setdefault(reason, []).append(name)
+    who = "; ".join(f"{some_of(names)} ({reason})" for reason, names in by_reason.items())
+    remedy = f"to go on without them, run `raftmesh mesh skip-proxies --mesh {mesh}`"
+    return who and f"mesh {mesh} accepts plain text while the switch of mTLS waits for {who}; {remedy}"
 
 
-async def roll_out_mtls(node_id: str, store: Store, live: LiveView, is_quiet: Callable[[], bool]) -> None:
-    """Switch mTLS on and off while this replica is the leader, until cancelled.
+def skip_document(view: View, mesh: str, names: Iterable[str]) -> dict[str, Any]:
+    """The record with which the present switch of a mesh no longer waits for these proxies."""
+    return {"type": "Config", "name": SKIPPED + mesh, "config": "\n".join([*_skipped(view, mesh), *names])}
 
-    is_quiet: returns whether the proxies of this worker have acknowledged everything.
-    """
-    clock, wakeup, rollouts = asyncio.get_running_loop().time, Wakeup(), Rollouts()
+
+def _skipped(view: View, mesh: str) -> list[str]:
+    record = view.get("Config", "", SKIPPED + mesh)
+    return [] if record is None else list(record.spec.config.split())
+
+
+async def roll_out_mtls(node_id: str, store: Store, live: LiveView) -> None:
+    """Switch mTLS on and off while this replica is the leader, until cancelled."""
+    clock, wakeup = asyncio.get_running_loop().time, Wakeup()
 
     def follow(view: View, changes: Changes, commit: Commit | None) -> None:
         if any(key.kind == "Config" for key in changes.keys):
             wakeup.notify()
 
     unsubscribe = live.subscribe(follow)
+    warn_at = clock() + WARN_S
     try:
         while True:
             if not records_in(live.view):
                 await wakeup.wait()
+                warn_at = clock() + WARN_S
             elif await leads(store):
-                for step in list(rollouts.due(live.view, clock(), is_quiet=is_quiet())):
-                    await _submit(node_id, store, step)
+                for step in list(due(live.view)):
+                    await _submit(node_id, store, live, step)
+                if clock() >= warn_at:
+                    warn_at = clock() + WARN_S
+                    for message in waiting_messages(live.view):
+                        log.warning("%s", message)
             await asyncio.sleep(LOOK_S)
     finally:
         unsubscribe()
 
 
-async def _submit(node_id: str, store: Store, step: Step) -> None:
-    if step.late:
-        log.warning(
-            "mesh %s: mTLS is switched on, but %s without a certificate", step.mesh, ", ".join(step.late[:10])
-        )
-    txn = Txn(
-        writes=(step.write,),
-        guards=step.guards,
-        actor=ACTOR,
-        cause="mTLS is switched on or off in steps",
-        request_id=f"mtls-{secrets.token_hex(12)}",
-        via=node_id,
-    )
-    try:
-        outcome = await store.submit(txn)
-    except StoreError as error:
-        log.debug("mesh %s: the next step of mTLS is not written yet: %s", step.mesh, error)
-        return
-    if outcome.applied and isinstance(step.write, Delete):
+def waiting_messages(view: View) -> list[str]:
+    """The `waiting_message` of each mesh that has one."""
+    meshes = (record.name.removeprefix(PREFIX) for record in records_in(view))
+    return [message for mesh in meshes if (message := waiting_message(view, mesh))]
+
+
+async def _submit(node_id: str, store: Store, live: LiveView, step: Step) -> None:
+    txn = Txn(step.writes, step.guards, ACTOR, cause="mTLS is switched on or off in steps", via=node_id)
+    if (await decided(txn, store, live)).applied and isinstance(step.writes[0], Delete):
         log.info("mesh %s: all proxies follow the mode of mTLS", step.mesh)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-import time
 from typing import Annotated, Any
 
 import msgspec
@@ -54,7 +53,7 @@ class Enroller:
         token = token_in(request.headers)
         mesh = str(unverified_claims(token).get("Mesh", ""))
         try:
-            verified(self._live.view, mesh, token, time.time())
+            verified(self._live.view, mesh, token, self._live.clock.now())
             if not self._config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
                 raise CannotEnroll(
                     "this control plane does not issue dataplane tokens (enableIssuer is false)"
@@ -81,7 +80,7 @@ class Enroller:
         """Decide on a view with everything that is committed, so that a revocation counts; again after a conflict."""
         index, zone = await self._store.read_index(timeout_s=INDEX_WAIT_S), self._config.multizone.zone.name
         while await self._live.wait_for(index, INDEX_WAIT_S):
-            issued, txn = enroll(self._live.view, token, dataplane, secret, zone, int(time.time()))
+            issued, txn = enroll(self._live.view, token, dataplane, secret, zone, int(self._live.clock.now()))
             if txn is None:
                 return issued
             origin = {"actor": ACTOR, "request_id": secrets.token_hex(16), "via": self._config.raft.node_id}

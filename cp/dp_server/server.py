@@ -24,6 +24,7 @@ from cp.proxy_lifecycle.health_checks import HealthChecks
 from cp.proxy_lifecycle.listening import ListeningObserver
 from cp.proxy_lifecycle.registration import Registrar, wall_time
 from cp.proxy_lifecycle.reporting import CertificateOf, Reporter
+from cp.restore.holds import Holds
 from cp.settings.schema import Config
 from cp.view.catch_up import CatchUp
 from cp.view.live import LiveView
@@ -52,9 +53,9 @@ class Proxies:
         loads: LoadSink | None = None,
     ) -> None:
         self._config, self._store, self._live, self._connections = config, store, live, connections
-        self._renewal = TokenRenewal(store, live, config)
+        self._renewal = TokenRenewal(store, live, config, live.clock.now)
         self._admission = TokenAdmission(live, config, renews=self._renewal.renews)
-        self._tokens = ProxyTokens(TokenWatch(live), self._admission.check)
+        self._tokens = ProxyTokens(TokenWatch(live, live.clock.now), self._admission.check)
         self._registrar = Registrar(
             config,
             store,
@@ -79,6 +80,7 @@ class Proxies:
         )
         gate = Gate(streams.admission_per_second, streams.admission_burst)
         self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
+        self._holds = Holds(live, connections, source.certificate_names)
         self._publish(metrics, gate)
         self._background = metrics.background_tasks()
         hds = config.dp_server.hds
@@ -87,7 +89,7 @@ class Proxies:
         self._ads = AdsServer(
             self._registrar,
             self._registrar,
-            [connections, XdsMetrics(metrics, connections), self._tokens, listening],
+            [connections, self._holds, XdsMetrics(metrics, connections), self._tokens, listening],
             control_plane=instance,
             gate=gate,
             drain_rate=streams.drain_per_second,
@@ -112,6 +114,11 @@ class Proxies:
             "xds_streams_held",
             "Streams that wait until this replica's configuration is known to be current.",
             lambda: len(self._catch_up),
+        )
+        metrics.gauge(
+            "xds_proxies_held",
+            "Proxies that keep their configuration after a restore, or wait for their first one.",
+            lambda: len(self._holds),
         )
 
     async def start(self, listening: socket.socket) -> None:
@@ -156,6 +163,7 @@ class Proxies:
         )
         await self._server.start(listening)
         self._background.keep("catching up for proxies", self._catch_up.run)
+        self._background.keep("held changes", self._holds.run)
         self._background.keep("statuses of proxies", self._reporter.run)
         streams = self._config.xds_server.streams
         if self._config.raft.tls_dir:  # otherwise there is no other replica

@@ -8,7 +8,6 @@ A resource that an operator wrote is served as it is, whatever the proxy sends.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -25,6 +24,7 @@ from cp.auth.tokens import (
     InvalidToken,
     Keys,
     of_dataplanes,
+    time_for,
     token_in,
     unverified_claims,
 )
@@ -67,7 +67,7 @@ class TokenAdmission:
         self,
         live: LiveView,
         config: Config,
-        clock: Callable[[], float] = time.time,
+        clock: Callable[[], float] | None = None,
         *,
         renews: Callable[[NodeInfo, str], bool] = lambda node, token: False,
     ) -> None:
@@ -206,7 +206,9 @@ class TokenAdmission:
 
     def _verified(self, tokens: Verifier, keys: Keys, headers: Mapping[str, str]) -> dict[str, Any]:
         is_open = isinstance(headers, AdmittedHeaders)
-        return tokens.verify(self._live.view, keys, _given(token_in(headers)), self._clock(), is_open=is_open)
+        token = _given(token_in(headers))
+        now_s = self._clock() if self._clock else time_for(token, self._live.clock.bounds())
+        return tokens.verify(self._live.view, keys, token, now_s, is_open=is_open)
 
 
 def _sent(proxy: NodeIdentity) -> Resource:

@@ -76,8 +76,8 @@ class ExternalAuthorities:
         request = signing_request(key, order.uris)
         async with self._request(remote.external, order.mesh) as authority:
             answer = await authority.sign(order.mesh, request, round(order.lifetime_s))
-            leaf = verified(answer, key, order.uris, remote.roots, time.time())
-        await asyncio.sleep(max(leaf.not_before_s - time.time(), 0))
+            leaf = verified(answer, key, order.uris, remote.roots, time.time() - order.offset_s)
+        await asyncio.sleep(max(leaf.not_before_s - time.time() + order.offset_s, 0))
         return leaf
 
     def absent_roots(self, reader: Reader, mesh: str) -> Iterator[Need]:

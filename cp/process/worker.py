@@ -120,7 +120,7 @@ class Worker:
             Access(config, self.live),
             ViewCheck(store, self.live, self.metrics, config.diagnostics.view_check_interval),
             self.traffic,
-            tokens=TokenWatch(self.live),
+            tokens=TokenWatch(self.live, self.live.clock.now),
             source_files=SourceFiles(config.general.data_source_dir, lambda: None),
             external=self._external,
             connections=self.connections,
@@ -170,6 +170,7 @@ class Worker:
             self.background.keep("view checks", self.context.view_check.run)
         await start_at_newest(self.store, self.live, ACTOR)
         await self.live.catch_up()
+        await self._compare_clocks()
         if self.number == 0:
             open_to = list(grants(self.config, self.live.view))
             log.log(log_level(open_to), "%s", summary(open_to))
@@ -203,16 +204,21 @@ class Worker:
         await self.background.stop()
         await self._external.close()
 
+    async def _compare_clocks(self) -> None:
+        clock, logged_ms = self.live.clock, max((each.modified_ms for each in self.live.view), default=0)
+        await clock.start(self.context.workers, self.config.raft.node_id, logged_ms / 1000)
+        self.background.keep("clocks", clock.run)
+        self.metrics.gauge(
+            "clock_offset_seconds",
+            "How far the system clock is ahead of the time on which the replicas agree; 0 within 5 s.",
+            clock.offset_s,
+        )
+
     def _when_derived(self, call: Callable[[], object]) -> None:
         if self._source is None:
             call()
         else:
             self._source.when_derived(call)
-
-    def _is_quiet(self) -> bool:
-        """Whether the connected proxies have acknowledged the configuration of the newest view."""
-        is_derived = self._source is None or self._source.settled
-        return is_derived and all(each.stream.session.quiet() for each in self.connections)
 
     def _reconcile(self) -> None:
         """Start the controllers, which run in one worker of each replica."""
@@ -223,15 +229,13 @@ class Worker:
         if self._generate and config.mode == "zone":
             self.background.keep("generators", partial(keep_generating, config, store, live, self._breakers))
         if config.mode == "zone":
-            self.background.keep(
-                "mTLS rollouts", partial(roll_out_mtls, config.raft.node_id, store, live, self._is_quiet)
-            )
+            self.background.keep("mTLS rollouts", partial(roll_out_mtls, config.raft.node_id, store, live))
             self.background.keep("identities", partial(reconcile_identities, config, store, live))
             lookup = look_up if config.dp_server.local_addresses == "always" else without_local
             self.background.keep(
                 "host names", partial(look_up_hosts, config.raft.node_id, store, live, lookup)
             )
-            self.background.keep("join tokens", partial(prune_enrollments, store, live))
+            self.background.keep("join tokens", partial(prune_enrollments, store, live, live.clock.now))
             self.background.keep("clean-up", partial(remove_departed, config, store, live))
             zone_side = ZoneSide(config, store, live, resources, self.context.instance)
             self.background.keep("link with Global", zone_side.run)
@@ -304,7 +308,7 @@ class Worker:
             lambda view, changes, _: source.advance(*effective.follow(view, changes))
         )
         self._source = source
-        self.metrics.registry.register(ProxyCertificates(issuer))
+        self.metrics.registry.register(ProxyCertificates(issuer, self.live.clock.now))
         proxies = Proxies(
             self.config,
             self.store,

@@ -1,4 +1,5 @@
-"""Finds the proxies of this worker that have applied the step of a transition (mesh/kinds/security/transition.py).
+"""Finds the proxies of this worker that have applied the step of a transition (mesh/kinds/security/transition.py),
+or of a switch of mTLS (mesh/proxies/mtls_rollout.py).
 
 A proxy has applied a step when its configuration is derived from a view with it, its certificate comes from the present
 authority, and Envoy has acknowledged all of that. The token of the step then goes into the status of its stream, so the
@@ -9,12 +10,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from cp.proxy_lifecycle.connections import Connection, Connections
 from cp.reconciliation.waiting import Wakeup
 from cp.view.live import LiveView
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
-from mesh.proxies.mtls_rollout import step_of
+from mesh.proxies.mtls_rollout import PREFIX, token_of
 from mesh.view import Changes, View
 from raftstore.types import Commit
 from xds.protocol.blocking import Blocked
@@ -30,6 +32,13 @@ IsCurrent = Callable[[str, str], bool]
 """(mesh, name of a proxy) -> whether it has the certificate that it should have."""
 
 
+class _Switch(NamedTuple):
+    """The step of a switch of mTLS. When it is switched off, the authority may be gone."""
+
+    token: str
+    needs_certificates: bool
+
+
 async def note_applied_steps(
     live: LiveView,
     connections: Connections,
@@ -40,7 +49,7 @@ async def note_applied_steps(
     wakeup = Wakeup()
 
     def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-        if any(key.name == RECORD for key in changes.keys):
+        if any(key.name == RECORD or key.name.startswith(PREFIX) for key in changes.keys):
             wakeup.notify()
 
     unsubscribe = live.subscribe(follow)
@@ -50,16 +59,21 @@ async def note_applied_steps(
             found = {
                 mesh.name: each for mesh in view.list("Mesh") if (each := transition_of(view, mesh.name))
             }
-            if not found:
+            switches = {
+                mesh.name: _Switch(token, mesh.spec.enabled_ca is not None)
+                for mesh in view.list("Mesh")
+                if (token := token_of(view, mesh.name))
+            }
+            if not found and not switches:
                 await wakeup.wait()
                 continue
             # While mTLS is being switched on, clients may still send plain text.
-            found = {mesh: each for mesh, each in found.items() if step_of(view, mesh) is None}
+            found = {mesh: each for mesh, each in found.items() if mesh not in switches}
             when_derived(derived.set)
             await derived.wait()
             await asyncio.sleep(LOOK_S)
             for number, connection in enumerate(connections, 1):
-                _note(connections, connection, found, is_current)
+                _note(connections, connection, found, switches, is_current)
                 if number % SLICE == 0:
                     await asyncio.sleep(0)
     finally:
@@ -67,7 +81,11 @@ async def note_applied_steps(
 
 
 def _note(
-    connections: Connections, connection: Connection, found: Mapping[str, Transition], is_current: IsCurrent
+    connections: Connections,
+    connection: Connection,
+    found: Mapping[str, Transition],
+    switches: Mapping[str, _Switch],
+    is_current: IsCurrent,
 ) -> None:
     node = connection.stream.node
     if node is None or connection not in connections:
@@ -78,6 +96,8 @@ def _note(
         for mesh, each in found.items()
         if (_only_adds_trust(each) or is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
     )
+    if (switch := switches.get(own)) and (not switch.needs_certificates or is_current(own, name)):
+        tokens += (switch.token,)
     if not set(tokens) <= set(connection.applied_steps) and has_applied(connection.stream):
         connection.applied_steps = tokens
         connections.report_soon(node.id)

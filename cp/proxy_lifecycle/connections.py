@@ -15,6 +15,7 @@ from itertools import chain, islice
 from typing import Any
 
 from mesh.documents.codec import rfc3339
+from mesh.kinds.observability.insights import HeldChanges
 from xds.config_source import NodeInfo
 from xds.protocol.effects import Acked, Effect, Nacked, Send
 from xds.protocol.status import TypeStatus
@@ -33,7 +34,7 @@ class Connection:
 
     acknowledged_s: Unix seconds of the last ACK, 0 before the first. rejected: number of resources currently rejected.
     applied_steps: see applied_steps.py. is_running: it has acknowledged clusters, which a proxy that starts does after
-    its certificate.
+    its certificate. held: see cp/restore/holds.py.
     """
 
     stream: Stream
@@ -45,6 +46,7 @@ class Connection:
     rejected: int = 0
     applied_steps: tuple[str, ...] = ()
     is_running: bool = False
+    held: HeldChanges | None = None
 
     def document(self) -> dict[str, Any]:
         status, node = self.stream.status, self.stream.node

@@ -17,6 +17,8 @@ import secrets
 import time
 from collections.abc import Callable, Collection, Mapping
 
+from msgspec.structs import replace
+
 from cp.background_tasks import BackgroundTasks
 from cp.proxy_lifecycle.connections import Connections
 from cp.proxy_lifecycle.listening import Listening
@@ -169,6 +171,8 @@ class Registrar:
             return
         connection = self._connections.of(node)
         status = None if connection is None else stream_status(connection.stream.status, wall_time())
+        if status is not None and connection is not None:
+            status = replace(status, held=connection.held)  # the hold also applies if the proxy restarts
         self._served.end(registration, self._loop.time(), status)
         self._reconciling.wake()
 

@@ -4,7 +4,6 @@ and the members of the cluster."""
 from __future__ import annotations
 
 import asyncio
-import time
 
 from cp.proxy_lifecycle.departures import Delays, Departures
 from cp.proxy_lifecycle.registration import request_id, wall_time
@@ -38,7 +37,7 @@ async def remove_departed(config: Config, store: Store, live: LiveView) -> None:
         reconciling.wake()
 
     await live.become_current()  # until then nothing can be deleted, and the view may be old
-    departures.start(live.view, int(time.time() * 1000), loop.time())
+    departures.start(live.view, int(live.clock.now() * 1000), loop.time())
     unsubscribe = live.subscribe(follow)
     try:
         while True:

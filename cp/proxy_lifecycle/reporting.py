@@ -90,4 +90,6 @@ class Reporter:
             certificate_expiration_time=rfc3339(int(issued.expires_s * 1000)),
         )
         status = stream_status(connection.stream.status, self._wall_time())
-        return Report(replace(status, applied_steps=connection.applied_steps), certificate)
+        return Report(
+            replace(status, applied_steps=connection.applied_steps, held=connection.held), certificate
+        )

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -151,7 +150,7 @@ class Provisioner:
 
     async def _meet(self, need: Need) -> None:
         try:
-            documents = await asyncio.to_thread(need.make, self._live.view, time.time())
+            documents = await asyncio.to_thread(need.make, self._live.view, self._live.clock.now())
             if isinstance(documents, Awaitable):
                 documents = await documents
             operations = [PutOp(document, expect=Expect(absent=True)) for document in documents]

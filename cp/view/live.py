@@ -27,6 +27,7 @@ from typing import NamedTuple, cast
 
 from cp.limits import CATCH_UP_RETRY_S, FEED_RETRY_S_MAX, FEED_RETRY_S_MIN, FOLD_S_MAX, INDEX_WAIT_S
 from cp.metrics import Metrics
+from cp.view.clock import Clock
 from cp.view.history import History
 from mesh.backoff import Backoff
 from mesh.documents.codec import decode_value
@@ -92,6 +93,7 @@ class LiveView:
         self.was_current = False  # a quorum has confirmed the view since this worker started
         self.cut_off = ""  # why no quorum has confirmed it for some time, "" if one has
         self.history = History(self.view)
+        self.clock = Clock()  # the time of day on which the replicas agree
 
     @property
     def index(self) -> int:

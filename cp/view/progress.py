@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from cp.view import clock
 from cp.view.live import LiveView
 from raftstore.port import Workers
 
@@ -11,8 +12,9 @@ _QUERY = b"index of the view"
 
 
 def answering(live: LiveView, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
-    """The function that answers the queries of workers. other: answers those that are not for the view's index."""
-    return lambda query: b"%d" % live.view.index if query == _QUERY else other(query)
+    """The function that answers the queries of workers. other: answers those that are not for index or clock."""
+    own = {_QUERY: lambda: b"%d" % live.view.index, clock.QUERY: live.clock.answer}
+    return lambda query: own[query]() if query in own else other(query)
 
 
 async def view_indexes(workers: Workers | None, live: LiveView, node_id: str) -> dict[str, int]:

@@ -89,8 +89,8 @@ class GlobalSide:
         self._live = live
         self._report = report
         self._progress = progress
-        self._admission = ZoneAdmission(config, live)
-        self._tokens = TokenWatch(live)
+        self._admission = ZoneAdmission(config, live, live.clock.now)
+        self._tokens = TokenWatch(live, live.clock.now)
         self._claims = Claims(store, live, self._node_id, self._serves, is_complete)
         self._encoder = Encoder()
         self._takeovers = Takeovers(store, live, ACTOR)

@@ -10,6 +10,7 @@ from collections import defaultdict
 from typing import Final, NamedTuple
 
 from dp.rpc.wire import Fields, field, text
+from mesh.proxies.types import CACHED_EPOCHS
 
 WILDCARD_TYPES: Final = (".Cluster", ".Listener")
 # No resource has this version, so that the control plane sends it again, or removes it.
@@ -42,6 +43,16 @@ def _request(message: bytes) -> _Request:
 def name_of(resource: bytes) -> str:
     """The name in an encoded Resource."""
     return Fields(resource).text(3)
+
+
+def epoch_note(resources: Resources) -> bytes:
+    """What to append to the first request of a new Envoy: the restore epochs in the versions of these clusters, as
+    metadata of its node. A control plane of another epoch then lets it start from the cache (docs/adr/0070)."""
+    clusters = (
+        each for url, found in resources.items() if url.endswith(".Cluster") for each in found.values()
+    )
+    epochs = " ".join(sorted({Fields(each).text(1).partition("@")[2] for each in clusters} - {""}))
+    return field(1, field(3, field(1, text(1, CACHED_EPOCHS), field(2, text(3, epochs))))) if epochs else b""
 
 
 class Mirror:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from dp.cache.bootstrap import RETRY_S_MAX, control_planes_in, relayed
-from dp.cache.mirror import Replay
+from dp.cache.mirror import Replay, epoch_note
 from dp.cache.store import Cache
 from dp.cache.upstream import Upstream
 from dp.control_plane import Bootstrap
@@ -83,6 +83,11 @@ class Relay:
         may_replay = is_new and any(self._cache.resources.values())
         patience = asyncio.timeout(self._patience_s if may_replay else None)
 
+        notes = [epoch_note(self._cache.resources)] if may_replay else []
+
+        def requested(message: bytes) -> bytes:
+            return self._cache.request(message) + (notes.pop() if notes else b"")
+
         def received(message: bytes) -> bytes:
             if not patience.expired():
                 patience.reschedule(None)
@@ -100,7 +105,7 @@ class Relay:
 
         try:
             async with patience, self._connect(ADS) as control_plane:
-                requests = _copy(envoy, control_plane, self._cache.request)
+                requests = _copy(envoy, control_plane, requested)
                 await _until_one_ends(requests, _copy(control_plane, envoy, received), watch())
         except (RpcError, TimeoutError) as error:
             failure = error if isinstance(error, RpcError) else RpcError(UNAVAILABLE, "no answer in time")

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from mesh.kinds.mesh import Mesh
+from mesh.kinds.mesh import CertificateAuthorityBackend, Mesh
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.reader import Reader
@@ -33,6 +33,8 @@ class HasRecords(Protocol):
 
 
 PREFIX = "mtls-rollout."
+# A label of the record: the name of the backend that is switched on or off.
+BACKEND = "raftmesh.io/backend"
 OFF, SENDS_PLAIN, PERMISSIVE, SENDS_TLS, STRICT = range(5)
 
 
@@ -45,6 +47,12 @@ def step_of(reader: HasRecords, mesh: str) -> int | None:
     """The step at which the proxies of a mesh are; None if the mode of the Mesh applies."""
     record = reader.get("Config", "", record_name(mesh))
     return None if record is None else recorded(record)
+
+
+def token_of(reader: HasRecords, mesh: str) -> str:
+    """What proxies acknowledge once they have applied the present step of a mesh; "" if there is none."""
+    record, resource = reader.get("Config", "", record_name(mesh)), reader.get("Mesh", "", mesh)
+    return "" if record is None or resource is None else f"mtls-{record.version}-{resource.version}"
 
 
 def recorded(record: Resource) -> int:
@@ -83,4 +91,18 @@ def first_record(reader: Reader, previous: Resource, mesh: Resource) -> Resource
     proxies = filter(needs_identity, reader.list("Dataplane", mesh.name))
     if all(intended_identity(reader, each) for each in proxies):
         return None
-    return Resource("Config", "", name, spec=ConfigSpec(config=str(step)))
+    labels = {BACKEND: (previous.spec.enabled_ca or mesh.spec.enabled_ca).name}
+    return Resource("Config", "", name, labels=labels, spec=ConfigSpec(config=str(step)))
+
+
+def departing_backend(reader: HasRecords, mesh: str) -> CertificateAuthorityBackend | None:
+    """The backend that goes on issuing while mTLS is switched off, for proxies that start or move meanwhile.
+
+    If the Mesh no longer lists it, it is taken for a builtin one, whose Secrets are kept.
+    """
+    record, resource = reader.get("Config", "", record_name(mesh)), reader.get("Mesh", "", mesh)
+    if record is None or resource is None or not (name := record.labels.get(BACKEND)):
+        return None
+    listed = resource.spec.mtls.backends if resource.spec.mtls else ()
+    builtin = CertificateAuthorityBackend(name=name, type="builtin")
+    return next((each for each in listed if each.name == name), builtin)

@@ -22,3 +22,7 @@ INSIGHT_OF_KIND: Mapping[str, str] = MappingProxyType({kind: f"{kind}Insight" fo
 def type_in(metadata: Mapping[str, Any]) -> str:
     """The proxy type in a node's metadata, which may be unknown; a sidecar if there is none."""
     return str(metadata.get("dataplane.proxyType") or SIDECAR)
+
+
+# In the metadata of a node whose runner has a cached configuration: the restore epochs of that, separated by spaces.
+CACHED_EPOCHS = "cachedEpochs"

@@ -7,13 +7,15 @@ so every replica recognises them: equal resources are not sent, deleted ones are
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
-from xds.encode import delta_response
+from xds.encode import delta_response, with_version
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
-from xds.protocol.session import WILDCARD, WILDCARD_TYPES, ProtocolError, Session
+from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
 from xds.protocol.subscription import ResponseContent, Subscription
+from xds.types import CLUSTER
 
 
 class DeltaSession(Session):
@@ -52,7 +54,8 @@ class DeltaSession(Session):
         dropped = set(request.resource_names_unsubscribe)
         first = not subscription.started
         if first:
-            subscription.start(request.initial_resource_versions)
+            versions = request.initial_resource_versions
+            subscription.start(self._unmarked(versions) if subscription.type_url == CLUSTER else versions)
             self.status.of(subscription.type_url).presented = len(subscription.has)
         if WILDCARD in names or (first and not names and subscription.type_url in WILDCARD_TYPES):
             subscription.subscribe_wildcard(known)
@@ -64,7 +67,21 @@ class DeltaSession(Session):
             subscription.unsubscribe_wildcard()
         subscription.unsubscribe(dropped - {WILDCARD})
 
+    def _unmarked(self, versions: Mapping[str, str]) -> dict[str, str]:
+        """The versions of clusters without their epochs, which are recorded."""
+        found = dict(versions)
+        for name, version in found.items():
+            if EPOCH_MARK in version:
+                found[name], _, epoch = version.partition(EPOCH_MARK)
+                self.presented_epochs[epoch[:EPOCH_CHARS_MAX]] = name
+        return found
+
     def _frame(self, subscription: Subscription, content: ResponseContent, nonce: str) -> bytes:
-        return delta_response(
-            subscription.type_url, nonce, content.upserts, content.removed, self._control_plane
-        )
+        upserts = content.upserts
+        if subscription.type_url == CLUSTER and self._epoch:
+            mark = EPOCH_MARK + self._epoch
+            upserts = [
+                with_version(CLUSTER, each, each.version + mark) if each.name == self._marked else each
+                for each in upserts
+            ]
+        return delta_response(subscription.type_url, nonce, upserts, content.removed, self._control_plane)

@@ -21,13 +21,15 @@ Rules that hold for both, each with a playbook in tests/xds:
   cluster whose endpoints the client already has under that name: Envoy does not ask for them again.
 - a rejected resource is tried again as xds/protocol/rejections.py says.
 - until a snapshot is known, nothing is sent: an empty response would remove valid resources.
+- the version of one cluster ends with "@" and the epoch of the control plane. A client presents it on its next stream,
+  so a restored control plane recognises a configuration that may be newer than its own, and can `withhold` changes.
 """
 
 from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from mesh.naming import CA_SECRETS, IDENTITY_SECRETS
@@ -42,13 +44,17 @@ from xds.protocol.effects import Acked, Effect, Nacked, Opened, Refuse, Send
 from xds.protocol.node import node_info
 from xds.protocol.ordering import REJECTED_BECAUSE_OF, in_send_order
 from xds.protocol.status import StreamStatus
-from xds.protocol.subscription import InFlight, ResponseContent, Subscription
+from xds.protocol.subscription import Change, InFlight, ResponseContent, Subscription
 from xds.protocol.waits import Waits
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta, Encoded, Snapshot
 
 # A first request without names means "everything" for these types only (xDS protocol).
 WILDCARD_TYPES = frozenset((CLUSTER, LISTENER))
 WILDCARD = "*"
+EPOCH_MARK = "@"
+EPOCH_CHARS_MAX = 32
+IsWithheld = Callable[[str, str], bool]
+"""(type URL, name) -> whether the client must keep what it has of that resource."""
 _NOTHING: Mapping[str, Encoded] = {}
 
 
@@ -79,6 +85,12 @@ class Session(ABC):
         self._doubts: Mapping[str, Collection[str]] = {}
         self._waits = Waits(self._subscriptions)
         self._closed = False
+        self.is_resumed = False  # the client has resources from an earlier stream
+        # The epochs in the versions that the client presented, each with a cluster that has it.
+        self.presented_epochs: dict[str, str] = {}
+        self._epoch = ""
+        self._marked = ""  # the cluster whose version has the epoch
+        self._is_withheld: IsWithheld | None = None
 
     # --- events --------------------------------------------------------------------------------
 
@@ -150,6 +162,23 @@ class Session(ABC):
         found = {type_url: each.doubtful() for type_url, each in self._subscriptions.items()}
         return {type_url: names for type_url, names in found.items() if names}
 
+    def set_epoch(self, epoch: str) -> None:
+        """Mark the client's configuration with an epoch. If it lacks the mark, one cluster is sent again."""
+        self._epoch, self._marked = epoch, self.presented_epochs.get(epoch, "")
+
+    def withhold(self, is_withheld: IsWithheld | None) -> None:
+        """Neither send nor remove some resources from now on; None: withhold nothing."""
+        self._is_withheld = is_withheld
+        for subscription in self._subscriptions.values():
+            subscription.changed(self._concerned(subscription))
+
+    def differences(self, type_url: str) -> dict[str, Change] | None:
+        """What would happen to the client's resources of a type, by name; None if it has not subscribed to the type."""
+        subscription = self._subscriptions.get(type_url)
+        if subscription is None or not subscription.started:
+            return None
+        return subscription.differences(self._resources(type_url))
+
     def deadline(self) -> float | None:
         """The time at which to call `tick`; None if nothing is held back."""
         is_idle = self._snapshot is None or self._closed or self.only_certificates
@@ -162,7 +191,8 @@ class Session(ABC):
 
     def quiet(self) -> bool:
         """Whether the client has acknowledged everything that it should have."""
-        return self._snapshot is not None and all(each.quiet() for each in self._ordered if each.started)
+        is_served = self._snapshot is not None and self._is_withheld is None
+        return is_served and all(each.quiet() for each in self._ordered if each.started)
 
     def has_answered(self, type_url: str, *others: str) -> bool:
         """Whether the client has subscribed to a type, and has accepted or rejected all that it should have of that
@@ -227,7 +257,8 @@ class Session(ABC):
             self.status.node = node_info(request.node)
         except ValueError as error:
             raise ProtocolError("RESOURCE_EXHAUSTED", str(error)) from None
-        return [Opened(self.status.node, resumed=self._has_some(request))]
+        self.is_resumed = self._has_some(request)
+        return [Opened(self.status.node, resumed=self.is_resumed)]
 
     def _answer(self, request: Any, now: float) -> list[Effect]:
         """Process the ACK or NACK in a request. One with a stale nonce is ignored."""
@@ -302,7 +333,10 @@ class Session(ABC):
         if self._snapshot is None or self._closed:
             return effects
         if self.only_certificates:
+            self._drop_withheld()
             return self._send_certificates(now)
+        self._keep_marked()
+        self._drop_withheld()
         self._waits.begin(self._snapshot)
         for subscription in self._ordered:
             if subscription.rejected.entries:
@@ -339,8 +373,25 @@ class Session(ABC):
         ]
         return self._respond(secrets, ResponseContent(upserts, []), now) if upserts else []
 
+    def _keep_marked(self) -> None:
+        """Have a cluster sent again if none has the epoch in its version, or will have after the next response."""
+        clusters, resources = self._subscriptions.get(CLUSTER), self._resources(CLUSTER)
+        if not self._epoch or clusters is None or not clusters.started or self._marked in resources:
+            return
+        self._marked = min(filter(clusters.wants, resources), default="")
+        clusters.follow([self._marked] if self._marked else ())
+
+    def _drop_withheld(self) -> None:
+        """Treat the withheld resources as unchanged, so that nothing else waits for them."""
+        if (is_withheld := self._is_withheld) is not None:
+            for type_url, each in self._subscriptions.items():
+                each.dirty = {name for name in each.dirty if not is_withheld(type_url, name)}
+
     def _send(self, subscription: Subscription, now: float) -> list[Effect]:
         type_url, waits = subscription.type_url, self._waits
+        self._drop_withheld()  # endpoints may have been added to follow their cluster
+        if self._is_withheld is not None and not subscription.dirty:
+            return []  # an empty first response would start a new client without its resources
         held, blocked = waits.removals(type_url, now), waits.blocked(type_url, now)
         content = subscription.next_content(self._resources(type_url), removals=not held, blocked=blocked)
         waits.look_again(type_url, blocked.retry_at)

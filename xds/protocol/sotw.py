@@ -7,7 +7,8 @@ composed from it. So new clusters are sent before the routes that use them, and 
 although each response is complete.
 
 `version_info` is a hash of the names and versions in the response: a client that reconnects to
-any replica with the current state is sent nothing.
+any replica with the current state is sent nothing. Once the session has an epoch, "@" and more follow: for clusters the
+epoch, and for a few resources of another type the beginnings of their versions, which are compared one by one.
 """
 
 from __future__ import annotations
@@ -19,12 +20,17 @@ from xds.encode import sotw_response, version_of
 from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
 from xds.protocol.rejections import named_in
-from xds.protocol.session import WILDCARD, WILDCARD_TYPES, ProtocolError, Session
-from xds.protocol.subscription import InFlight, ResponseContent, Subscription
-from xds.types import CLUSTER, LISTENER, Encoded
+from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
+from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
+from xds.types import CLUSTER, LISTENER, SECRET, Encoded
 
 # Types whose responses are complete: what they leave out is removed.
 COMPLETE_TYPES = frozenset((CLUSTER, LISTENER))
+# Envoy repeats `version_info` in each request, and stores it with each resource. Secrets are always listed: one of them
+# is new on each stream.
+LISTED_MAX, LISTED_CHARS = 64, 8
+# In the differences of a complete type, of which only the hash of the whole is known.
+SOME = "*"
 # How Envoy begins the message about a response of which it has applied the valid resources.
 _PARTLY_REJECTED = "Error adding/updating"
 
@@ -38,6 +44,20 @@ class SotwSession(Session):
         # complete response repeats them, also when they have left the snapshot.
         self._accepted: dict[str, dict[str, Encoded]] = {}
         self._sent: dict[str, dict[str, dict[str, Encoded]]] = {}
+        self._presented: dict[str, str] = {}  # by type: the first `version_info`, until a response is sent
+
+    def differences(self, type_url: str) -> dict[str, Change] | None:
+        subscription = self._subscriptions.get(type_url)
+        if subscription is None or not (presented := self._presented.get(type_url)):
+            return super().differences(type_url)
+        known = self._recognise(type_url, subscription.names, subscription.wildcard, presented)
+        if type_url in COMPLETE_TYPES and not known:
+            is_empty = not self._resources(type_url) and presented.startswith(state_version({}))
+            return {} if is_empty else {SOME: "replaced"}
+        for name in subscription.names.union(known):
+            if subscription.has.get(name, UNKNOWN) == UNKNOWN:
+                subscription.has[name] = known.get(name, UNKNOWN)
+        return super().differences(type_url)
 
     def _parse(self, data: bytes) -> Any:
         try:
@@ -59,6 +79,9 @@ class SotwSession(Session):
         wildcard = WILDCARD in names or (not names and implied)
         names.discard(WILDCARD)
         if not subscription.started:
+            self._presented[type_url] = request.version_info
+            if type_url == CLUSTER and (epoch := request.version_info.partition(EPOCH_MARK)[2]):
+                self.presented_epochs[epoch[:EPOCH_CHARS_MAX]] = ""
             subscription.start(self._recognise(type_url, names, wildcard, request.version_info))
             subscription.has_unnamed = bool(request.version_info) and not subscription.has
         if wildcard and not subscription.wildcard:
@@ -75,12 +98,14 @@ class SotwSession(Session):
     def _recognise(
         self, type_url: str, names: Iterable[str], wildcard: bool, version_info: str
     ) -> Mapping[str, str]:
-        """The versions that the client has, if its version_info is that of the current state; else none."""
+        """The versions that the client has, as far as its version_info shows them to be the current ones."""
         resources = self._resources(type_url)
         wanted = dict(resources) if wildcard else {n: resources[n] for n in names if n in resources}
-        if not version_info or version_info != state_version(wanted):
-            return {}
-        self._accepted[type_url] = wanted
+        state, _, listed = version_info.partition(EPOCH_MARK)
+        if state != state_version(wanted):
+            parts = set() if type_url in COMPLETE_TYPES else set(listed.split("."))
+            wanted = {name: each for name, each in wanted.items() if each.version[:LISTED_CHARS] in parts}
+        self._accepted[type_url] = self._accepted.get(type_url, {}) | wanted
         return {name: resource.version for name, resource in wanted.items()}
 
     def _frame(self, subscription: Subscription, content: ResponseContent, nonce: str) -> bytes | None:
@@ -96,7 +121,17 @@ class SotwSession(Session):
             return None
         sent[nonce] = state
         resources = state.values() if type_url in COMPLETE_TYPES else content.upserts
-        return sotw_response(type_url, state_version(state), nonce, resources, self._control_plane)
+        if type_url in COMPLETE_TYPES:
+            self._presented.pop(type_url, None)
+        return sotw_response(type_url, self._version(type_url, state), nonce, resources, self._control_plane)
+
+    def _version(self, type_url: str, state: Mapping[str, Encoded]) -> str:
+        if self._epoch and type_url == CLUSTER:
+            return state_version(state) + EPOCH_MARK + self._epoch
+        if self._epoch and type_url != LISTENER and (type_url == SECRET or len(state) <= LISTED_MAX):
+            parts = (each.version[:LISTED_CHARS] for each in state.values())
+            return state_version(state) + EPOCH_MARK + ".".join(parts)
+        return state_version(state)
 
     def _carried(self, subscription: Subscription) -> dict[str, Encoded]:
         """The rejected resources that responses repeat. The client may run a version from an earlier stream, which this

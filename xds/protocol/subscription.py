@@ -23,7 +23,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from xds.encode import empty_assignment
 from xds.limits import UNACKNOWLEDGED_MAX, UNACKNOWLEDGED_S
@@ -34,6 +34,7 @@ from xds.types import CLUSTER, ENDPOINT, SECRET, Encoded
 # In `has`: the client rejected a response with it, and may have the version before or that one.
 UNKNOWN = "?"
 _NONE: frozenset[str] = frozenset()
+Change = Literal["added", "replaced", "removed"]
 
 
 class ResponseContent(NamedTuple):
@@ -190,6 +191,14 @@ class Subscription:
     def due(self) -> bool:
         """Whether there may be something to send."""
         return self.owed or bool(self.dirty or self.exchanged)
+
+    def differences(self, resources: Mapping[str, Encoded]) -> dict[str, Change]:
+        """What would happen to the client's resources if it got these, by name."""
+        found: dict[str, Change] = {name: "removed" for name in self.has if name not in resources}
+        for name, resource in resources.items():
+            if self.wants(name) and self.has.get(name) != resource.version:
+                found[name] = "replaced" if name in self.has else "added"
+        return found
 
     def quiet(self) -> bool:
         """Whether nothing is in flight and nothing waits to be sent."""

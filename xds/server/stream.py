@@ -173,6 +173,11 @@ class Stream:
             self.session.note(snapshot, deltas, self._handle.pending_secrets())
             self._pacer.submit(self._tick)
 
+    def flush(self) -> None:
+        """Send what has become due by a call of the session's methods."""
+        if not self._closed:
+            self._pacer.submit(self._tick)
+
     async def _open(self, node: NodeInfo, resumed: bool) -> None:
         # The same object until the stream ends: other modules distinguish the streams of a proxy by its identity.
         node = self.session.status.node = replace(node, address=self._address, resumed=resumed)

@@ -25,9 +25,11 @@ from cp.api.summaries.expirations import certificate_files, of_file
 from cp.auth.open_access import grants, is_loopback, summary
 from cp.certificates.own_names import own_names
 from cp.certificates.x509 import host_names
+from cp.controllers.mtls_rollout import waiting_messages
 from cp.encryption.rotation import member_ids
 from cp.encryption.status import describe
 from cp.http.answers import json_answer
+from cp.restore.witnesses import DIFFERS, held_proxies
 from cp.settings.loader import check as check_settings
 from cp.settings.schema import Config
 from cp.settings.shared import flat, shared_settings
@@ -36,6 +38,7 @@ from cp.view.cluster_version import obstacles, target_of
 from cp.view.live import Unreadable
 from cp.view.unreadable import REMEDY, described
 from cp.write.denied_traffic import denies_everything, warning
+from cp.write.lost_identities import some_of
 from kds.budget import EXCEEDED
 from kds.link_status import HOLDER, LinkStatus, holder_of, links
 from kds.permissions import WITHOUT_TOKEN
@@ -172,7 +175,10 @@ async def _checks_of_cluster(context: Context) -> list[Check]:
     return [
         *replica_checks(status, context.live.stale_reason),
         *version_checks(status, view, context.live.unreadable),
+        *([Check("clock", "warning", problem)] if (problem := context.live.clock.problem()) else ()),
         *_traffic(view),
+        *(_held_changes(view) if context.config.mode == "zone" else ()),
+        *(Check("mTLS", "warning", message) for message in waiting_messages(view)),
         *_authorities(context),
         *_encryption(context, status),
         *link_checks(context.config, view),
@@ -208,6 +214,17 @@ def version_checks(
         yield Check("upgrade", "warning", f"{text}to finish it, run `raftmesh cluster finish-upgrade`")
     if unreadable:
         yield Check("log", "error", f"cannot read {described(unreadable)}; {REMEDY}")
+
+
+def _held_changes(view: View) -> Iterator[Check]:
+    """The proxies that are not sent their configuration after a restore (cp/restore/)."""
+    if found := list(held_proxies(view)):
+        text = f"changes are held for {some_of([key.name for key, _ in found])} after a restore or an empty start"
+        is_urgent = any(held.reason == DIFFERS and not held.renews for _, held in found)
+        text += ", and certificates are not renewed" if is_urgent else ""
+        yield Check(
+            "held changes", "error" if is_urgent else "warning", f"{text}; see `raftmesh cluster held`"
+        )
 
 
 def _authorities(context: Context) -> Iterator[Check]:

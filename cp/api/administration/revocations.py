@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Annotated, Literal
 
 import msgspec
@@ -51,9 +51,9 @@ class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def keys(self) -> Keys:
         return {"user": USER, "zone": ZONE}.get(self.type) or of_dataplanes(self.mesh)
 
-    def added_to(self, known: Revocations) -> Revocations:
+    def added_to(self, known: Revocations, now_s: float) -> Revocations:
         # The clock of the replica that issued a token may be ahead.
-        return known.with_id(self.id) if self.id else known.with_name(self.name, int(time.time()) + SKEW_S)
+        return known.with_id(self.id) if self.id else known.with_name(self.name, int(now_s) + SKEW_S)
 
 
 def routes(context: Context) -> list[web.RouteDef]:
@@ -82,7 +82,8 @@ class _Lists:
             raise Problem(
                 405, TITLE, f"this zone gets the revoked {asked.type} tokens from Global; revoke it there"
             )
-        await self._change(request, keys, asked.added_to, f"revoke {(asked.id or asked.name)[:200]}")
+        change = partial(asked.added_to, now_s=self._context.live.clock.latest())
+        await self._change(request, keys, change, f"revoke {(asked.id or asked.name)[:200]}")
         warnings = []
         if asked.name and keys != USER:
             warnings.append(
@@ -137,7 +138,7 @@ class _Lists:
 
     def _operations(self, keys: Keys, change: Callable[[Revocations], Revocations]) -> list[PutOp]:
         view = self._context.live.view
-        value = change(revoked(view, keys).pruned(time.time())).encode()
+        value = change(revoked(view, keys).pruned(self._context.live.clock.now())).encode()
         if len(value) > LIST_BYTES_MAX:
             raise Problem(
                 409, TITLE, f"{keys.revocations} is full; rotate the signing key, then delete this secret"

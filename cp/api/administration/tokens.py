@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-import time
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
@@ -225,7 +224,7 @@ async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], val
 
     def issued(view: View) -> str:
         try:
-            return issue(view, keys, claims, int(time.time()), valid_s)
+            return issue(view, keys, claims, int(context.live.clock.now()), valid_s)
         except NoSigningKey as error:
             raise Problem(404, "Signing Key not found", str(error)) from error
 

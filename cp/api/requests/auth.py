@@ -21,7 +21,7 @@ from cp.api.requests.cors import Cors
 from cp.api.requests.local_requests import ends_on_this_machine, foreign_page, not_local, within_replica
 from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
-from cp.auth.tokens import InvalidToken
+from cp.auth.tokens import InvalidToken, time_for
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
 from cp.login.local_admin import is_local
 from cp.problems import Problem
@@ -128,7 +128,8 @@ def _of_local_token(token: str, request: web.Request, context: Context) -> User:
 
 def _of_token(token: str, context: Context) -> User:
     try:
-        claims = context.user_tokens.verify(context.live.view, USER_KEYS, token, time.time())
+        now_s = time_for(token, context.live.clock.bounds())
+        claims = context.user_tokens.verify(context.live.view, USER_KEYS, token, now_s)
     except InvalidToken as error:
         raise Problem(
             401, "Invalid authentication data", str(error), headers={"WWW-Authenticate": "Bearer"}

@@ -1,12 +1,14 @@
-"""`raftmesh mesh status|migrate-identity|rotate-ca|trust-zones` (docs/identity.md)."""
+"""`raftmesh mesh status|skip-proxies|migrate-identity|rotate-ca|trust-zones` (docs/identity.md)."""
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from urllib.parse import quote
 
 from cp.cli.common import add_connection_flags, client_of, guarded, render
 from cp.cli.errors import CommandError
@@ -46,6 +48,11 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         "status",
         status,
         "show the issuers of certificates, proxies without identity, and a running transition",
+    )
+    add_confirmation_flag(
+        action(
+            "skip-proxies", skip_proxies, "go on with a switch of mTLS without the proxies that it waits for"
+        )
     )
     migration = action(
         "migrate-identity", migrate, "move all proxies from Mesh.mtls to a MeshIdentity, or back"
@@ -230,7 +237,31 @@ def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
 
 def status(args: argparse.Namespace) -> int:
     print(*_status_lines(Driver(client_of(args), args.mesh).read(("MeshTLS",))), sep="\n")
+    with contextlib.suppress(CommandError):  # earlier releases do not tell
+        _show_awaited(args)
     return 0
+
+
+def skip_proxies(args: argparse.Namespace) -> int:
+    names = _show_awaited(args)
+    if not names:
+        print("no switch of mTLS waits for a proxy")
+        return 0
+    print("If they are running, their requests fail until they get the new configuration.")
+    if not confirmed(args):
+        return 1
+    path = f"/cluster/mtls-steps/{quote(args.mesh, safe='')}/skip"
+    skipped = client_of(args).call("POST", path, body={"proxies": names}).body["skipped"]
+    print(f"proxies that this switch no longer waits for: {len(skipped)}")
+    return 0
+
+
+def _show_awaited(args: argparse.Namespace) -> list[str]:
+    """Print the proxies that a switch of mTLS waits for. Returns their names."""
+    found = client_of(args).call("GET", f"/cluster/mtls-steps/{quote(args.mesh, safe='')}").body["awaited"]
+    for line in _limited([f"the switch of mTLS waits for {name}: {why}" for name, why in found.items()]):
+        print(line)
+    return list(found)
 
 
 def _status_lines(state: MeshState) -> Iterator[str]:

@@ -46,6 +46,7 @@ cluster status  # the cluster version, and the release of each replica
 cluster finish-upgrade  # after all replicas run the new release
 cluster token --replace cp-3  # a token for the successor of a dead replica
 cluster join --token "$T" --cp-address https://cp-1:5682 --node-id cp-4 --address cp-4:5683 --tls-dir tls  # join
+cluster held  # after a restore: what proxies are not sent
 cluster transfer-leader cp-2  # before maintenance of the leader
 backup -o mesh.backup  # while the cluster runs
 restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica

@@ -21,6 +21,8 @@ from cp.cli.client import Client
 from cp.cli.common import add_connection_flags, client_of, guarded, render
 from cp.cli.contexts import ControlPlane, address_of
 from cp.cli.errors import CommandError
+from cp.cli.operations import held
+from cp.cli.resources.rollback import add_confirmation_flag
 from cp.cli.tables import table
 from mesh.formats.durations import parse_lifetime_s
 from raftstore.build import FIRST_RELEASE, FIRST_VERSION
@@ -68,8 +70,17 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         "--node-id", default="", metavar="ID", help="valid only for the replica with this raft.nodeId"
     )
     parser.add_argument("--valid-for", default="1h", help="e.g. 10m; at most 168h")
+    _register_held(actions)
     _register_join(actions)
     _register_recover(actions)
+
+
+def _register_held(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    parser = _action(actions, "held", "show the changes that proxies are not sent after a restore", held.held)
+    parser.add_argument(
+        "-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output"
+    )
+    add_confirmation_flag(_action(actions, "confirm", "show the held changes, and send them", held.confirm))
 
 
 def _register_join(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:

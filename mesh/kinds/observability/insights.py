@@ -28,10 +28,26 @@ class RejectedResource(Model):
     message: str = ""
 
 
+class HeldChanges(Model):
+    """Changes that a proxy is not sent, because the control plane may know less than it does (cp/restore/).
+
+    reason: `differs` (its configuration), `endpoints` (only those differ), or `waits` (it has none yet).
+    token: identifies the changes when an operator confirms them. changes: the first few, in words. count: of all.
+    renews: whether the proxy still gets certificates.
+    """
+
+    reason: str = ""
+    token: str = ""
+    changes: tuple[str, ...] = ()
+    count: UInt32 = 0
+    renews: bool = False
+
+
 class DiscoverySubscriptionStatus(Model):
     """Statistics of one stream by xDS type, and the currently rejected resources.
 
     applied_steps: tokens of the steps of transitions that the proxy has applied (mesh/kinds/security/transition.py).
+    held: the changes that it is not sent after a restore.
     """
 
     last_update_time: str | None = None
@@ -42,6 +58,7 @@ class DiscoverySubscriptionStatus(Model):
     rds: DiscoveryServiceStats | None = None
     rejections: tuple[RejectedResource, ...] = ()
     applied_steps: tuple[str, ...] = ()
+    held: HeldChanges | None = None
 
 
 class KumaDpVersion(Model):

@@ -18,6 +18,7 @@ from chaos.stored_resources import transaction_of
 from cp.certificates.issuer import Issued, Issuer, key_type
 from cp.certificates.x509 import Authority, Leaf, Pair, new_authority
 from cp.reconciliation.waiting import WALL_CLOCK_LOOK_S
+from cp.view.clock import Clock
 from cp.view.live import LiveView
 from raftstore.service.in_memory import MemoryStore
 from tests.virtualtime import MEETINGS, AtOnce, run
@@ -49,7 +50,7 @@ class World:
         self.live = LiveView(self.store)
         self.now_s = 1_700_000_000.0
         self.following = asyncio.create_task(self.live.run())
-        self.issuer = Issuer(self.live, lambda: self.now_s, source_dir=source_dir)
+        self.issuer = Issuer(self.live, Clock(lambda: self.now_s), source_dir=source_dir)
 
     async def put(self, *documents: dict[str, Any]) -> None:
         outcome = await self.store.submit(transaction_of(*documents))

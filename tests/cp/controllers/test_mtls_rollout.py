@@ -5,92 +5,94 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.stored_resources import transaction_of
-from cp.controllers.mtls_rollout import SETTLE_S, STEP_S_MAX, Rollouts, Step
+from cp.controllers.mtls_rollout import due, skip_document, waiting_message
 from cp.write.operations import PutOp
 from cp.write.planner import plan
-from mesh.proxies.mtls_rollout import SENDS_PLAIN, SENDS_TLS, record_name, step_of
+from mesh.proxies.mtls_rollout import (
+    SENDS_PLAIN,
+    SENDS_TLS,
+    departing_backend,
+    record_name,
+    step_of,
+    token_of,
+)
+from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.types import Delete, Key, Put, Txn, VersionIs
 from tests.cp.conftest import ApiFactory
-from tests.cp.external.servers import mesh_with
 from tests.xds.envoy.worlds import MTLS, dataplane, mesh, resource, view_of
 
-CONNECTED = [{"id": "1", "connectTime": "2026-01-01T00:00:00Z"}]
+CONNECTED = {"id": "1", "connectTime": "2026-01-01T00:00:00Z"}
+ENDED = {"disconnectTime": "2026-01-01T00:00:01Z"}
 
 
 def record(step: int) -> Any:
     return {"type": "Config", "name": record_name("default"), "config": str(step)}
 
 
-def insight(name: str, *, certified: bool) -> Any:
-    found = {"mTLS": {"issuedBackend": "ca-1"}} if certified else {}
-    return {
-        "type": "DataplaneInsight",
-        "mesh": "default",
-        "name": name,
-        "subscriptions": CONNECTED,
-        **found,
-    }
+def switching(step: int, mtls: Any = MTLS, *more: Any, **streams: Any) -> View:
+    """A mesh at a step, whose proxies have these newest subscriptions; "applied" is one with the token of the step."""
+    documents = [mesh(**{"mtls": mtls} if mtls else {}), record(step), *map(dataplane, streams), *more]
+    applied = {"status": {"appliedSteps": [token_of(view_of(documents), "default")]}}
+    for name, stream in streams.items():
+        subscriptions = [CONNECTED | (applied if stream == "applied" else stream)]
+        documents.append(
+            {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": subscriptions}
+        )
+    return view_of(documents)
 
 
-def due(rollouts: Rollouts, view: View, clock_s: float) -> Step | None:
-    return next(iter(rollouts.due(view, clock_s)), None)
+def test_a_step_ends_when_every_proxy_has_acknowledged_it() -> None:
+    earlier = {"status": {"appliedSteps": ["mtls-0-0"]}}
+    assert not list(due(switching(SENDS_PLAIN, web="applied", late=earlier)))
+    (step,) = due(switching(SENDS_PLAIN, web="applied", late="applied"))
+    assert isinstance(step.writes[0], Put) and str(SENDS_TLS) in step.writes[0].value.decode()
 
 
-def test_clients_send_tls_when_every_proxy_has_had_a_certificate_for_a_while() -> None:
-    rollouts = Rollouts()
-    waiting = [mesh(mtls=MTLS), record(SENDS_PLAIN), insight("web", certified=True)]
-    some = view_of([*waiting, insight("late", certified=False)])
-    every = view_of([*waiting, insight("late", certified=True)])
-    assert due(rollouts, some, 0.0) is None
-    assert due(rollouts, some, 10.0) is None
-    assert due(rollouts, every, 10.0) is None
-    assert due(rollouts, every, 10.0 + SETTLE_S - 0.1) is None
-    step = due(rollouts, every, 10.0 + SETTLE_S)
-    assert step is not None and isinstance(step.write, Put) and str(SENDS_TLS) in step.write.value.decode()
-
-
-def test_a_step_lasts_until_proxies_have_acknowledged_it() -> None:
-    rollouts, view = Rollouts(), view_of([mesh(mtls=MTLS), record(SENDS_TLS)])
-    assert not list(rollouts.due(view, 0.0))
-    assert not list(rollouts.due(view, 30.0, is_quiet=False))
-    assert not list(rollouts.due(view, 31.0))
-    assert list(rollouts.due(view, 31.0 + SETTLE_S))
-
-
-def test_a_proxy_without_a_certificate_does_not_keep_a_mesh_open_for_ever() -> None:
-    rollouts, view = (
-        Rollouts(),
-        view_of([mesh(mtls=MTLS), record(SENDS_PLAIN), insight("late", certified=False)]),
-    )
-    assert due(rollouts, view, 0.0) is None
-    step = due(rollouts, view, STEP_S_MAX)
-    assert step is not None and step.late == ("late",)
-
-
-def test_clients_do_not_send_tls_while_an_external_authority_fails() -> None:
-    rollouts, waiting = Rollouts(), [mesh_with("vault"), record(SENDS_PLAIN)]
-    failing, working = (view_of([*waiting, insight("web", certified=each)]) for each in (False, True))
-    assert due(rollouts, failing, 0.0) is None
-    assert due(rollouts, failing, 10 * STEP_S_MAX) is None
-    assert due(rollouts, working, 10 * STEP_S_MAX) is None
-    assert due(rollouts, working, 10 * STEP_S_MAX + SETTLE_S) is not None
+def test_a_silent_proxy_is_waited_for_until_an_operator_skips_it() -> None:
+    view = switching(SENDS_TLS, web="applied", silent=ENDED, stopped=ENDED | {"state": "goodbye"})
+    assert not list(due(view))
+    message = waiting_message(view, "default")
+    assert "waits for silent (not connected" in message and "skip-proxies" in message
+    skipped = skip_document(view, "default", ["silent"])
+    assert not list(due(switching(SENDS_TLS, MTLS, skipped, web={}, silent=ENDED)))
+    (step,) = due(switching(SENDS_TLS, MTLS, skipped, web="applied", silent=ENDED))
+    assert Delete(Key("Config", "", skipped["name"])) in step.writes, "the next switch waits for it again"
 
 
 def test_the_last_step_deletes_the_record() -> None:
-    for step, switched in ((SENDS_TLS, {"mtls": MTLS}), (SENDS_PLAIN, {})):
-        rollouts, view = (
-            Rollouts(),
-            view_of([mesh(**switched), record(step), insight("web", certified=False)]),
-        )
-        assert due(rollouts, view, 0.0) is None
-        found = due(rollouts, view, SETTLE_S)
-        assert found is not None and isinstance(found.write, Delete)
+    for position, mtls in ((SENDS_TLS, MTLS), (SENDS_PLAIN, None)):
+        (step,) = due(switching(position, mtls, web="applied"))
+        assert isinstance(step.writes[0], Delete)
 
 
 def test_the_record_of_a_deleted_mesh_is_deleted() -> None:
-    found = due(Rollouts(), view_of([record(SENDS_PLAIN)]), 0.0)
-    assert found is not None and isinstance(found.write, Delete)
+    (step,) = due(view_of([record(SENDS_PLAIN)]))
+    assert isinstance(step.writes[0], Delete)
+
+
+async def awaited_proxy(api: Any) -> None:
+    """Create the Dataplane of a silent proxy, which keeps each step from ending."""
+    await api.put("/meshes/default/dataplanes/web", dataplane("web", 8080))
+    insight = {
+        "type": "DataplaneInsight",
+        "mesh": "default",
+        "name": "web",
+        "subscriptions": [CONNECTED | ENDED],
+    }
+    outcome = await api.store.submit(transaction_of(insight))
+    assert await api.worker.live.wait_for(outcome.index, 5)
+
+
+async def test_an_operator_skips_only_proxies_that_are_waited_for(make_api: ApiFactory) -> None:
+    api = await make_api()
+    await api.put("/meshes/default", mesh())
+    await awaited_proxy(api)
+    await api.put("/meshes/default", mesh(mtls=MTLS))
+    assert list((await api.get("/cluster/mtls-steps/default")).json["awaited"]) == ["web"]
+    answer = await api.call("POST", "/cluster/mtls-steps/default/skip", {"proxies": ["web", "other"]})
+    assert answer.json == {"skipped": ["web"]}
+    assert (await api.get("/cluster/mtls-steps/default")).json == {"awaited": {}}
 
 
 async def test_a_mesh_with_proxies_begins_with_the_first_step(make_api: ApiFactory) -> None:
@@ -99,11 +101,14 @@ async def test_a_mesh_with_proxies_begins_with_the_first_step(make_api: ApiFacto
     await api.put("/meshes/default", mesh())
     await api.put("/meshes/default", mesh(mtls=MTLS))
     assert step_of(view(), "default") is None, "without proxies there is nothing to switch"
-    await api.put("/meshes/default/dataplanes/web", dataplane("web", 8080))
+    await awaited_proxy(api)
     await api.put("/meshes/default", mesh())
     assert step_of(view(), "default") == SENDS_TLS
     await api.put("/meshes/default", mesh(mtls=MTLS))
     assert step_of(view(), "default") == SENDS_TLS, "it turns back where it is"
+    await api.put("/meshes/default", mesh())
+    departing = departing_backend(view(), "default")
+    assert departing is not None and departing.name == "ca-1", "proxies that move meanwhile need certificates"
 
 
 async def test_switching_back_when_the_last_step_ends_takes_steps_again(make_api: ApiFactory) -> None:
@@ -111,16 +116,17 @@ async def test_switching_back_when_the_last_step_ends_takes_steps_again(make_api
     api = await make_api()
     live = api.worker.live
     await api.put("/meshes/default", mesh(mtls=MTLS))
-    await api.put("/meshes/default/dataplanes/web", dataplane("web", 8080))
+    await awaited_proxy(api)
     await api.put("/meshes/default", mesh())
     await api.put("/meshes/default", mesh(mtls=MTLS))
-    rollouts = Rollouts()
-    assert due(rollouts, live.view, 0.0) is None
-    before, last = live.view, due(rollouts, live.view, STEP_S_MAX)
-    assert last is not None and isinstance(last.write, Delete)
+    before = live.view
+    (last,) = due(
+        before.with_changes(before.index, [(ResourceKey("DataplaneInsight", "default", "web"), None)])[0]
+    )
+    assert isinstance(last.writes[0], Delete)
     off = plan(before, [PutOp(mesh())], api.worker.config, allowed=lambda kind, key, edit=None: None)
     await api.put("/meshes/default", mesh())
-    assert not (await api.store.submit(Txn((last.write,), last.guards))).applied
+    assert not (await api.store.submit(Txn(last.writes, last.guards))).applied
     record = before.get("Config", "", record_name("default"))
     assert record is not None and VersionIs(Key(*record.key), record.version) in off.guards
 

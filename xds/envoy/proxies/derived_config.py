@@ -242,6 +242,12 @@ class DerivedConfigSource:
         found = derived(self.engine, mesh, name, client, secrets)
         return None if found is None else render(found)
 
+    def certificate_names(self, key: Key) -> set[str]:
+        """The names of the secrets with the certificates that are issued to a connected proxy."""
+        return {
+            each.identity_secret for proxy in self._by_dataplane.get(key, ()) for each in proxy.identities
+        }
+
     def explain(self, mesh: str, name: str, type_url: str, resource: str) -> Explanation | None:
         """The causes of a resource of a proxy; None if the proxy does not have it."""
         return explain(

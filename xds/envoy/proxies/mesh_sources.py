@@ -13,6 +13,7 @@ from typing import Any
 
 from mesh.reader import Reader
 from xds.config_source import NodeInfo, OnChange
+from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes
 from xds.engine.turns import Breakers, Turns
 from xds.envoy.limits import LINGER_S, PAUSE_AFTER, PAUSE_S_PER_RUN
@@ -69,6 +70,11 @@ class MeshSources:
     def source_of(self, mesh: str) -> DerivedConfigSource | None:
         """The source of a mesh; None if none of its proxies is connected."""
         return self._sources.get(mesh)
+
+    def certificate_names(self, key: Key) -> set[str]:
+        """See DerivedConfigSource.certificate_names."""
+        source = self._sources.get(key[1])
+        return set() if source is None else source.certificate_names(key)
 
     def advance(self, view: Reader, changes: Changes) -> None:
         """Move all meshes to a newer view; those that it does not affect need no turn."""

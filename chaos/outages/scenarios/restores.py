@@ -1,0 +1,175 @@
+"""A cluster that comes back with less than its proxies have: from a backup, or empty.
+
+With KUMA_DP in the environment, that program runs the proxy of web after a restore from a backup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable
+
+from chaos.outages.clusters import POLL_S, Cluster
+from chaos.outages.promises import NeverBackwards
+from chaos.outages.proxies import Proxy
+from chaos.outages.rig import MESH, Rig, permission
+from chaos.outages.traffic import request
+from chaos.outages.trial import scenario
+from chaos.trials import until
+
+RELEASE_S = 150.0
+NARROWED = permission("allow-all", {"*": "Allow", "backend": "Deny"})
+NOTHING_IS_WITHHELD = {
+    "xds.protocol.session:Session.withhold": lambda original: lambda self, is_withheld: None
+}
+
+
+async def held(cluster: Cluster) -> dict[str, str]:
+    """The reason for which each held proxy is held."""
+    return {each["name"]: each["reason"] for each in (await cluster.call("GET", "/cluster/held"))["items"]}
+
+
+async def is_served(caller: Proxy, service: str) -> bool:
+    return any([(await request(caller, port)).served_by for port in caller.ports_of(service)])
+
+
+async def watch_until(rig: Rig, what: str, condition: Callable[[], Awaitable[object]]) -> None:
+    """Wait for a condition while no request may fail."""
+    end = time.monotonic() + RELEASE_S
+    while not await condition():
+        rig.check(time.monotonic() < end, f"not within {RELEASE_S:g} s: {what}")
+        await rig.watch(POLL_S)
+
+
+async def is_released(cluster: Cluster) -> bool:
+    return not await held(cluster)
+
+
+async def narrowed_after_a_backup(rig: Rig, cluster: Cluster, *, rotates: bool) -> tuple[Proxy, Proxy]:
+    """Restore a backup in which backend may still call web, and wait until web is held. Returns both proxies."""
+    await rig.mesh(cluster)
+    web = await rig.proxy(cluster, "web-1", calls=["backend"], start=False)
+    web.kuma_dp = os.environ.get("KUMA_DP", "")
+    _, backend = await asyncio.gather(web.start(), rig.proxy(cluster, "backend-1", calls=["web"]))
+    await rig.traffic(web, "backend", backend)
+    backup = await cluster.backup()
+    await cluster.put(NARROWED)
+    if rotates:
+        await cluster.raftmesh("mesh", "rotate-ca", "--yes")
+
+    async def is_denied() -> bool:
+        return not await is_served(backend, "web")
+
+    async def is_held() -> bool:
+        rig.check(await is_denied(), "the wider permission has returned")
+        return (await held(cluster)).get("web-1") == "differs"
+
+    await until("backend is denied", is_denied)
+    await cluster.restore(backup)
+    await cluster.start()
+    await watch_until(rig, "web-1 is held", is_held)
+    return web, backend
+
+
+@scenario(NeverBackwards, broken={"restore-holds-nothing": NOTHING_IS_WITHHELD}, quick=True)
+async def restore_before_a_denial(rig: Rig) -> None:
+    """A backup lacks a denial. It stays in force, and applying it again releases the proxies."""
+    cluster = await rig.cluster(size=1)
+    _, backend = await narrowed_after_a_backup(rig, cluster, rotates=False)
+    await rig.watch(2)
+    rig.check(not await is_served(backend, "web"), "the wider permission has returned")
+    await cluster.put(NARROWED)
+    await watch_until(rig, "nothing is held", lambda: is_released(cluster))
+
+
+@scenario(NeverBackwards)
+async def restore_before_a_rotation(rig: Rig) -> None:
+    """A backup lacks a `rotate-ca` and a denial. Neither time, nor a restart, nor a new instance undoes them."""
+    cluster = await rig.cluster(size=1)
+    web, backend = await narrowed_after_a_backup(rig, cluster, rotates=True)
+    newcomer = await rig.proxy(cluster, "backend-2", start=False)
+    await newcomer.start(wait=False)
+    await rig.watch(20)
+    await cluster.kill()
+    await cluster.start()
+    await rig.watch(100)
+    rig.check(not await is_served(backend, "web"), "the wider permission has returned")
+    rig.check(not await newcomer.is_ready(), "a new proxy got the retired CA")
+    rig.check("the trusted CA" in await cluster.raftmesh("cluster", "held"), "the plan does not name the CA")
+    rig.check(
+        "held changes" in await cluster.raftmesh("doctor", "replicas", check=False), "doctor says nothing"
+    )
+    await rig.verdict()  # proxies change to a CA that is confirmed without steps
+    await cluster.raftmesh("cluster", "confirm", "--yes")
+    await watch_until(rig, "the backup is in force", lambda: is_served(backend, "web"))
+    await rig.traffic(web, "backend", backend, newcomer)
+
+
+@scenario(NeverBackwards)
+async def restore_and_a_start_from_the_cache(rig: Rig) -> None:
+    """A proxy is down during a restore from before a `rotate-ca`, and starts with the cache of its runner."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    backend = await rig.proxy(cluster, "backend-1", start=False)
+    backend.options.append(f"--cache-dir={backend.directory / 'cache'}")
+    backup = await cluster.backup()
+    await backend.start()
+    await cluster.raftmesh("mesh", "rotate-ca", "--yes")
+    await backend.stop()
+    await cluster.restore(backup)
+    await cluster.start()
+    await backend.start()
+    await rig.watch(5)
+    rig.check((await held(cluster)).get("backend-1") == "differs", "the proxy got the retired CA")
+    rig.check("Envoy starts with its configuration of" in backend.log(), "the cache was not used")
+
+
+@scenario(NeverBackwards)
+async def restore_after_a_replacement(rig: Rig) -> None:
+    """An instance was replaced since the backup, and its successor returns a minute after the caller."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    web = await rig.proxy(cluster, "web-1", calls=["backend"], start=False)
+    web.kuma_dp = os.environ.get("KUMA_DP", "")
+    _, former = await asyncio.gather(web.start(), rig.proxy(cluster, "backend-1"))
+    traffic = await rig.traffic(web, "backend", former)
+    backup = await cluster.backup()
+    successor = await rig.proxy(cluster, "backend-2")
+    await traffic.served_by(successor)
+    await former.stop()
+    await rig.watch(15)
+    await former.kill()
+    await cluster.restore(backup)
+    async with rig.cut([successor], cluster.replicas):
+        await cluster.start()
+        await rig.watch(70)
+        rig.check(await held(cluster) == {"web-1": "endpoints"}, f"held: {await held(cluster)}")
+    await watch_until(rig, "nothing is held, without an operator", lambda: is_released(cluster))
+    await traffic.served_by(await rig.proxy(cluster, "backend-3"))
+
+
+@scenario(NeverBackwards)
+async def empty_start(rig: Rig) -> None:
+    """A cluster that needs no tokens loses its data. It gets the mesh again without mTLS, and then with a new CA."""
+    cluster = await rig.cluster(size=1, settings={"dpServer": {"authn": {"dpProxy": {"type": "none"}}}})
+    await rig.mesh(cluster)
+    web, backend = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), rig.proxy(cluster, "backend-1")
+    )
+    await rig.traffic(web, "backend", backend)
+    await cluster.restore(None)
+    await cluster.start()
+
+    async def are_held() -> bool:
+        return await held(cluster) == {"web-1": "differs", "backend-1": "differs"}
+
+    await cluster.put({"type": "Mesh", "name": MESH, "skipCreatingInitialPolicies": ["MeshRetry"]})
+    await watch_until(rig, "both proxies are held", are_held)
+    await rig.mesh(cluster)
+    await rig.watch(45)
+    rig.check(await are_held(), "time alone has released a proxy")
+    await rig.verdict()
+    await cluster.raftmesh("cluster", "confirm", "--yes")
+    await watch_until(rig, "nothing is held", lambda: is_released(cluster))
+    await rig.traffic(web, "backend", backend)

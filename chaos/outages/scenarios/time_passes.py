@@ -1,0 +1,73 @@
+"""Steps that must not go by the clock, and replicas whose clock is off."""
+
+from __future__ import annotations
+
+import asyncio
+
+from chaos.outages import kit
+from chaos.outages.promises import ClocksDoNoHarm, StepsAreAcknowledged
+from chaos.outages.rig import MESH, STRICT_MTLS, Rig
+from chaos.outages.trial import scenario
+from chaos.trials import Patches, until
+
+STALL_S = 25.0
+DAY_S = 86_400.0
+WAITS_FOR_NOBODY: Patches = {"cp.controllers.mtls_rollout:awaited": lambda original: lambda view, mesh: {}}
+OWN_CLOCK = {"cp.view.clock:Clock.observe": lambda original: lambda self, others, asked_at: None}
+
+
+@scenario(StepsAreAcknowledged, broken={"steps-wait-for-nobody": WAITS_FOR_NOBODY})
+async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
+    """mTLS is switched off, and on again, each time while the stream of a server at a follower stalls for 25 s."""
+    cluster = await rig.cluster()
+    await rig.mesh(cluster)
+    web, backend = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"], via=[await cluster.leader()]),
+        rig.proxy(cluster, "backend-1", via=await cluster.followers()),
+    )
+    await rig.traffic(web, "backend", backend)
+    mesh = {"type": "Mesh", "name": MESH, "skipCreatingInitialPolicies": ["MeshRetry"]}
+    for number, fields in enumerate(({}, {"mtls": STRICT_MTLS}), 1):
+        async with rig.cut([backend], cluster.replicas):
+            await cluster.put(mesh | fields)
+            await rig.watch(STALL_S)
+            status = await cluster.raftmesh("mesh", "status")
+            rig.check("waits for backend-1" in status, f"the step does not say whom it waits for: {status}")
+
+        async def has_ended(number: int = number) -> bool:
+            return sum(each.log().count("follow the mode of mTLS") for each in cluster.replicas) >= number
+
+        await until("the switch has ended", has_ended, 90.0, 0.5)
+        await rig.watch(5)
+
+
+@scenario(ClocksDoNoHarm, broken={"trusts-its-own-clock": OWN_CLOCK})
+async def wrong_clock(rig: Rig) -> None:
+    """A replica is 5 minutes ahead when a proxy moves to it, because another restarts. Meanwhile it jumps 2 days behind
+    and 40 days ahead, and each time a new proxy starts there."""
+    cluster = await rig.cluster(start=False)
+    first, wrong, third = cluster.replicas
+    clock = await kit.own_clock(wrong)
+    clock.jump(300)
+    await cluster.start()
+    await rig.mesh(cluster)
+    web, backend = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"], via=[third]),
+        rig.proxy(cluster, "backend-1", via=[first, wrong]),
+    )
+    traffic = await rig.traffic(web, "backend", backend)
+    await first.stop()
+    await rig.watch(15)
+    streams = await wrong.ask("GET", "/xds/streams")
+    rig.check(streams and "backend-1" in str(streams.body), "the proxy has not moved")
+    for number, offset_s in enumerate((-2 * DAY_S, 40 * DAY_S), 2):  # the tokens are valid for 30 days
+        clock.jump(offset_s - clock.moved_s)
+        await traffic.served_by(await rig.proxy(cluster, f"backend-{number}", via=[wrong]))
+        await rig.watch(10)
+    await first.start()
+    await rig.watch(35)  # certificates and tokens are checked at least every 30 s
+    checks = await wrong.ask("GET", "/cluster/checks")
+    rig.check(
+        checks and "ahead of the other replicas" in str(checks.body), "doctor does not report the clock"
+    )
+    rig.check("clock: the system clock is" in wrong.log(), "the log does not report the clock")

@@ -1,0 +1,97 @@
+"""Compares what a proxy of an earlier epoch has with what this control plane would send it. Pure.
+
+Versions are hashes, so a difference does not show which side is newer. Therefore every difference counts, except for
+what differs after any restore: the proxy's own certificates, and those of its admin interface.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Set
+from typing import Any, NamedTuple
+
+from cp.restore.witnesses import Address
+from mesh.kinds.observability.insights import HeldChanges
+from mesh.naming import admin_name
+from xds.envoy.observability.admin import ADMIN_SECRET
+from xds.proto import msg
+from xds.protocol.blocking import Blocked
+from xds.protocol.session import Session
+from xds.protocol.sotw import SOME
+from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Encoded, Snapshot
+
+# Changes are written to the log, and a proxy chooses the names of those that would be removed.
+CHANGES_MAX, NAME_CHARS_MAX = 8, 120
+_WORDS = {SECRET: "secret", LISTENER: "listener", CLUSTER: "cluster", ROUTE: "route", ENDPOINT: "endpoints"}
+_ADMIN = {(SECRET, ADMIN_SECRET), (LISTENER, admin_name()), (LISTENER, admin_name(unified=True))}
+_IN_USE = (0, 1)  # envoy.config.core.v3.HealthStatus: UNKNOWN, HEALTHY
+
+
+class Difference(NamedTuple):
+    """change: what would happen to the proxy's resource; see xds.protocol.subscription.Change."""
+
+    type_url: str
+    name: str
+    change: str
+
+    def __str__(self) -> str:
+        word = _WORDS[self.type_url]
+        what = f"some {word}s" if self.name == SOME else f"{word} {self.name[:NAME_CHARS_MAX]!a}"
+        if self.type_url == SECRET and self.name.startswith(
+            ("mesh_ca:", "system_trust_bundle", "system_mtls_ca")
+        ):
+            what = f"the trusted CA ({what})"
+        elif self.type_url == LISTENER and self.name.startswith(("inbound:", "self_inbound")):
+            what += " (permissions, mTLS and other inbound policies)"
+        return f"{what} would be {self.change}"
+
+
+def differences(session: Session, snapshot: Snapshot, certificates: Collection[str]) -> list[Difference]:
+    """All differences, the gravest types first. certificates: the names of the proxy's own."""
+    found = []
+    for type_url in _WORDS:
+        changes = session.differences(type_url)
+        if changes is None:  # its request may be on the way
+            changes = {
+                name: "added" for name in snapshot.get(type_url, ()) if _is_needed(type_url, name, snapshot)
+            }
+        for name, change in sorted(changes.items()):
+            is_own = type_url == SECRET and name in certificates
+            if not is_own and (type_url, name) not in _ADMIN:
+                found.append(Difference(type_url, name, change))
+    return found
+
+
+def _is_needed(type_url: str, name: str, snapshot: Snapshot) -> bool:
+    """Whether a proxy with the clusters and listeners of a snapshot asks for a resource."""
+    refers = Blocked({name: 0.0})
+    users = (each for kind in (CLUSTER, LISTENER) for each in snapshot.get(kind, {}).values())
+    return type_url in (CLUSTER, LISTENER) or any(map(refers, users))
+
+
+def is_witnessed(assignment: Encoded | None, absent: Set[Address]) -> bool:
+    """Whether an assignment leads requests somewhere, and to none of the absent addresses."""
+    if assignment is None:
+        return False
+    message: Any = msg("envoy.config.endpoint.v3.ClusterLoadAssignment").FromString(assignment.body)
+    used = [
+        (locality.priority, each.endpoint.address.socket_address)
+        for locality in message.endpoints
+        for each in locality.lb_endpoints
+        if each.health_status in _IN_USE
+    ]
+    best = min((priority for priority, _ in used), default=None)
+    return best is not None and not any(
+        (socket.address, socket.port_value) in absent for priority, socket in used if priority == best
+    )
+
+
+def described(reason: str, found: list[Difference], session: Session, *, renews: bool) -> HeldChanges:
+    """The differences for an insight. Proxies that have the same, and would lose the same, get the same token."""
+    decisive = [each for each in found if each.type_url != ENDPOINT] or found
+    versions = {type_url: session.versions(type_url) for type_url in {each.type_url for each in decisive}}
+    lost = [(*each, versions[each.type_url].get(each.name, "")) for each in decisive]
+    # Of a state-of-the-world client only the fact that they differ is known.
+    whose = session.status.node.id if session.status.node and any(each.name == SOME for each in found) else ""
+    token = hashlib.sha256(repr((whose, lost)).encode()).hexdigest()[:12]
+    return HeldChanges(reason, token, tuple(map(str, found[:CHANGES_MAX])), len(found), renews)

@@ -1,0 +1,194 @@
+"""The time of day on which the replicas agree, for certificates, tokens and ages (docs/adr/0070).
+
+Each worker compares its system clock with those of the other replicas. Between comparisons it counts elapsed time, so a
+jump of its own clock has no effect.
+
+    what the comparison shows                         the time is
+    most replicas that answer agree                   theirs
+    no majority, but there was one before             that of then, counted on
+    there never was one: a single replica, or a tie   in doubt, if the clocks differ from each other, from the time
+                                                      before a jump, or are behind the log
+
+In doubt the time is a range. Certificates are valid for all of it, tokens count if they are valid at some point of it,
+and nothing is deleted for its age before the earliest time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import statistics
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+
+from raftstore.errors import StoreError
+from raftstore.port import Workers
+
+log = logging.getLogger(__name__)
+
+# Clocks agree if they differ by less. An answer may be 3 s late, and certificates begin 10 s before they are issued.
+TOLERANCE_S = 5.0
+COMPARE_S, FIRST_COMPARE_S = 5.0, 1.0
+# After this time a doubt that no majority has settled ends in favour of the system clock.
+DOUBT_S = 86_400.0
+# Workers of earlier releases read this as a query for traffic, and answer that there is none.
+QUERY = msgspec.msgpack.encode({"clock": True, "seen_after": 1e18})
+
+# Unlike time.monotonic, it goes on while a machine is suspended.
+_elapsed_s = partial(time.clock_gettime, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+class Reading(NamedTuple):
+    """The answer of a replica, in Unix seconds. agreed: None if it has never seen a majority."""
+
+    system: float
+    agreed: float | None
+
+
+class Clock:
+    """The system clock until `start`. system: Unix seconds. elapsed: seconds of a clock that is never set."""
+
+    def __init__(
+        self, system: Callable[[], float] = time.time, elapsed: Callable[[], float] = _elapsed_s
+    ) -> None:
+        self._system = system
+        self._elapsed = elapsed
+        self._workers: Workers | None = None
+        self._node_id = ""
+        self._comparing = asyncio.Lock()
+        self._compared_at = -math.inf
+        self._logged_s = 0.0
+        self._has_majority = False
+        self._doubted_at: float | None = None
+        self._was_off = False
+        # Times as their distance from `elapsed`: the range, the time before a doubt, and the least that the log allows.
+        self._range: tuple[float, float] | None = None
+        self._before = self._floor = -math.inf
+
+    def now(self) -> float:
+        """The time in Unix seconds; in doubt, the earliest."""
+        return self.bounds()[0]
+
+    def latest(self) -> float:
+        """The time in Unix seconds; in doubt, the latest."""
+        return self.bounds()[1]
+
+    def bounds(self) -> tuple[float, float]:
+        """The earliest and the latest time, in Unix seconds; usually both are the system clock's."""
+        system, elapsed = self._system(), self._elapsed()
+        if self._range is None or all(_agree(each + elapsed, system) for each in self._range):
+            return system, system
+        return self._range[0] + elapsed, self._range[1] + elapsed
+
+    def valid_from(self) -> float:
+        """When a new certificate begins, in Unix seconds. Without a majority, a clock that was set ahead while the
+        replica was stopped looks like a long stop; so it begins no later than the last write before that."""
+        return self.now() if self._has_majority or not self._logged_s else min(self.now(), self._logged_s)
+
+    def offset_s(self) -> float:
+        """How far the system clock is ahead (negative: behind) of the time that is furthest from it."""
+        system = self._system()
+        return max((round(system - each) for each in self.bounds()), key=abs)
+
+    def problem(self) -> str:
+        """What is wrong with the system clock, and what to do; "" if nothing is."""
+        if not (offset_s := self.offset_s()):
+            return ""
+        text = f"the system clock is {abs(offset_s):.0f} s {'ahead of' if offset_s > 0 else 'behind'}"
+        if self._has_majority:
+            return f"{text} the other replicas, whose time is used for certificates and tokens; synchronise it (NTP)"
+        return (
+            f"{text} another replica, the log, or its own time before a jump, and no majority tells which is right; "
+            "certificates and tokens are valid at both times; synchronise the clocks (NTP), or restart the replica if "
+            "its clock is right"
+        )
+
+    def observe(self, others: Sequence[Reading], asked_at: float) -> None:
+        """Take the answers of the other replicas to a query that was sent at this elapsed time."""
+        own = self._system() - self._elapsed()
+        clocks = [own, *(each.system - asked_at for each in others)]
+        group = max(([each for each in clocks if _agree(each, one)] for one in clocks), key=len)
+        earlier = [self._before] if self._has_majority else []
+        earlier += [each.agreed - asked_at for each in others if each.agreed is not None]
+        if len(group) > max(1, len(clocks) / 2):
+            self._settle(own if own in group else statistics.median(group))
+        elif earlier:
+            self._settle(
+                next((each for time_s in earlier for each in clocks if _agree(each, time_s)), earlier[0])
+            )
+        else:
+            self._doubt(clocks, asked_at)
+        problem = self.problem()
+        if problem and not self._was_off:
+            log.warning("clock: %s", problem)
+        elif self._was_off and not problem:
+            log.info("clock: the system clock is right again")
+        self._was_off = bool(problem)
+
+    def _settle(self, agreed: float) -> None:
+        self._range, self._before, self._has_majority = (agreed, agreed), agreed, True
+
+    def _doubt(self, clocks: list[float], now: float) -> None:
+        own = clocks[0]
+        if self._doubted_at is not None and now >= self._doubted_at + DOUBT_S:
+            self._before, self._floor = own, -math.inf
+        if _agree(own, self._before) or self._before < self._floor - TOLERANCE_S or math.isinf(self._before):
+            self._before = own
+        times = [*clocks, self._before, max(own, self._floor)]
+        self._range = min(times), max(times)
+        if _agree(*self._range):
+            self._doubted_at = None
+        elif self._doubted_at is None:
+            self._doubted_at = now
+
+    # --- the shell ---
+
+    async def start(self, workers: Workers | None, node_id: str, logged_s: float) -> None:
+        """Compare for the first time. logged_s: the time of the newest write in the log; 0 without one."""
+        self._workers, self._node_id = workers, node_id
+        self._logged_s, self._floor = logged_s, logged_s - self._elapsed()
+        await self._compare()
+
+    async def run(self) -> None:
+        """Compare until cancelled."""
+        while True:
+            await asyncio.sleep(COMPARE_S if self._has_majority or not self._workers else FIRST_COMPARE_S)
+            await self._compare()
+
+    async def check(self) -> None:
+        """Compare now, unless there has been a majority: the other replicas may just have become reachable."""
+        if self._workers is not None and not self._has_majority:
+            await self._compare()
+
+    def answer(self) -> bytes:
+        """The answer to QUERY."""
+        return msgspec.json.encode(Reading(self._system(), self.now() if self._has_majority else None))
+
+    async def _compare(self) -> None:
+        called_at = self._elapsed()
+        async with self._comparing:
+            if self._compared_at > called_at:  # one query serves all who waited for it
+                return
+            asked_at = self._compared_at = self._elapsed()
+            others = await self._ask()
+            if self._elapsed() - asked_at < TOLERANCE_S:  # otherwise this process was stalled
+                self.observe(others, asked_at)
+
+    async def _ask(self) -> list[Reading]:
+        found = []
+        with contextlib.suppress(StoreError):
+            answers = await self._workers.query_workers(QUERY) if self._workers is not None else {}
+            for first in (each[0] for member, each in answers.items() if each and member != self._node_id):
+                with contextlib.suppress(ValueError, msgspec.DecodeError):  # of an earlier release
+                    found.append(msgspec.json.decode(first, type=Reading))
+        return found
+
+
+def _agree(one: float, other: float) -> bool:
+    return abs(one - other) <= TOLERANCE_S
