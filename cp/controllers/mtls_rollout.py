@@ -20,6 +20,7 @@ from cp.view.live import LiveView
 from cp.write.lost_identities import some_of
 from kds.submission import decided
 from mesh.documents.codec import encode_value
+from mesh.features import FIRST, cluster_version
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies.mtls_rollout import PREFIX, next_step, recorded, token_of
 from mesh.proxies.serving import said_goodbye
@@ -90,6 +91,8 @@ def awaited(view: View, mesh: str) -> dict[str, str]:
                 reason = "held after a restore; see `raftmesh cluster held`"
             elif status is not None and status.rejections:
                 reason = "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
+            elif cluster_version(view) == FIRST:
+                reason += ", or its replica is not upgraded yet"
             found[insight.name] = reason
     return found
 

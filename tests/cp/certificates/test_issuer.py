@@ -184,7 +184,7 @@ def test_a_certificate_is_renewed_in_time_also_after_the_machine_slept(pair: Pai
         await world.authority(pair)
         opened = Opened(world)
         first = await opened.certificate()
-        world.issuer._now_s = world.issuer._signing._now_s = lambda: began_s + loop.time() + slept_s
+        world.issuer._clock._system = lambda: began_s + loop.time() + slept_s
         await opened.changed.wait()
         second = await opened.certificate()
         assert second.not_valid_after_utc > first.not_valid_after_utc
@@ -198,7 +198,7 @@ def test_a_certificate_is_renewed_in_time_also_after_the_machine_slept(pair: Pai
 def test_another_authority_meets_the_renewal(pair: Pair, offset_s: float) -> None:
     async def scenario(world: World) -> None:
         loop, began_s = asyncio.get_running_loop(), world.now_s
-        world.issuer._now_s = world.issuer._signing._now_s = lambda: began_s + loop.time()
+        world.issuer._clock._system = lambda: began_s + loop.time()
         await world.authority(pair)
         opened = Opened(world)
         await opened.certificate()

@@ -43,7 +43,7 @@ def switching(step: int, mtls: Any = MTLS, *more: Any, **streams: Any) -> View:
 
 
 def test_a_step_ends_when_every_proxy_has_acknowledged_it() -> None:
-    earlier = {"status": {"appliedSteps": ["mtls-0-0"]}}
+    earlier = {"status": {"appliedSteps": ["of an earlier step"]}}
     assert not list(due(switching(SENDS_PLAIN, web="applied", late=earlier)))
     (step,) = due(switching(SENDS_PLAIN, web="applied", late="applied"))
     assert isinstance(step.writes[0], Put) and str(SENDS_TLS) in step.writes[0].value.decode()

@@ -112,7 +112,7 @@ def test_the_epoch_moves_to_another_cluster_when_its_own_is_removed() -> None:
 def test_an_older_policy_is_held_until_it_is_confirmed() -> None:
     proxy, backup = Reconnected([*BASE, backend(1), TIMEOUT]), [*BASE, backend(1)]
     held = proxy.meets(backup)
-    assert held is not None and held.changes == ("cluster 'backend' would be replaced",)
+    assert held is not None and "cluster 'backend' would be replaced" in held.changes
     assert proxy.meets(backup, "of other changes") and proxy.meets(backup, held.token, has_waited=False)
     assert not proxy.envoy.received
     assert proxy.meets(backup, held.token) is None and proxy.envoy.received

@@ -59,7 +59,7 @@ def test_a_change_is_on_disk_after_five_seconds_however_many_follow(tmp_path: Pa
 def test_whenever_the_outage_begins_the_saved_certificate_lasts_half_its_life(tmp_path: Path) -> None:
     async def scenario(world: World) -> None:
         loop, began_s = asyncio.get_running_loop(), world.now_s
-        world.issuer._now_s = world.issuer._signing._now_s = lambda: began_s + loop.time()
+        world.issuer._clock._system = lambda: began_s + loop.time()
         await world.authority(new_authority("default", began_s, 1e8, key_type="ecdsa"))
         opened = Opened(world)
 
