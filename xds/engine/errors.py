@@ -23,9 +23,13 @@ class DerivationFailed(Exception):
     """
 
     def __init__(self, query: Query, cause: Exception | Overrun) -> None:
-        super().__init__(f"{query}: {type(cause).__name__}: {cause}")
+        super().__init__()
         self.query = query
         self.cause = cause
+
+    def __str__(self) -> str:
+        """Made only on request: the arguments of a query may print as gigabytes."""
+        return f"{self.query}: {type(self.cause).__name__}: {self.cause}"
 
     @property
     def summary(self) -> str:

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from xds.engine.derivation import IndexKey, Key, Query
 from xds.engine.edges import Edges
+from xds.engine.errors import DerivationFailed
 
 
 class State(enum.Enum):
@@ -83,8 +84,12 @@ class Node:
     def outcome_equals(self, value: Any, failure: Exception | None) -> bool:
         """Whether a run with this outcome leaves the nodes that read this one unchanged."""
         if self.failure is not None or failure is not None:
-            return repr(self.failure) == repr(failure)
+            return _identity(self.failure) == _identity(failure)
         return bool(self.value == value)
 
     def __repr__(self) -> str:
         return f"<{self.query} {self.state.value} height={self.height}>"
+
+
+def _identity(failure: Exception | None) -> object:
+    return (failure.query, repr(failure.cause)) if isinstance(failure, DerivationFailed) else failure

@@ -186,7 +186,7 @@ def _answer(question: _Question) -> Json:
             return head | _overview(question)
         return head | _explained(question)
     except DerivationFailed as failed:
-        raise Problem(500, "Could not derive the configuration", str(failed)) from failed
+        raise Problem(500, "Could not derive the configuration", failed.summary) from failed
 
 
 def _overview(question: _Question) -> Json:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from typing import Any, NamedTuple
 
@@ -115,6 +115,8 @@ class _Planner:
     profile: Profile
     matched: Matched
     destinations: Destinations
+    # Most listeners have the same routes: their configs, by their JSON.
+    decoded: dict[str, Sequence[Mapping[str, Any]]] = field(default_factory=dict)
 
     def listener(
         self,
@@ -230,12 +232,15 @@ class _Planner:
         inbound = policy_config.inbound_configs(self.ctx, self.facts.mesh, names)
         policies = policy_config.listener_configs(self.ctx, self.facts.mesh, names)
         text = dict(policies).get("MeshHTTPRoute", "")
-        spend(len(text) // 32 + len(self.matched.inbound) // 8)
+        spend(len(self.matched.inbound) // 8)
+        if text not in self.decoded:
+            spend(len(text) // 16)
+            self.decoded[text] = msgspec.json.decode(text)["confs"] if text else ()
         return _Served(
             entry,
             names,
             policies,
             self.destinations.backends(names, entry.tags, policy_config.only(inbound, TLS_KINDS)),
-            msgspec.json.decode(text)["confs"] if text else (),
+            self.decoded[text],
             {},
         )
