@@ -116,6 +116,10 @@ renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under 
 hostile: setup ## attack real replicas with hostile proxies, zones and users: [ARGS="proxy --seed 7 --effort 5"]
 	$(BIN)/python -m chaos.hostile $(or $(ARGS),--seed $$(date +%s))
 
+.PHONY: largest
+largest: setup ## serve the largest valid resources of every kind, in all shapes, within counted budgets
+	ALL_SHAPES=1 $(BIN)/pytest tests/isolation/test_largest.py $(ARGS)
+
 .PHONY: outages
 outages: setup ## put a live control plane into trouble under traffic: [ARGS="load-balancer-away --keep"]
 	$(BIN)/python -m chaos.outages $(ARGS)

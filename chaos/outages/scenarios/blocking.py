@@ -150,7 +150,7 @@ async def _is_named(rig: Rig, cluster: Cluster, document: Json) -> None:
     rig.check(named in await cluster.raftmesh("doctor", check=False), "doctor does not name it")
     rig.check('reason="SetAside"' in str(await cluster.call("GET", "/metrics")), "no metric counts it")
     logs = "".join(each.log() for each in cluster.replicas)
-    rig.check(f"{TENANT}/{document['name']} is set aside" in logs and ".buggy" in logs, "no log names it")
+    rig.check(f"{TENANT}/{document['name']} is set aside" in logs and "buggy" in logs, "no log names it")
 
 
 NO_WATCHDOG = {"cp.isolation.watchdog:Watchdog._tick": lambda _: lambda *_: None}

@@ -9,6 +9,7 @@ are addressed by KRI.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -19,6 +20,7 @@ from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import expect_kind
 from cp.api.resources.lists import filters_of, next_page, page_of
 from cp.http.answers import json_answer
+from cp.http.costly_requests import within_budget
 from cp.problems import Problem, bad_request, not_found, not_valid
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames
@@ -34,6 +36,7 @@ from mesh.view import View
 
 DATAPLANE = "/meshes/{mesh}/dataplanes/{name}"
 Json = dict[str, Any]
+_BUDGET = ("this inspection", "read the policies themselves, or the configuration of the proxy (_config)")
 
 
 def routes(context: Context) -> list[web.RouteDef]:
@@ -59,6 +62,11 @@ def routes(context: Context) -> list[web.RouteDef]:
     ]
 
 
+async def _computed(document: Callable[[], Json]) -> web.Response:
+    """Respond with a document that may be costly. Raises Problem."""
+    return json_answer(await within_budget(*_BUDGET, document))
+
+
 class _Inspect:
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -68,50 +76,56 @@ class _Inspect:
     async def rules(self, request: web.Request) -> web.Response:
         view = await self._view(request)
         dataplane = _need(view, "Dataplane", request, "Could not retrieve Dataplane")
-        return json_answer(documents.rules_document(view, dataplane, shadow=shadow_of(request)))
+        return await _computed(partial(documents.rules_document, view, dataplane, shadow=shadow_of(request)))
 
     async def gateway_rules(self, request: web.Request) -> web.Response:
         view = await self._view(request)
         gateway = _need(view, "MeshGateway", request, "Could not retrieve MeshGateway")
-        return json_answer(documents.gateway_rules_document(view, gateway, shadow=shadow_of(request)))
+        return await _computed(
+            partial(documents.gateway_rules_document, view, gateway, shadow=shadow_of(request))
+        )
 
     async def layout(self, request: web.Request) -> web.Response:
         view, dataplane = await self._exclusive(request, "_layout")
-        return json_answer(layout_document(view, dataplane, self._context.config.multizone.zone.name))
+        return await _computed(
+            partial(layout_document, view, dataplane, self._context.config.multizone.zone.name)
+        )
 
     async def policies(self, request: web.Request) -> web.Response:
         view, dataplane = await self._exclusive(request, "_policies")
-        return json_answer(documents.policies_document(view, dataplane))
+        return await _computed(partial(documents.policies_document, view, dataplane))
 
     async def inbound_policies(self, request: web.Request) -> web.Response:
         inbound = _kri(request, "inbound")
         view, dataplane = await self._exclusive(request, "_policies")
-        return json_answer(documents.inbound_policies_document(view, dataplane, inbound.section))
+        return await _computed(partial(documents.inbound_policies_document, view, dataplane, inbound.section))
 
     async def outbound_policies(self, request: web.Request) -> web.Response:
         outbound = _kri(request, "outbound")
         view, dataplane = await self._exclusive(request, "_policies")
-        return json_answer(documents.outbound_policies_document(view, dataplane, str(outbound)))
+        return await _computed(partial(documents.outbound_policies_document, view, dataplane, str(outbound)))
 
     async def outbound_routes(self, request: web.Request) -> web.Response:
         outbound = _kri(request, "outbound")
         view, dataplane = await self._exclusive(request, "_routes")
-        return json_answer(documents.routes_document(view, dataplane, str(outbound)))
+        return await _computed(partial(documents.routes_document, view, dataplane, str(outbound)))
 
     async def route_policies(self, request: web.Request) -> web.Response:
         outbound, route = _kri(request, "outbound"), _kri(request, "route")
         view, dataplane = await self._exclusive(request, "_policies")
-        return json_answer(documents.route_policies_document(view, dataplane, str(outbound), str(route)))
+        return await _computed(
+            partial(documents.route_policies_document, view, dataplane, str(outbound), str(route))
+        )
 
     async def attached_policies(self, request: web.Request) -> web.Response:
         view = await self._view(request)
         dataplane = _need(view, "Dataplane", request, "Could not retrieve Dataplane")
-        return json_answer(attachments.attached_policies(view, dataplane))
+        return await _computed(partial(attachments.attached_policies, view, dataplane))
 
     async def flat_rules(self, request: web.Request) -> web.Response:
         view = await self._view(request)
         dataplane = _need(view, "Dataplane", request, "Could not retrieve Dataplane")
-        return json_answer(attachments.flat_rules(view, dataplane))
+        return await _computed(partial(attachments.flat_rules, view, dataplane))
 
     # --- affected proxies ------------------------------------------------------------------
 
@@ -122,7 +136,7 @@ class _Inspect:
             raise Problem(404, "Not Found", f"{kind.name} is not a policy and applies to no proxy")
         view = await self._view(request)
         resource = _need(view, kind.name, request, f"Could not retrieve {kind.name}")
-        return self._page(request, find(view, resource))
+        return self._page(request, await within_budget(*_BUDGET, find, view, resource))
 
     async def attached_dataplanes(self, request: web.Request) -> web.Response:
         if removed_kind(request.match_info["plural"]):
@@ -132,7 +146,7 @@ class _Inspect:
             raise Problem(404, "Not Found", f"{kind.name} is not a policy and applies to no proxy")
         view = await self._view(request)
         policy = _need(view, kind.name, request, f"Could not retrieve {kind.name}")
-        return json_answer(attachments.attached_dataplanes(view, policy))
+        return await _computed(partial(attachments.attached_dataplanes, view, policy))
 
     async def service_dataplanes(self, request: web.Request) -> web.Response:
         view = await self._view(request)
