@@ -9,7 +9,7 @@ log, and that of Global, show it for the proxies of all workers. Nothing runs wh
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from cp.proxy_lifecycle.connections import Connection, Connections
@@ -42,10 +42,10 @@ class _Switch(NamedTuple):
 async def note_applied_steps(
     live: LiveView,
     connections: Connections,
-    when_derived: Callable[[Callable[[], object]], None],
+    when_derived: Callable[[Callable[[], object], Collection[str] | None], None],
     is_current: IsCurrent,
 ) -> None:
-    """Run until cancelled. when_derived: calls back once the newest view is derived."""
+    """Run until cancelled. when_derived: calls back once the newest view is derived for some meshes, or all."""
     wakeup = Wakeup()
 
     def follow(view: View, changes: Changes, commit: Commit | None) -> None:
@@ -69,7 +69,9 @@ async def note_applied_steps(
                 continue
             # While mTLS is being switched on, clients may still send plain text.
             found = {mesh: each for mesh, each in found.items() if mesh not in switches}
-            when_derived(derived.set)
+            # Other meshes may be halted or busy. They only count if their proxies take part.
+            is_cross_mesh = any(each.cross_mesh for each in found.values())
+            when_derived(derived.set, None if is_cross_mesh else ["", *found, *switches])
             await derived.wait()
             await asyncio.sleep(LOOK_S)
             for number, connection in enumerate(connections, 1):

@@ -16,6 +16,7 @@ from mesh.policy.metadata import kri, with_section
 from mesh.policy.precedence import sort_outbound
 from mesh.policy.values import Entry, Item, PolicyConfig, Source, elements, target_of
 from mesh.reader import Reader
+from mesh.work import spend
 
 
 @dataclass(frozen=True, eq=False)
@@ -108,6 +109,7 @@ def _resource_rule(kind: str, destination: Destination, entries: Sequence[Entry]
 
 def merge_entries(kind: str, entries: Sequence[Entry]) -> Rule:
     """Merge sorted elements into one rule, with their origins."""
+    spend(4 * len(entries))
     configs = merge_configs(kind, [entry.config for entry in entries])
     origins = tuple(dict.fromkeys(entry.source for entry in entries))
     by_matches: dict[str, Source] = {}
