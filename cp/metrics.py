@@ -20,7 +20,7 @@ from prometheus_client.registry import Collector
 
 from cp.background_tasks import BackgroundTasks
 from cp.version import BASED_ON_KUMA, PRODUCT, version
-from kds.link_status import LinkStatus
+from kds.link_status import LinkStatus, count_of
 from raftstore.port import Status
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -56,6 +56,7 @@ class Metrics:
                 ("zone_link_lag_events", "Events that the other side of a link has not acknowledged."),
                 ("zone_link_lag_seconds", "Age of the oldest of these events."),
                 ("zone_link_deletions_held", "Deletions of a link that wait for an operator."),
+                ("zone_link_changes_held", "Differences that either side holds until an operator confirms."),
                 ("zone_link_resources_not_copied", "Resources that the other side cannot use."),
             )
         }
@@ -141,6 +142,7 @@ class Metrics:
                 link.lag_events,
                 link.lag_s,
                 sum(each.deleted for each in link.held),
+                count_of((*link.held, *link.held_by_peer)),
                 link.withheld + link.refused,
             )
             for gauge, value in zip(self._links.values(), values, strict=True):

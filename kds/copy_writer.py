@@ -8,9 +8,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 
+from msgspec import structs
+
 from kds.link_status import Held, Problem, allowed_deletions, bounded
 from kds.port import CallRefused, LiveViews
 from kds.received_copies import Judgement, Message, ReceivedCopies, transactions
+from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import IncomingRules
 from kds.submission import decided
 from mesh.resource import ResourceKey
@@ -40,14 +43,34 @@ class CopyWriter:
     """The copies of one stream. refused, held: the present problems, for the status of the link."""
 
     def __init__(
-        self, zone: str, rules: IncomingRules, destination: Destination, held: Iterable[Held] = ()
+        self,
+        zone: str,
+        rules: IncomingRules,
+        destination: Destination,
+        held: Iterable[Held] = (),
+        hold: LinkHold | None = None,
     ) -> None:
-        """zone: the name of the link. held: on its previous connection."""
+        """zone: the name of the link. held: on its previous connection. hold: see ReceivedCopies."""
         self._zone = zone
         self._to = destination
         self.refused: dict[ResourceKey, Problem] = {}
-        self.held = {each.kind: each for each in held}
-        self._copies = ReceivedCopies(rules, self.held)
+        self.held = {
+            each.kind: Held(each.kind, each.deleted, each.present, each.names)
+            for each in held
+            if each.deleted
+        }
+        self._hold = hold
+        self._copies = ReceivedCopies(rules, self.held, hold)
+
+    def summary(self) -> tuple[Held, ...]:
+        """The held deletions and changes, by kind."""
+        found = dict(self.held)
+        for each in self._hold.summary() if self._hold is not None else ():
+            deletions = found.get(each.kind, each)
+            found[each.kind] = structs.replace(
+                deletions, changed=each.changed, changes=each.changes, digest=each.digest
+            )
+        return tuple(found[kind] for kind in sorted(found))
 
     async def write(self, message: Message, undecodable: Iterable[Problem] = ()) -> Judgement:
         """Write what a message changes. Returns the last judgement. Raises CallRefused if a guard of the link fails.

@@ -21,6 +21,8 @@ part of its changes is written already.
 - The deletion of a Mesh that has proxies here is held, too, also if it comes as a change.
 - What was held on the previous connection stays held: by now the peer may have some new resources of the kind, beside
   which the missing ones look few.
+- What comes and goes with pods of Kubernetes is deleted at once.
+- A zone also holds changes if Global has another identity or was restored (kds/retired.py), and then all deletions.
 """
 
 from __future__ import annotations
@@ -29,9 +31,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kds.link_status import Held, Problem
+from kds import retired
+from kds.link_status import NAMES_MAX, Held, Problem
+from kds.rules.held_changes import Age, LinkHold, name_of
 from kds.rules.incoming import IncomingRules
-from kds.rules.mass_deletion import is_suspicious, meshes_in_use
+from kds.rules.mass_deletion import follows_pods, is_suspicious, meshes_in_use
 from kds.rules.receiver import Refused
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
@@ -52,7 +56,6 @@ from raftstore.types import (
     Write,
 )
 
-HELD_NAMES_MAX = 20
 # One transaction: some milliseconds of every replica's event loop.
 CHANGES_PER_TXN = 500
 TXN_BYTES = 2 << 20
@@ -96,9 +99,10 @@ class Judgement:
 class ReceivedCopies:
     """See the module."""
 
-    def __init__(self, rule: IncomingRules, held: Iterable[str] = ()) -> None:
-        """held: kinds whose deletions were held on the previous connection."""
-        self._rule = rule
+    def __init__(self, rule: IncomingRules, held: Iterable[str] = (), hold: LinkHold | None = None) -> None:
+        """held: kinds whose deletions were held on the previous connection. hold: in a zone, for changes."""
+        self._rule, self._hold = rule, hold
+        self._listed: set[str] = set()
         self._held = set(held)
         self._waiting: dict[ResourceKey, Resource] = {}
         self._complete: dict[str, set[ResourceKey]] = {}  # of kinds with missing resources: what the peer has
@@ -112,6 +116,7 @@ class ReceivedCopies:
         """The peer has listed all kinds, or will not list more. `retry` returns the deletions that waited for this."""
         self._is_settled = True
         self._held &= self._complete.keys()  # the peer has no such kind any more
+        self._follow_hold()
 
     def judge(self, reader: Reader, message: Message, allowed: int = 0) -> Judgement:
         """allowed: so many deletions of this kind are allowed although they are suspicious."""
@@ -128,7 +133,9 @@ class ReceivedCopies:
         has = {copy.key for copy in message.copies} | set(message.unreadable)
         held = None
         if message.is_complete:
+            self._follow_hold()
             self._complete[message.kind] = has
+            self._listed.add(message.kind)
             self._suspect(reader, message.kind)
             deletions, held = self._missing(reader, message.kind, allowed)
         else:
@@ -142,7 +149,10 @@ class ReceivedCopies:
                 deletions, held = self._missing(reader, "Mesh", allowed)
             else:
                 deletions = list(self._deletions(reader, removed))
-        return Judgement((*deletions, *changes), tuple(refused), held, tuple(waiting))
+        self._follow_hold()
+        return Judgement(
+            self._with_records(reader, [*deletions, *changes]), tuple(refused), held, tuple(waiting)
+        )
 
     def retry(self, reader: Reader, kind: str, allowed: int = 0) -> Judgement:
         """Judge again what waits, after a change of the view or of what the operator allows."""
@@ -151,7 +161,8 @@ class ReceivedCopies:
         if kind not in self._complete:
             return waited
         deletions, held = self._missing(reader, kind, allowed)
-        return Judgement((*deletions, *waited.changes), waited.refused, held, waited.waiting)
+        changes = self._with_records(reader, [*deletions, *waited.changes])
+        return Judgement(changes, waited.refused, held, waited.waiting)
 
     def waiting(self) -> Iterator[str]:
         """The kinds for which `retry` may have a result."""
@@ -170,6 +181,7 @@ class ReceivedCopies:
         self._waiting.pop(key, None)
         new = self._rule.stored_as(copy, stored)
         if new is None:
+            self._release(key)
             return None
         if isinstance(new, Refused):
             return _problem(key, new.reason)
@@ -181,12 +193,43 @@ class ReceivedCopies:
         if key.mesh and reader.get("Mesh", "", key.mesh) is None:
             self._waiting[key] = copy
             return _problem(key, f"mesh {key.mesh!r} does not exist here")
-        return CopyChange(key, new, 0 if stored is None else stored.version)
+        if self._hold is not None:
+            is_event = key.kind in self._listed
+            is_old = (
+                not is_event
+                and (stored is None or stored.spec != new.spec)
+                and retired.is_retired(reader, new)
+            )
+            self._hold.is_behind |= is_old
+            new = self._hold.admit(new, stored, reader, Age(not is_old, is_event))
+        return None if new is None else CopyChange(key, new, 0 if stored is None else stored.version)
+
+    def _release(self, key: ResourceKey) -> None:
+        if self._hold is not None:
+            self._hold.release(key)
+
+    def _follow_hold(self) -> None:
+        if self._hold is not None:
+            self._is_suspicious |= self._hold.is_behind and not self._is_settled
+            if self._is_settled:
+                self._hold.end()
+
+    def _with_records(self, reader: Reader, changes: list[CopyChange]) -> tuple[CopyChange, ...]:
+        """The changes, after the records of the states that they retire."""
+        if self._hold is None:
+            return tuple(changes)
+        changes = [each for each in changes if not retired.is_record(each.key)]
+        replaced = filter(None, (reader.get(*each.key) for each in changes))
+        records = [
+            CopyChange(record.key, record, stored.version if (stored := reader.get(*record.key)) else 0)
+            for record in retired.remembered(reader, replaced)
+        ]
+        return (*records, *changes)
 
     def _suspect(self, reader: Reader, kind: str) -> None:
         """Note whether a complete list looks like a loss at the peer."""
         has = self._complete[kind]
-        owned = list(self._rule.owned(kind, reader))
+        owned = [stored for stored in self._rule.owned(kind, reader) if not follows_pods(stored)]
         gone = [stored for stored in owned if stored.key not in has]
         if owned and not has:
             self._emptied[kind] = len(owned)
@@ -196,21 +239,32 @@ class ReceivedCopies:
         """The deletions of what a complete list lacks, or why they are held."""
         has = self._complete[kind]
         owned = list(self._rule.owned(kind, reader))
-        gone = [stored for stored in owned if stored.key not in has]
-        is_lost = self._is_suspicious or kind in self._held or sum(self._emptied.values()) > 1
-        in_use = meshes_in_use((stored.key for stored in gone), reader)
-        if len(gone) > allowed and (is_lost or in_use or not all(map(self._rule.is_copy, gone))):
-            names = tuple(f"{each.mesh}/{each.name}" if each.mesh else each.name for each in gone)
-            return [], Held(kind, len(gone), len(owned), names[:HELD_NAMES_MAX])
-        if len(gone) > allowed and not self._is_settled:
-            return [], None
+        missing = [stored for stored in owned if stored.key not in has]
+        gone = [stored for stored in missing if not follows_pods(stored)]
+        if len(gone) > allowed:
+            certain = list(
+                self._deletions(reader, [stored.key for stored in missing if follows_pods(stored)])
+            )
+            if (
+                self._is_suspicious
+                or kind in self._held
+                or sum(self._emptied.values()) > 1
+                or meshes_in_use((stored.key for stored in gone), reader)
+                or not all(map(self._rule.is_copy, gone))
+                or (self._hold is not None and any(map(retired.protects, gone)))
+            ):
+                names = tuple(name_of(each.key) for each in gone[:NAMES_MAX])
+                return certain, Held(kind, len(gone), len(owned), names)
+            if not self._is_settled:
+                return certain, None
         del self._complete[kind]
         self._held.discard(kind)
-        return list(self._deletions(reader, [stored.key for stored in gone])), None
+        return list(self._deletions(reader, [stored.key for stored in missing])), None
 
     def _deletions(self, reader: Reader, keys: Iterable[ResourceKey]) -> Iterator[CopyChange]:
         for key in keys:
             self._waiting.pop(key, None)
+            self._release(key)
             self._rule.release(key, reader)
             stored = reader.get(*key)
             if stored is not None and self._rule.owns(stored):

@@ -10,12 +10,20 @@ anything to a zone for the first time, it finds out whether the zone has meshes:
 
 A zone without meshes is taken over at once. Any other one, and one that does not tell, is refused until the operator
 confirms. The result is a Config record, so all replicas know it, and a zone that is scaled to zero later stays refused.
+
+After a restore of Global (ADR 69), two more wait, because they cannot hold what is older than their own state:
+
+| the zone | gets nothing until |
+|---|---|
+| runs Kuma or an earlier release | the operator confirms. Global takes the resources of a zone of Kuma meanwhile |
+| is new | Global has caught up with all other zones, or the operator confirms |
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from datetime import datetime
 from typing import Literal
 from urllib.parse import unquote
 
@@ -25,7 +33,7 @@ from msgspec import Struct
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER
-from kds.link_status import TAKEOVER
+from kds.link_status import TAKEOVER, epoch_of, is_current, link_of
 from kds.port import CallRefused, LiveViews
 from kds.rules.outgoing import CLUSTER_ID
 from kds.submission import decided
@@ -35,6 +43,7 @@ from mesh.kinds.zone import Zone
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import Resource
+from mesh.view import View
 from raftstore.port import Store
 from raftstore.types import Absent, Guard, Key, Put, Txn, VersionIs, Write
 
@@ -44,11 +53,16 @@ LISTED_S_MAX = 60.0
 LISTED_BYTES_MAX = 1 << 20
 
 
-class Takeover(Struct, frozen=True):
-    """state: "refused" lasts until the operator confirms; "unknown" until the zone tells. found: a clause."""
+class Takeover(Struct, frozen=True, omit_defaults=True):
+    """state: "refused" lasts until the operator confirms; "unknown" until the zone tells. found: a clause.
+
+    restored: the zone waits because Global was restored. earlier_release: see is_of_earlier_release.
+    """
 
     state: Literal["confirmed", "refused", "unknown"]
     found: str = ""
+    restored: bool = False
+    earlier_release: bool = False
 
 
 CONFIRMED = Takeover("confirmed")
@@ -65,28 +79,71 @@ def takeover_of(reader: Reader, zone: str) -> Takeover | None:
 
 def is_of_earlier_release(reader: Reader, zone: str) -> bool:
     """Whether a zone was served before there were takeovers, when every zone got the private keys for tokens."""
-    return reader.get("Config", "", TAKEOVER + zone) is None and takeover_of(reader, zone) == CONFIRMED
+    takeover = takeover_of(reader, zone)
+    return takeover is not None and (
+        takeover.earlier_release or reader.get("Config", "", TAKEOVER + zone) is None
+    )
+
+
+def confirmed(reader: Reader, zone: str, *, restored: bool = False) -> Takeover:
+    """The record of a zone that is taken over."""
+    return Takeover("confirmed", restored=restored, earlier_release=is_of_earlier_release(reader, zone))
+
+
+def zones_ahead(view: View) -> list[str]:
+    """The zones that may know more than this Global: it was restored, and has not caught up with them."""
+    epoch = epoch_of(view.index)
+
+    def is_ahead(zone: str) -> bool:
+        takeover, link = takeover_of(view, zone), link_of(view, zone)
+        if takeover is None or takeover.state != "confirmed":
+            return False
+        if link is not None and link.held_by_peer:
+            return True
+        is_compared = link is not None and link.peer_epoch == epoch
+        return not is_compared and (takeover.restored or not is_current(view, TAKEOVER + zone))
+
+    return [each.name for each in view.list("Zone") if is_ahead(each.name)] if epoch else []
 
 
 def why_refused(reader: Reader, zone: str) -> str:
     """Why the zone waits for the operator, with the remedy; "" if it does not."""
     takeover = takeover_of(reader, zone)
-    if takeover is None or takeover == CONFIRMED:
+    if takeover is not None and takeover.restored:
+        why = (
+            takeover.found
+            or "cannot hold differences, nor tell them: it would replace its CAs and policies by those here"
+        )
+        return (
+            f"Global was restored from a backup, and zone {zone} {why}. Nothing is sent to it. Repeat the changes that "
+            f"were made after the backup, then run `raftmesh zone confirm {zone}`"
+        )
+    if takeover is None or takeover.state == "confirmed":
         return ""
     return (
         f"zone {zone} {takeover.found}, and this Global has not taken it over. Nothing is sent, because the zone would "
         "delete or replace its meshes, CAs and policies. Copy them here first: `raftmesh migrate kuma --global` for "
         "Kuma, `raftmesh zone join` for raftmesh, or restore a backup. To connect the zone to this Global as it is, "
-        f"run `raftmesh zone take-over {zone}`"
+        f"run `raftmesh zone confirm {zone}`"
     )
 
 
-def announced(reader: Reader, headers: Mapping[str, str]) -> Takeover:
+def as_new(view: View) -> Takeover:
+    """The finding for a zone without meshes."""
+    if ahead := zones_ahead(view):
+        found = f"is new, and would get CAs and policies that zone {ahead[0]} may have replaced since"
+        return Takeover("unknown", found, restored=True)
+    return CONFIRMED
+
+
+def announced(reader: View, headers: Mapping[str, str]) -> Takeover:
     """What follows from the metadata of a zone of raftmesh."""
     meshes, own = headers.get(MESHES_HEADER), reader.get("Config", "", CLUSTER_ID)
     if meshes is None:
         return Takeover("unknown", "runs a release that does not report whether it has meshes")
-    if meshes == "0" or (own is not None and unquote(headers.get(GLOBAL_HEADER, "")) == own.spec.config):
+    if meshes == "0":
+        return as_new(reader)
+    if own is not None and unquote(headers.get(GLOBAL_HEADER, "")) == own.spec.config:
         return CONFIRMED
     return Takeover("refused", "has meshes")
 
@@ -153,10 +210,47 @@ class Takeovers:
         deadline = clock() + LISTED_S_MAX
         while not self.is_decided(zone) and clock() < deadline:
             await self._live.wait_for(self._live.index + 1, deadline - clock())
-        await self.record(zone, NOT_LISTED)
+        if (known := takeover_of(self._live.view, zone)) is None or not known.restored:
+            await self.record(zone, NOT_LISTED)
+
+    async def note_restore(self, zone: str) -> None:
+        """Let a zone that cannot hold differences wait for the operator, if it is the first contact after a restore."""
+        while True:
+            view, key = self._live.view, Key("Config", "", TAKEOVER + zone)
+            known, stored = takeover_of(view, zone), view.get(*key)
+            if (
+                known is None
+                or known.state != "confirmed"
+                or not epoch_of(view.index)
+                or is_current(view, key.name)
+            ):
+                return
+            found = confirmed(view, zone, restored=not _was_served(view, zone))
+            put = Put(
+                key, encode_value(Resource(*key, spec=ConfigSpec(config=msgspec.json.encode(found).decode())))
+            )
+            guard = Absent(key) if stored is None else VersionIs(key, stored.version)
+            cause = f"zone {zone} connects to a restored Global"
+            await decided(Txn((put,), (guard,), actor=self._actor, cause=cause), self._store, self._live)
+
+    def is_held(self, zone: str) -> bool:
+        """Whether the zone must get nothing, because Global was restored."""
+        known = takeover_of(self._live.view, zone)
+        return known is not None and known.restored
 
     def require(self, zone: str) -> None:
         """Raises CallRefused unless the zone is taken over."""
-        if takeover_of(self._live.view, zone) != CONFIRMED:
+        known = takeover_of(self._live.view, zone)
+        if known is None or known.state != "confirmed":
             reason = why_refused(self._live.view, zone) or f"zone {zone!r} was deleted on Global"
             raise CallRefused("FAILED_PRECONDITION", reason)
+
+
+def _was_served(view: View, zone: str) -> bool:
+    """Whether a zone has connected since the restore, so under a release that did not record it."""
+    insight, epoch = view.get("ZoneInsight", "", zone), epoch_of(view.index)
+    times = [each.connect_time for each in insight.spec.subscriptions if each.connect_time] if insight else []
+    since_ms = min(
+        (each.modified_ms for each in view.unordered() if epoch_of(each.version) == epoch), default=0
+    )
+    return bool(times and since_ms) and datetime.fromisoformat(times[-1]).timestamp() * 1000 >= since_ms

@@ -33,6 +33,8 @@ class Feature(Enum):
     ZONE_LIMITS = 2, "limiting the addresses, meshes or secrets of a zone, or admitting it without a token,"
     # It knows nothing of these.
     SERVING_LABEL = 2, "the label raftmesh.io/serving"
+    # It does not know this kind.
+    ZONE_SERVICES = 2, "the kind ZoneServices"
 
     def __init__(self, version: int, title: str) -> None:
         self.version = version

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from msgspec import structs
@@ -13,8 +12,9 @@ from kds.events.link import Link
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender
 from kds.events.session import Session
-from kds.link_status import Held
-from mesh.resource import ResourceKey
+from kds.rules.held_changes import Age, LinkHold
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Outcome, Txn
 
@@ -99,10 +99,8 @@ class _RestoreUnnoticed(Sender):
 class _DeletesAll(Differences):
     """Deletes whatever a comparison does not find at the sender."""
 
-    def decide(
-        self, view: View, held: Collection[str], allowed: Mapping[str, int]
-    ) -> tuple[list[ResourceKey], tuple[Held, ...]]:
-        return sorted(self._absent), ()
+    def decide(self, *_: object, **__: object) -> list[ResourceKey]:
+        return sorted(self._absent)
 
 
 class _TrustsComparisons(Receiver):
@@ -114,6 +112,25 @@ class _DeletesMeshesInUse(Receiver):
 
     def _deletes_mesh_in_use(self, commit: Commit, view: View) -> bool:
         return False
+
+
+class _HoldsNoChanges(LinkHold):
+    """Holds only the deletions of a restored sender."""
+
+    def admit(self, new: Resource, stored: Resource | None, reader: Reader, age: Age) -> Resource | None:
+        return super().admit(new, stored, reader, Age())
+
+
+class _TakesOlderStates(Receiver):
+    hold_type = _HoldsNoChanges
+
+
+class _ForgetsRestore(Receiver):
+    """Holds the differences from a restored sender only until the next connection."""
+
+    def _begin_comparison(self, frame: Compare, view: View) -> None:
+        self._stored = structs.replace(self._stored, behind=False)
+        super()._begin_comparison(frame, view)
 
 
 @dataclass(frozen=True)
@@ -140,6 +157,8 @@ BROKEN = (
     Build("link: restored log not noticed", sender=_RestoreUnnoticed),
     Build("link: deletes what a comparison lacks", receiver=_TrustsComparisons),
     Build("link: deletes a mesh that has proxies", receiver=_DeletesMeshesInUse),
+    Build("link: takes older states from a restored sender", receiver=_TakesOlderStates),
+    Build("link: forgets a restore when it reconnects", receiver=_ForgetsRestore),
 )
 
 

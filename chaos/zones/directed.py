@@ -14,11 +14,12 @@ from chaos import virtual_time
 from chaos.stored_resources import resource, transaction_of
 from chaos.zones.broken_links import RIGHT, Build
 from chaos.zones.cluster import REPLICAS
-from chaos.zones.promises import NoPhantomDelete
+from chaos.zones.promises import NeverBackwards, NoPhantomDelete
 from chaos.zones.world import SECOND, World
 from kds.events import position
 from kds.link_status import ALLOWED, Allowed, record
 from mesh.resource import Resource
+from raftstore.types import Delete, Key, Txn
 
 ZONE = "zone-0"
 
@@ -42,9 +43,9 @@ def run(
     return virtual_time.run(whole())
 
 
-def timeout(name: str, mesh: str = "default") -> Resource:
+def timeout(name: str, mesh: str = "default", value: str = "1s") -> Resource:
     """A policy of Global."""
-    to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "1s"}}]
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": value}}]
     document = {
         "type": "MeshTimeout",
         "mesh": mesh,
@@ -162,6 +163,30 @@ async def restored_twice(world: World) -> None:
     world.cut_zone(ZONE, up=False, down=False)
 
 
+async def restored_with_older_states(world: World) -> None:
+    """Global's backup has a policy that was changed since, and one that was deleted. The zone takes neither, across
+    restarts and a second restore, but what is written anew."""
+    store = world.global_.store
+    await store.submit(transaction_of(timeout("changed"), timeout("deleted"), timeout("repaired")))
+    world.global_.backup = store.state
+    await store.submit(transaction_of(timeout("changed", value="2s"), timeout("repaired", value="2s")))
+    await store.submit(Txn((Delete(Key(*timeout("deleted").key)),)))
+    await asyncio.sleep(3)
+    for _ in range(2):
+        world.restore(world.global_)
+        await asyncio.sleep(3)
+        for cluster in world.clusters:
+            world.restart(cluster, *range(REPLICAS))
+            await asyncio.sleep(3)
+    await world.global_.store.submit(transaction_of(timeout("repaired", value="3s"), timeout("new")))
+    await asyncio.sleep(3)
+    found = {each.display_name: each.spec.to[0].default.connection_timeout for each in _timeouts(world)}
+    if found != {"changed": "2s", "repaired": "3s", "new": "1s"}:
+        raise NeverBackwards(f"the zone has {found}")
+    (held,) = position.read(world.zones[ZONE].replicas[0].live.view, ZONE)[0].held
+    assert sorted(line[0] for line in held.changes) == ["+", "~"]
+
+
 def _proxy() -> Resource:
     networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
     return resource({"type": "Dataplane", "mesh": SECOND, "name": "web", "networking": networking}, ZONE)
@@ -223,6 +248,7 @@ def violation(build: Build) -> Exception | None:
         partial(run, hand_over, build=build),
         partial(run, restored_global, build=build),
         partial(run, restored_twice, build=build),
+        partial(run, restored_with_older_states, build=build),
         partial(run, mesh_deleted_while_cut, build=build),
         *(
             partial(interrupted_hand_over, step, of_global=side, build=build)

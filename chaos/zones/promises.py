@@ -43,6 +43,10 @@ class NoPhantomDelete(BrokenPromise):
     """A resource was deleted, though nobody deleted it."""
 
 
+class NeverBackwards(BrokenPromise):
+    """A cluster took an older state from a restored one, though no operator had confirmed it."""
+
+
 class ZonesConvergent(BrokenPromise):
     """After all faults have ended, a store differs from what the rules say."""
 
@@ -142,7 +146,7 @@ def applied(log: Iterable[Commit], base: View, zone: str) -> Iterator[Applied]:
 
 def held_of(receiver: View, zone: str) -> frozenset[str]:
     """The kinds of which deletions wait for the operator."""
-    return frozenset(each.kind for each in position.read(receiver, zone)[0].held)
+    return frozenset(each.kind for each in position.read(receiver, zone)[0].held if each.deleted)
 
 
 def check_events(history: dict[ResourceKey, list[State]], cluster: str, log: Sequence[Applied]) -> None:
@@ -180,6 +184,8 @@ def check_complete(
 ) -> None:
     """Between two positions nothing is skipped. compared: the positions that a comparison may lead to."""
     for txn in log:
+        if txn.before.behind:
+            continue  # some events are held; `check_convergent` requires them after the confirmation
         if txn.before.cluster != cluster or txn.before.incomplete or txn.position.index in compared:
             continue
         due = {
@@ -218,6 +224,22 @@ def check_deletions(
             ]
             if not deleted and key.kind not in allowed:
                 raise NoPhantomDelete(f"{'/'.join(key)} was deleted at {txn.index}, but not by {cluster}")
+
+
+def check_forwards(
+    restored: Iterable[tuple[ResourceKey, bytes]], log: Iterable[Applied], kinds: Collection[str], until: int
+) -> None:
+    """No state that a restore has brought back is written by the receiver.
+
+    restored: the copies in the sender's backup. log: the receiver's transactions since the restore.
+    kinds: those that affect requests. until: the receiver's index at which the operator confirmed.
+    """
+    old = set(restored)
+    for txn in log:
+        for key, content in txn.events if txn.before.cluster and txn.index <= until else ():
+            is_change = content != _content(txn.had.get(*key))
+            if key.kind in kinds and is_change and (key, content) in old:
+                raise NeverBackwards(f"{'/'.join(key)} returned to its state in the backup at {txn.index}")
 
 
 def check_convergent(

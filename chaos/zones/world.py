@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Collection, Iterator
 from random import Random
 from typing import Any
 
@@ -14,14 +15,17 @@ from chaos.zones import promises
 from chaos.zones.broken_links import RIGHT, Build
 from chaos.zones.cluster import REPLICAS, Replica, SimCluster
 from chaos.zones.network import Connection, Disconnected
+from kds.events import position
 from kds.events.frames import Compare, Decoder, ProtocolError
 from kds.events.link import LOG_ID
 from kds.events.receiver import Superseded
 from kds.events.session import Silent
+from kds.link_status import ALLOWED, Allowed, record
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver
 from mesh.documents.codec import decode_value
+from mesh.indexes import SHARED_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError
@@ -29,6 +33,8 @@ from raftstore.state.records import State
 from raftstore.types import AbsentScope, Commit, Delete, DeleteScope, Key, Scope, Txn
 
 SETTLE_S = 120.0
+# Until then, the links must keep what they hold by themselves.
+CONFIRMED_AFTER_S = 5.0
 SECOND = "second"  # the mesh that users create and delete
 NAMES = 12  # resources of each kind in a cluster
 _EXPECTED = (Disconnected, ProtocolError, Silent, StoreError, Superseded)
@@ -60,6 +66,9 @@ class World:
         self.interrupt: Callable[[], None] = lambda: None
         self._holders = {zone: self._lead(zone, 0) for zone in self.zones}
         self._written = 0
+        # By zone and receiver: its index at the last restore of the sender, and at the first confirmation since.
+        self._restored_at: dict[tuple[str, str], int] = {}
+        self._confirmed_at: dict[tuple[str, str], int] = {}
 
     @property
     def clusters(self) -> list[SimCluster]:
@@ -143,7 +152,16 @@ class World:
     def restore(self, cluster: SimCluster) -> None:
         """Replace a cluster by its backup."""
         cluster.restore()
+        for zone, sender, receiver in self._directions():
+            if sender is cluster:
+                self._restored_at[zone, receiver.name] = receiver.store.state.index
+                self._confirmed_at.pop((zone, receiver.name), None)
         self._replace_leader(cluster)
+
+    def _directions(self) -> Iterator[tuple[str, SimCluster, SimCluster]]:
+        """(zone, sender, receiver) of both directions of all links."""
+        for zone, cluster in self.zones.items():
+            yield from ((zone, self.global_, cluster), (zone, cluster, self.global_))
 
     def _replace_leader(self, cluster: SimCluster) -> None:
         if cluster is not self.global_:
@@ -176,6 +194,16 @@ class World:
         txn = transaction_of(*puts.values())
         gone = tuple(Delete(key) for name, key in deletes.items() if name not in puts)
         await cluster.store.submit(structs.replace(txn, writes=(*txn.writes, *gone)))
+
+    async def confirm_changes(self) -> None:
+        """Confirm the changes that any link holds, as an operator would; deletions stay held."""
+        for zone, _, receiver in self._directions():
+            held = position.read(view_of(receiver.store.state), zone)[0].held
+            if changes := Allowed().with_all(held).changes:
+                self._confirmed_at.setdefault((zone, receiver.name), receiver.store.state.index)
+                await receiver.store.submit(
+                    transaction_of(resource(record(ALLOWED + zone, Allowed({}, changes))))
+                )
 
     async def change_mesh(self) -> None:
         """Create the second mesh, or delete it with everything in it."""
@@ -235,6 +263,8 @@ class World:
             except promises.ZonesConvergent:
                 if clock() > end or self.errors:
                     raise
+                if clock() > end - SETTLE_S + CONFIRMED_AFTER_S:
+                    await self.confirm_changes()
 
     def _check_stores(self) -> None:
         for zone, cluster in self.zones.items():
@@ -255,10 +285,34 @@ class World:
             to_zone = ToZone(Receiver(name=zone, is_kuma=False))
             down = promises.copies(global_log, base, to_zone, FromGlobal())
             up = promises.copies(log, view_of(cluster.restored_from), ToGlobal(zone), FromZone(zone))
-            self._check_link(
-                zone, down, self.global_, list(promises.applied(log, view_of(cluster.restored_from), zone))
-            )
-            self._check_link(zone, up, cluster, list(promises.applied(global_log, base, zone)))
+            in_zone = list(promises.applied(log, view_of(cluster.restored_from), zone))
+            on_global = list(promises.applied(global_log, base, zone))
+            self._check_forwards((zone, zone), down, self.global_, in_zone, ("Mesh", "MeshTimeout"))
+            self._check_forwards((zone, self.global_.name), up, cluster, on_global, SHARED_KINDS)
+            self._check_link(zone, down, self.global_, in_zone)
+            self._check_link(zone, up, cluster, on_global)
+
+    def _check_forwards(
+        self,
+        link: tuple[str, str],
+        history: Any,
+        sender: SimCluster,
+        log: list[promises.Applied],
+        kinds: Collection[str],
+    ) -> None:
+        """link: the zone and the receiver."""
+        if link in self._restored_at:
+            last = sender.restored_from.index
+            restored = [(key, each[0].content) for key, each in history.items() if each[0].since <= last]
+            own = f"{sender.id}/{log_id_of(sender)}"
+            # What the former log had sent may still be written after the restore.
+            since = [
+                txn
+                for txn in log
+                if txn.index > self._restored_at[link]
+                and (txn.position.cluster == own or txn.position.incomplete)
+            ]
+            promises.check_forwards(restored, since, kinds, self._confirmed_at.get(link, sys.maxsize))
 
     def _check_link(self, zone: str, history: Any, cluster: SimCluster, log: list[promises.Applied]) -> None:
         sender = f"{cluster.id}/{log_id_of(cluster)}"

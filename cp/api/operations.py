@@ -421,12 +421,15 @@ OPERATIONS: dict[str, Spec] = {
         parameters=READ,
     ),
     "GET /zone-links/{zone}": _op("zones", "The link of one zone", json(ref("ZoneLink")), parameters=READ),
-    "PUT /zone-links/{zone}/allowed-deletions": _op(
-        "zones",
-        "Allow deletions that are held; without `kinds`, all of them",
-        json(ANYTHING),
-        body=obj(None, {"kinds": array(TEXT)}),
-    ),
+    **{
+        f"PUT /zone-links/{{zone}}/{last}": _op(
+            "zones", text, json(ANYTHING), body=obj(None, {"plan": TEXT, "kinds": array(TEXT)})
+        )
+        for last, text in (
+            ("confirmation", "Confirm the differences that are held; without `kinds`, all of them"),
+            ("allowed-deletions", "The former name of `confirmation`"),
+        )
+    },
     "PUT /zone-links/{zone}/permissions": _op(
         "zones",
         "Change what a zone may do; fields that are left out stay as they are",
@@ -434,7 +437,7 @@ OPERATIONS: dict[str, Spec] = {
         body=ref("ZonePermissions"),
     ),
     "PUT /zone-links/{zone}/takeover": _op(
-        "zones", "Let Global send its resources to a zone that already has meshes", json(ANYTHING)
+        "zones", "Let Global serve a zone that waits, or give its name to another cluster", json(ANYTHING)
     ),
     "GET /global-link": _op("zones", "The link of this zone to Global", json(ref("GlobalLink"))),
     "POST /global-link/check": _op(

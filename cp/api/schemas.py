@@ -178,13 +178,29 @@ COMPONENTS: dict[str, Spec] = {
                     {"kind": TEXT, "mesh": TEXT, "name": TEXT, "reason": TEXT, "side": one_of("here", "peer")}
                 )
             ),
-            "held": array(obj({"kind": TEXT, "deleted": NUMBER, "present": NUMBER, "names": array(TEXT)})),
+            "held": array(ref("HeldDifferences")),
+            "heldByPeer": array(ref("HeldDifferences")),
+            "peerEpoch": {"type": ["integer", "null"]},
+            "roots": {"type": "object", "additionalProperties": TEXT},
+            "notice": TEXT,
+            "plan": TEXT,
             "allowedDeletions": {"type": "object", "additionalProperties": NUMBER},
             "tokenExpires": NUMBER,
             "tokenRenews": FLAG,
             "permissions": ref("ZonePermissions"),
             "address": TEXT,
             "awaitsTakeover": TEXT,
+        }
+    ),
+    "HeldDifferences": obj(
+        {
+            "kind": TEXT,
+            "deleted": NUMBER,
+            "present": NUMBER,
+            "names": array(TEXT),
+            "changed": NUMBER,
+            "changes": array(TEXT),
+            "digest": TEXT,
         }
     ),
     "ZonePermissions": obj(

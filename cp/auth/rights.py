@@ -70,6 +70,7 @@ _TABLE = {
         GET /cluster/backup
         GET /cluster/encryption
         POST /cluster/encryption/rotate
+        PUT /zone-links/{zone}/confirmation
         PUT /zone-links/{zone}/allowed-deletions
         PUT /zone-links/{zone}/permissions
         PUT /zone-links/{zone}/takeover

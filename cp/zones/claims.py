@@ -1,4 +1,4 @@
-"""Gives the name of a zone to one control plane at a time.
+"""Gives the name of a zone to one cluster, and to one of its connections at a time (ADR 31, ADR 69).
 
 Two zones with one name would delete each other's resources: each takes the first list of the other for the whole
 truth. So a control plane holds its name by an open subscription in the ZoneInsight before anything is exchanged, and
@@ -11,6 +11,11 @@ within half a minute. If both stay, the second is refused, and both sides can se
 | a replica of the same cluster of raftmesh, which the new connection proves with a secret | take it |
 | a subscription that this replica does not serve any more, or of a replica that has failed | take it |
 | any other connection, whatever instance id the new one names (users of the API can read it) | wait, at last refuse |
+
+A name that a cluster of raftmesh has held stays its own while it is away. Another cluster is refused and recorded as
+its rival, until the operator gives the name to it. That includes a cluster that was restored from a backup of the zone:
+nothing tells it from a copy. But it has the zone's secret, so it is a guest meanwhile: it gets the resources of Global,
+and nothing is taken from it. Zones of Kuma have no identity that survives a restart.
 """
 
 from __future__ import annotations
@@ -25,7 +30,8 @@ from cp.reconciliation.provisioning import ACTOR
 from cp.view.live import LiveView
 from cp.zones.removal import is_being_removed
 from cp.zones.subscriptions import holder, opened
-from kds.link_status import HOLDER, Holder, holder_of
+from kds.events import position
+from kds.link_status import HOLDER, Holder, holder_of, is_current
 from kds.port import CallRefused
 from kds.submission import decided
 from mesh.documents.codec import encode_value
@@ -42,6 +48,12 @@ log = logging.getLogger(__name__)
 # Longer than a ping takes to find out that the previous connection is dead (kds/kuma/global_server.py).
 HELD_S_MAX = 40.0
 LOOK_S = 0.25
+# Between two records of rivals of one zone.
+RIVAL_S = 5.0
+
+
+class NotOwner(CallRefused):
+    """The name belongs to another cluster."""
 
 
 class Claims:
@@ -64,14 +76,23 @@ class Claims:
         self._node_id = node_id
         self._serves = serves
         self._is_complete = is_complete
+        self._rival_at: dict[str, float] = {}
 
-    async def take(self, zone: str, subscription: KdsSubscription, claimant: Holder) -> None:
-        """Return when the connection holds the name of its zone. Raises CallRefused."""
+    async def take(
+        self, zone: str, subscription: KdsSubscription, claimant: Holder, was_served: bool = False
+    ) -> None:
+        """Return when the connection holds the name of its zone. Raises CallRefused, or its subclass NotOwner.
+
+        was_served: the claimant says that it has its meshes from this Global.
+        """
         clock = asyncio.get_running_loop().time
         deadline, reported = clock() + HELD_S_MAX, ""
         await self._live.become_current()
         while True:
             view = self._live.view  # the transaction fails if the holder changes while it is judged
+            if not may_own(view, zone, claimant, was_served=was_served):
+                await self._note_rival(view, zone, claimant)
+                raise NotOwner("ALREADY_EXISTS", why_not_owner(view, zone, claimant))
             refusal = await self._obstacle(view, zone, claimant)
             if refusal is None:
                 txn = claim(view, zone, subscription, claimant)
@@ -85,6 +106,20 @@ class Claims:
                 log.info("zone %s: waiting: %s", zone, reported)
             await asyncio.sleep(LOOK_S)
 
+    async def _note_rival(self, view: View, zone: str, rival: Holder) -> None:
+        now, known = asyncio.get_running_loop().time(), holder_of(view, zone)
+        stored = view.get("Config", "", HOLDER + zone)
+        if stored is None or known.rival == rival or now < self._rival_at.get(zone, 0.0):
+            return
+        self._rival_at[zone] = now + RIVAL_S
+        put = _record(zone, msgspec.structs.replace(known, rival=rival))
+        cause = f"another cluster asks for the name of zone {zone}"
+        await decided(
+            Txn((put,), (VersionIs(put.key, stored.version),), actor=ACTOR, cause=cause),
+            self._store,
+            self._live,
+        )
+
     async def _obstacle(self, view: View, zone: str, claimant: Holder) -> CallRefused | None:
         """Why the name cannot be taken now, for the log of the zone; None if it can."""
         if not self._is_complete(view):
@@ -94,13 +129,13 @@ class Claims:
             return CallRefused("UNAVAILABLE", reason)
         insight = view.get("ZoneInsight", "", zone)
         held = holder(insight.spec if insight is not None else None)
-        if held is None or is_holder(view, zone, claimant.key_hash):
+        if held is None or is_holder(view, zone, claimant):
             return None
         if held.global_instance_id == self._node_id:
-            is_connected = self._serves(held.id)
+            is_open = self._serves(held.id)
         else:
-            is_connected = await self._reaches(held.global_instance_id)
-        if not is_connected:
+            is_open = await self._reaches(held.global_instance_id)
+        if not is_open:
             return None
         return CallRefused(
             "ALREADY_EXISTS",
@@ -116,9 +151,55 @@ class Claims:
         return any(member.id == node_id and member.connected for member in status.members)
 
 
-def is_holder(view: View, zone: str, key_hash: str) -> bool:
-    """Whether a call with this `ZoneCall.key_hash` is of the cluster that claimed the name last."""
-    return bool(key_hash) and holder_of(view, zone).key_hash == key_hash
+def is_holder(view: View, zone: str, claimant: Holder) -> bool:
+    """Whether a call is of the cluster of raftmesh that the name belongs to."""
+    known = holder_of(view, zone)
+    # An earlier release names no log in its calls, and as Global it has recorded the log only in the position.
+    own_log = known.log or position.read(view, zone)[0].cluster
+    is_same_log = not claimant.log or own_log in ("", claimant.log)
+    return bool(claimant.key_hash) and known.key_hash == claimant.key_hash and is_same_log
+
+
+def may_own(view: View, zone: str, claimant: Holder, *, was_served: bool = False) -> bool:
+    """Whether a cluster may hold the name. The backup of a restored Global may be from before the zone was rebuilt."""
+    known = holder_of(view, zone)
+    is_later = was_served and known.key_hash != claimant.key_hash and not is_current(view, HOLDER + zone)
+    return not known.key_hash or is_later or is_holder(view, zone, claimant)
+
+
+def is_guest(view: View, zone: str, claimant: Holder) -> bool:
+    """Whether a cluster was restored from a backup of the one that the name belongs to."""
+    return holder_of(view, zone).key_hash == claimant.key_hash and not may_own(view, zone, claimant)
+
+
+def why_not_owner(view: View, zone: str, rival: Holder) -> str:
+    """Why a cluster does not get the name, with the remedies."""
+    if is_guest(view, zone, rival):
+        what = "was restored from a backup of the zone. It gets the resources of Global, but none are taken from it"
+    else:
+        what = "is another one. Nothing is exchanged with it"
+    return (
+        f"the name {zone!r} belongs to the cluster that last connected from {holder_of(view, zone).address}; "
+        f"the cluster at {rival.address} {what}. If it is a copy, stop it or give it its own name "
+        f"(multizone.zone.name). If it replaces the zone, run `raftmesh zone confirm {zone}` on Global"
+    )
+
+
+def waiting_rival(view: View, zone: str) -> str:
+    """See why_not_owner; "" without a rival, or while the zone itself is connected."""
+    rival = holder_of(view, zone).rival
+    return "" if rival is None or is_connected(view, zone) else why_not_owner(view, zone, rival)
+
+
+def is_connected(view: View, zone: str) -> bool:
+    """Whether a connection holds the name."""
+    insight = view.get("ZoneInsight", "", zone)
+    return insight is not None and holder(insight.spec) is not None
+
+
+def _record(zone: str, known: Holder) -> Put:
+    key = Key("Config", "", HOLDER + zone)
+    return Put(key, encode_value(Resource(*key, spec=ConfigSpec(config=msgspec.json.encode(known).decode()))))
 
 
 def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder) -> Txn:
@@ -135,10 +216,8 @@ def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder
     insight = opened(before, subscription, subscription.connect_time or "")
     writes.append(Put(Key(*key), encode_value(Resource(*key, spec=insight))))
     guards.append(Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version))
-    if holder_of(view, zone) != claimant:
-        record, spec = (
-            Key("Config", "", HOLDER + zone),
-            ConfigSpec(config=msgspec.json.encode(claimant).decode()),
-        )
-        writes.append(Put(record, encode_value(Resource(*record, spec=spec))))
+    known, key = view.get("Config", "", HOLDER + zone), ResourceKey("Config", "", HOLDER + zone)
+    guards.append(Absent(Key(*key)) if known is None else VersionIs(Key(*key), known.version))
+    if holder_of(view, zone) != claimant or not is_current(view, key.name):
+        writes.append(_record(zone, claimant))
     return Txn(tuple(writes), tuple(guards), actor=ACTOR, cause=f"zone {zone} has connected")

@@ -18,7 +18,7 @@ from kds.kuma import messages
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.global_server import ZoneCall
 from kds.kuma.subscribing import SubscribingSession
-from kds.link_status import Held, LinkStatus, Problem
+from kds.link_status import Held, Holder, LinkStatus, Problem
 from mesh.kinds.zone import KdsSubscription
 
 # The fields of KdsStreams for each call.
@@ -39,6 +39,7 @@ class ZoneConnection:
     """subscription: once the connection holds the name of its zone. opened: the time when each call opened, by method.
 
     is_separate: it has further calls of a zone whose name another connection holds, and is allowed to.
+    guest: the cluster, if it gets the resources of Global without holding the name (cp/zones/claims.py).
     token_expires_s, token_renews: see LinkStatus.
     alive_at, health_at: the last report of its health, by the event loop's clock and as text.
     sending, receiving, copies: of the two sync calls, once they are open. link: of a zone that runs raftmesh, instead.
@@ -50,6 +51,7 @@ class ZoneConnection:
     subscription: KdsSubscription | None = None
     claimed: asyncio.Event = field(default_factory=asyncio.Event)
     is_separate: bool = False
+    guest: Holder | None = None
     token_expires_s: int = 0
     token_renews: bool = False
     alive_at: float = field(default_factory=lambda: asyncio.get_running_loop().time())
@@ -115,5 +117,5 @@ class ZoneConnection:
             withheld=sending.withheld if sending is not None else 0,
             refused=len(copies.refused) if copies is not None else 0,
             problems=tuple(problems[:PROBLEMS_MAX]),
-            held=tuple(copies.held.values()) if copies is not None else held,
+            held=copies.summary() if copies is not None else held,
         )

@@ -26,7 +26,7 @@ from cp.settings.schema import Config
 from cp.version import BASED_ON_KUMA, version
 from cp.view.live import LiveView
 from cp.zones.admission import Refusals, ZoneAdmission
-from cp.zones.claims import Claims, is_holder
+from cp.zones.claims import Claims, NotOwner, is_guest, is_holder
 from cp.zones.connection import EVENTS, ZoneConnection
 from cp.zones.link_target import expiry_of
 from cp.zones.subscriptions import holder
@@ -43,12 +43,13 @@ from kds.kuma.node import Introduction, introduction_of, make_node
 from kds.kuma.proxy_requests import ProxyRequests
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
-from kds.link_status import Holder, link_of
+from kds.kuma.zone.identity import MESHES_HEADER
+from kds.link_status import Holder, holder_of, link_of
 from kds.permissions import permissions_of
 from kds.port import CallRefused
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToZone
-from kds.takeover import Takeovers, announced, first_lists
+from kds.takeover import CONFIRMED, Takeovers, announced, as_new, first_lists, why_refused
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.view import View
 from raftstore.port import Store
@@ -128,12 +129,18 @@ class GlobalSide:
         """The link with a zone that runs raftmesh, for its event stream. Raises CallRefused."""
         with self._connected(call) as connection, self._holding(connection, call):
             await self._takeovers.record(call.zone, announced(self._live.view, call.headers))
-            await self._claim(connection, call, Introduction(version=KumaCpVersion(version=version())))
+            if not call.log:
+                await self._takeovers.note_restore(call.zone)
+                if self._takeovers.is_held(call.zone):
+                    raise CallRefused("FAILED_PRECONDITION", why_refused(self._live.view, call.zone))
+            notice = await self._claim(
+                connection, call, Introduction(version=KumaCpVersion(version=version()))
+            )
             cluster = (await self._store.status()).cluster_id
             here = Cluster(
                 store=self._store, live=self._live, id=cluster, release=version(), replica=self._node_id
             )
-            connection.link = Link(here, call.zone, is_global=True)
+            connection.link = Link(here, call.zone, is_global=True, notice=notice)
             yield connection.link
 
     async def check_health(self, call: ZoneCall) -> float:
@@ -173,8 +180,12 @@ class GlobalSide:
 
     def follow(self, zones: Iterable[str]) -> None:
         """End connections that have lost the name of their zone, after changes of these zones in the view."""
-        for connection in [each for zone in zones for each in self.of(zone) if each.claimed.is_set()]:
+        for connection in [each for zone in zones for each in self.of(zone)]:
             zone, mine = connection.zone, connection.subscription
+            if connection.guest is not None and connection.guest != holder_of(self._live.view, zone).rival:
+                connection.end("UNAVAILABLE", "the holder of the zone's name has changed; connect again")
+            if not connection.claimed.is_set():
+                continue
             insight = self._live.view.get("ZoneInsight", "", zone)
             held = holder(insight.spec) if insight is not None else None
             if self._live.view.get("Zone", "", zone) is None:
@@ -231,7 +242,7 @@ class GlobalSide:
     def _may_be_separate(self, call: ZoneCall) -> bool:
         """Whether a call counts as one of the zone although another connection holds the name."""
         view = self._live.view
-        return is_holder(view, call.zone, call.key_hash) or permissions_of(view, call.zone).separate_calls
+        return is_holder(view, call.zone, _claimant(call)) or permissions_of(view, call.zone).separate_calls
 
     async def _has_claimed(self, connection: ZoneConnection, call: ZoneCall) -> None:
         """Wait until the connection holds the name of its zone. Raises CallRefused."""
@@ -254,8 +265,8 @@ class GlobalSide:
             )
         connection.is_separate = True
 
-    async def _claim(self, connection: ZoneConnection, call: ZoneCall, introduced: Introduction) -> None:
-        """Let the connection hold the name of its zone. Raises CallRefused."""
+    async def _claim(self, connection: ZoneConnection, call: ZoneCall, introduced: Introduction) -> str:
+        """Let the connection hold the name of its zone. Returns why it is only a guest, or "". Raises CallRefused."""
         subscription = KdsSubscription(
             id=str(uuid.uuid4()),
             global_instance_id=self._node_id,
@@ -271,9 +282,20 @@ class GlobalSide:
             connection.token_expires_s = expiry_of(token_in(call.headers))
         try:
             self._takeovers.require(call.zone)
-            await self._claims.take(call.zone, subscription, Holder(call.client, call.key_hash))
+            was_served = (
+                announced(self._live.view, call.headers) == CONFIRMED and call.headers[MESHES_HEADER] != "0"
+            )
+            await self._claims.take(call.zone, subscription, _claimant(call), was_served)
         except CallRefused as refused:
             connection.subscription = None
+            if (
+                isinstance(refused, NotOwner)
+                and call.method == EVENTS
+                and is_guest(self._live.view, call.zone, _claimant(call))
+            ):
+                connection.guest = _claimant(call)
+                self.refused(call.zone, call.client, refused)
+                return refused.detail
             connection.end(refused.code, refused.detail)
             raise
         for older in self.of(connection.zone):
@@ -287,6 +309,7 @@ class GlobalSide:
             introduced.version.version or "unknown",
             introduced.instance,
         )
+        return ""
 
     # --- calls ----------------------------------------------------------------------------
 
@@ -304,7 +327,12 @@ class GlobalSide:
         except ValueError as error:
             raise CallRefused("INVALID_ARGUMENT", str(error)) from None
         await self._takeovers.wait(zone)
+        await self._takeovers.note_restore(zone)
         await self._claim(connection, call, introduced)
+        if self._takeovers.is_held(zone):
+            log.warning("%s", why_refused(self._live.view, zone))
+        while self._takeovers.is_held(zone):  # without a response, the zone keeps what it has
+            await self._live.wait_for(self._live.index + 1, ALONE_S)
         rule = partial(ToZone, signing_keys=self._admission.gets_signing_keys(zone))
         session = AnsweringSession("global", FROM_GLOBAL, rule, self._encoder, zone, self._message_bytes_max)
         connection.sending = session
@@ -321,7 +349,7 @@ class GlobalSide:
             for request in session.begin():
                 await call.write(request.data)
             found, unread = await first_lists(call.read)
-            await self._takeovers.record(zone, found)
+            await self._takeovers.record(zone, as_new(self._live.view) if found == CONFIRMED else found)
         self._takeovers.require(zone)
         await self._has_claimed(connection, call)
         destination = Destination(
@@ -355,6 +383,10 @@ class GlobalSide:
             requests.close()
             if self.inspections.get((call.zone, call.method)) is requests:
                 del self.inspections[call.zone, call.method]
+
+
+def _claimant(call: ZoneCall) -> Holder:
+    return Holder(call.client, call.key_hash, call.log)
 
 
 def _after(unread: list[bytes], call: ZoneCall) -> Callable[[], Awaitable[bytes | None]]:

@@ -18,6 +18,8 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from cp.auth.tokens import of_dataplanes
+from kds import retired
+from kds.link_status import POSITION
 from kds.received_copies import CopyChange
 from kds.rules.outgoing import CLUSTER_ID
 from mesh.admission import labels
@@ -109,6 +111,10 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
     can change them, and that another Global does not delete them. Copies from other zones stay what they are."""
     changes = []
     for stored in view.unordered():
+        if retired.is_record(stored.key) or stored.key == ("Config", "", POSITION + control_plane.zone):
+            changes.append(
+                CopyChange(stored.key, None, stored.version)
+            )  # the next Global is not behind this one
         if stored.origin != "global" or stored.zone not in ("", control_plane.zone):
             continue
         new = None

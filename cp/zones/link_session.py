@@ -36,11 +36,15 @@ from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.zone.client import CallEnded, KumaLink, ZoneCalls, run_connection
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.proxy_answers import Inspect
-from kds.link_status import OTHER_GLOBAL, Held, LinkStatus, Problem, allowed_deletions, link_of
-from kds.rules.known_global import IDENTITY, FromKnownGlobal
+from kds.link_status import LinkStatus, Problem, allowed, link_of
+from kds.rules.held_changes import LinkHold
+from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import CLUSTER_ID, ToGlobal
+from mesh.kinds.security.transition import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
+from mesh.view import View
 from raftstore.port import Store
+from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
 
 PROBLEMS_MAX = 100
 # Global introduces itself at the beginning of the other call.
@@ -74,7 +78,9 @@ class LinkSession:
         self._kuma: KumaLink | None = None
         self._subscription: KdsSubscription | None = None
         self._introduced = asyncio.Event()
-        self._rules = FromKnownGlobal()
+        self._rules = FromGlobal()
+        self._hold = LinkHold(from_global=True)
+        self._confirmed: set[str] = set()  # kinds whose changes this connection with Kuma does not hold
 
     @staticmethod
     def is_expected(error: Exception) -> bool:
@@ -83,12 +89,22 @@ class LinkSession:
 
     async def run(self, address: GlobalAddress, target: LinkTarget) -> None:
         """Connect and exchange resources until the connection ends. Raises the reason."""
+        cluster = Cluster(
+            store=self._store,
+            live=self._live,
+            id=(await self._store.status()).cluster_id,
+            release=version(),
+            replica=self._config.raft.node_id,
+            roots=_trusted_roots,
+        )
+        link = Link(cluster, self._zone, is_global=False)
         identity = ZoneIdentity(
             name=self._zone,
             instance=self._instance,
             version=BASED_ON_KUMA,
             token=target.newest_token,
-            cluster=(await self._store.status()).cluster_id,
+            cluster=cluster.id,
+            log=await link.log_id(),
             key=target.key,
             meshes=len(self._live.view.list("Mesh")),
             global_id=self._known_cluster(),
@@ -97,7 +113,7 @@ class LinkSession:
         channel = await open_channel(address, f"raftmesh/{version()} kds")
         try:
             calls = self._calls = ZoneCalls(channel, identity)
-            await run_connection(calls, self._inspect, lambda: self._exchange(channel, calls, target))
+            await run_connection(calls, self._inspect, lambda: self._exchange(link, channel, calls, target))
         finally:
             self._since = ""
             await channel.close(None)
@@ -107,16 +123,10 @@ class LinkSession:
         assert self._calls is not None
         return await ask(self._calls.channel, dataclasses.replace(self._calls.zone, token=token).metadata)
 
-    async def _exchange(self, channel: grpc.aio.Channel, calls: ZoneCalls, target: LinkTarget) -> None:
-        status = await self._store.status()
-        cluster = Cluster(
-            store=self._store,
-            live=self._live,
-            id=status.cluster_id,
-            release=version(),
-            replica=self._config.raft.node_id,
-        )
-        self._events = Link(cluster, self._zone, is_global=False)
+    async def _exchange(
+        self, link: Link, channel: grpc.aio.Channel, calls: ZoneCalls, target: LinkTarget
+    ) -> None:
+        self._events = link
         with contextlib.suppress(events.NotSupported):
             self._since = wall_time()
             await events.run(channel, self._events, calls.zone.metadata)
@@ -130,7 +140,9 @@ class LinkSession:
 
     def _kuma_link(self, target: LinkTarget) -> KumaLink:
         replica, known = self._config.raft.node_id, link_of(self._live.view, self._zone)
-        held = [each for each in known.held if each.kind != IDENTITY] if known is not None else []
+        held = known.held if known is not None else ()
+        self._confirmed = allowed(self._live.view, self._zone).changed_kinds(held)
+        self._hold.begin(is_behind=False, confirmed=self._confirmed)
         destination = Destination(
             store=self._store,
             live=self._live,
@@ -146,9 +158,8 @@ class LinkSession:
 
         async def identified(cluster: str) -> None:
             known = self._known_cluster() or target.cluster
-            is_other = bool(known) and cluster != known
-            allowed = allowed_deletions(self._live.view, self._zone)
-            self._rules.begin(held=(IDENTITY,) if is_other else (), allowed=allowed)
+            if known and cluster != known:
+                self._hold.meet_other_global()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(INTRODUCTION_S):
                     await self._introduced.wait()
@@ -164,7 +175,7 @@ class LinkSession:
                 message_bytes_max=self._config.multizone.zone.kds.max_msg_size,
             ),
             receiving=SubscribingSession(node, FROM_GLOBAL),
-            copies=CopyWriter(self._zone, self._rules, destination, held),
+            copies=CopyWriter(self._zone, self._rules, destination, held, self._hold),
             introduced=self._introduce,
             identified=identified,
             on_progress=lambda: None,
@@ -198,9 +209,9 @@ class LinkSession:
     # --- status ---------------------------------------------------------------------------
 
     @property
-    def is_known(self) -> bool:
-        """Whether this is the Global from which the zone has its resources, or an accepted one."""
-        return self._rules.is_known
+    def needs_lists(self) -> bool:
+        """Whether the operator has confirmed changes that a Global of Kuma only sends again on a new connection."""
+        return not allowed(self._live.view, self._zone).changed_kinds(self._hold.summary()) <= self._confirmed
 
     @property
     def is_connected(self) -> bool:
@@ -254,7 +265,7 @@ class LinkSession:
             withheld=link.sending.withheld,
             refused=len(link.copies.refused),
             problems=tuple(islice(self._problems(link), PROBLEMS_MAX)),
-            held=tuple(self._held(link)),
+            held=link.copies.summary(),
         )
 
     @staticmethod
@@ -262,7 +273,6 @@ class LinkSession:
         yield from link.copies.refused.values()
         yield from link.sending.problems()
 
-    def _held(self, link: KumaLink) -> Iterator[Held]:
-        if not self._rules.is_known:
-            yield OTHER_GLOBAL
-        yield from (held for kind, held in sorted(link.copies.held.items()) if kind != IDENTITY)
+
+def _trusted_roots(view: View, mesh: str) -> bytes:
+    return rotating_roots(view, mesh) or enabled_roots(view, mesh)

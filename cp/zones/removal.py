@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from cp.reconciliation.leadership import leads
 from cp.reconciliation.provisioning import ACTOR
 from cp.view.live import LiveView
-from kds.link_status import ALLOWED, HOLDER, POSITION, REMOVAL, STATUS, TAKEOVER
+from kds.link_status import ALLOWED, CONFIRMED_FOR, HOLDER, POSITION, REMOVAL, STATUS, TAKEOVER
 from kds.rules.incoming import FromZone
 from kds.submission import decided
 from mesh.reader import Reader
@@ -40,7 +40,7 @@ def left_by(view: View, zone: str) -> Iterator[ResourceKey]:
     rule = FromZone(zone)
     for kind in KINDS:
         yield from (stored.key for stored in view.list(kind) if rule.owns(stored))
-    for prefix in (STATUS, POSITION, ALLOWED, HOLDER, TAKEOVER):
+    for prefix in (STATUS, POSITION, ALLOWED, CONFIRMED_FOR, HOLDER, TAKEOVER):
         if view.get("Config", "", prefix + zone) is not None:
             yield ResourceKey("Config", "", prefix + zone)
 

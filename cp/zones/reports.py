@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import logging
 import secrets
 from collections.abc import Callable, Sequence
 
@@ -24,7 +25,19 @@ from cp.view.live import LiveView
 from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import closed, updated, with_streams
-from kds.link_status import ALLOWED, REPLICA, REQUEST_KEY, STATUS, LinkStatus, link_of
+from kds.link_status import (
+    ALLOWED,
+    CONFIRMED_FOR,
+    HOLDER,
+    REPLICA,
+    REQUEST_KEY,
+    STATUS,
+    LinkStatus,
+    allowed,
+    link_of,
+    newly_held,
+    urgent,
+)
 from kds.permissions import PERMISSIONS
 from kds.submission import decided
 from mesh.documents.codec import decode, encode_value
@@ -35,6 +48,8 @@ from mesh.view import Changes, View
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Absent, Commit, Delete, Guard, Key, Put, Txn, VersionIs, Write
+
+log = logging.getLogger(__name__)
 
 MEMBERS_S = 2.0
 # A replica that the leader does not reach for this long has failed, or its zones can connect to another one.
@@ -116,6 +131,9 @@ class LinkReports:
             status = claimed[-1].status(self._node_id, now, before.held if before is not None else ())
             if before is not None and before.since == status.since:
                 status = replace(status, last_error=before.last_error)
+            if before is not None and status.language == "events" and status.peer_epoch is None:
+                # The zone reports again what it holds when it has compared.
+                status = replace(status, held_by_peer=before.held_by_peer, roots=before.roots)
         elif view.get("Zone", "", zone) is None or not (refusal or (before and before.connected)):
             return None
         elif before is None:
@@ -134,6 +152,8 @@ class LinkReports:
             self._side.refusals.unrecorded.pop(zone, None)
             return None
         known = before or LinkStatus(zone)
+        if text := newly_held(known, status):
+            log.warning("%s", text)
         is_urgent = bool(refusal or used) or _urgent(status) != _urgent(known)
         spec = ConfigSpec(config=msgspec.json.encode(status).decode())
         return self._put(Resource(*key, spec=spec), view.get(*key), now, used, is_urgent=is_urgent)
@@ -142,10 +162,14 @@ class LinkReports:
     def _used_allowance(
         zone: str, claimed: Sequence[ZoneConnection], status: LinkStatus, view: View
     ) -> tuple[Write, ...]:
-        """Delete the operator's consent to deletions when none is held any more: it is not for later ones."""
-        allowance = Key("Config", "", ALLOWED + zone)
+        """Delete the operator's confirmations when they are used up: they are not for later differences."""
+        used = []
         is_listed = any(each.receiving is not None and not each.receiving.waiting for each in claimed)
-        return (Delete(allowance),) if is_listed and not status.held and view.get(*allowance) else ()
+        if is_listed and not status.held:
+            used.append(Key("Config", "", ALLOWED + zone))
+        if not allowed(view, zone, CONFIRMED_FOR).covers_any(status.held_by_peer):
+            used.append(Key("Config", "", CONFIRMED_FOR + zone))
+        return tuple(Delete(key) for key in used if view.get(*key))
 
     def _put(
         self,
@@ -255,6 +279,8 @@ class Reporter:
         for key in changes.keys:
             if key.kind == "Config" and key.name.startswith(PERMISSIONS):
                 self.side.follow_permissions(key.name.removeprefix(PERMISSIONS))
+            elif key.kind == "Config" and key.name.startswith(HOLDER):
+                self.side.follow([key.name.removeprefix(HOLDER)])
 
     async def _members(self) -> dict[str, bool]:
         """The members, and whether they are connected, if this replica is the leader."""
@@ -269,7 +295,7 @@ class Reporter:
 
 def _urgent(status: LinkStatus) -> tuple[object, ...]:
     """The fields that are recorded at once."""
-    return status.connected, status.since, status.peer, status.held
+    return *urgent(status), status.since, status.peer
 
 
 def _keys(zone: str) -> tuple[ResourceKey, ResourceKey]:

@@ -42,9 +42,8 @@ from cp.zones.subscriptions import closed, opened, updated
 from kds.channel import CannotConnect, GlobalAddress
 from kds.events.renewal import NOT_RENEWABLE
 from kds.kuma.encoding import Encoder
-from kds.link_status import ALLOWED, STATUS, LinkStatus, allowed_deletions, link_of, record
+from kds.link_status import ALLOWED, STATUS, LinkStatus, link_of, newly_held, record, urgent
 from kds.port import CallRefused
-from kds.rules.known_global import IDENTITY
 from mesh.backoff import Backoff
 from mesh.documents.codec import to_document
 from mesh.kinds.zone import ZoneInsight
@@ -115,9 +114,7 @@ class ZoneSide:
             return None
         keys = (("Config", "", LINK), ("GlobalSecret", "", TOKEN))
         versions = tuple(found.version if (found := view.get(*key)) is not None else 0 for key in keys)
-        # Once the operator accepts another Global, what was refused must be sent again.
-        is_new = self._session is not None and not self._session.is_known
-        return versions, is_new and IDENTITY in allowed_deletions(view, self._zone)
+        return versions, self._session is not None and self._session.needs_lists
 
     async def _lead(self, wanted: Hashable) -> None:
         """Connect, and report, as long as this replica leads and the link is wanted."""
@@ -250,12 +247,10 @@ class ZoneSide:
         while True:
             before = link_of(self._live.view, self._zone) or LinkStatus(self._zone)
             now = self._status(before)
-            is_urgent = (now.connected, now.held, now.last_error) != (
-                before.connected,
-                before.held,
-                before.last_error,
-            )
+            is_urgent = urgent(now) != urgent(before) or now.last_error != before.last_error
             if now != before and (is_urgent or clock() - written_s >= REPORT_S):
+                if text := newly_held(before, now) or (now.notice != before.notice and now.notice):
+                    log.warning("%s", text)
                 await self._write_status()
                 written_s = clock()
             await asyncio.sleep(LEADER_S)
@@ -286,7 +281,7 @@ class ZoneSide:
         return to_document(Resource(*key, spec=insight))
 
     async def _write_status(self) -> None:
-        """Write the state of the link. The deletions that were allowed are done when none is held."""
+        """Write the state of the link. A confirmation is used up when nothing is held."""
         view = self._live.view
         status = self._status(link_of(view, self._zone) or LinkStatus(self._zone))
         operations: list[Operation] = [PutOp(record(STATUS + self._zone, status)), PutOp(self._insight())]

@@ -15,7 +15,7 @@ from kds.events import digests
 from kds.events.digests import Range
 from kds.events.frames import Ask, Change, Compared, Contents, Differences, Digests, Frame
 from kds.events.limits import BATCH_BYTES, LISTED_MAX, RANGES_MAX, SLICE
-from kds.rules.known_global import IDENTITY
+from kds.rules.held_changes import IDENTITY
 from mesh.documents.codec import encode_value
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -119,7 +119,7 @@ class Comparison:
     def _queue(self, keys: Iterable[ResourceKey]) -> None:
         """The identity of Global goes first, then the meshes: what is in them means nothing without them."""
         for key in keys:
-            if key.kind == IDENTITY:
+            if key.kind == IDENTITY.kind:
                 self._first.appendleft(key)
             elif key.kind == "Mesh":
                 self._first.append(key)
@@ -140,7 +140,7 @@ class Comparison:
         while (self._first or self._send) and len(changes) < SLICE and size < BATCH_BYTES:
             copy = self._copy((self._first or self._send).popleft(), self._view)
             assert copy is not None
-            changes.append(Change(*copy.key, encode_value(copy)))
+            changes.append(Change(*copy.key, encode_value(copy), copy.version))
             size += len(changes[-1].value or b"")
         self._taken += len(changes)
         absent, self._absent = tuple(self._absent[:SLICE]), self._absent[SLICE:]

@@ -9,22 +9,26 @@ from itertools import islice
 from kds.events import digests
 from kds.events.digests import EVERYTHING, Range
 from kds.events.frames import Ask, Compare, Contents, Digests, Frame, ProtocolError
-from kds.events.limits import NAMES_MAX, QUESTIONS_MAX, RANGES_MAX, SLICE
-from kds.link_status import Held
+from kds.events.limits import QUESTIONS_MAX, RANGES_MAX, SLICE
+from kds.rules.held_changes import LinkHold, zone_of
 from kds.rules.incoming import IncomingRules
-from kds.rules.mass_deletion import is_suspicious, meshes_in_use
+from kds.rules.mass_deletion import follows_pods, is_suspicious, meshes_in_use
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
 
 class Differences:
-    """The resources in `view` that the sender decides about. index: of that state."""
+    """The resources in `view` that the sender decides about. index: of that state.
+
+    current: see Compare.
+    """
 
     def __init__(self, view: View, rules: IncomingRules, asked_by: Compare, *, to_global: bool) -> None:
         self._rules, self._to_global, self._id = rules, to_global, asked_by.id
         self._view, self.index = view, view.index
         self._restored = asked_by.restored
+        self.sender_index, self.current = asked_by.index, frozenset(asked_by.current)
         self._unread: Iterator[Resource] = (stored for kind in KINDS for stored in rules.owned(kind, view))
         self._items: list[digests.Item] = []
         self._own: digests.Digests | None = None
@@ -72,36 +76,50 @@ class Differences:
         return []
 
     def decide(
-        self, view: View, held: Collection[str], allowed: Mapping[str, int]
-    ) -> tuple[list[ResourceKey], tuple[Held, ...]]:
-        """What is to be deleted, and what is held until the operator allows it.
+        self,
+        view: View,
+        hold: LinkHold,
+        held: Collection[str],
+        allowed: Mapping[str, int],
+        *,
+        is_outdated: bool,
+    ) -> list[ResourceKey]:
+        """Return what is to be deleted. The other deletions are added to `hold`.
 
         view: the present state. held: kinds that were held before.
         allowed: how many deletions of each kind the operator has allowed.
+        is_outdated: this cluster was restored, so any number of its copies may be gone.
         """
         present = Counter(item.key.kind for item in self._own.items()) if self._own is not None else Counter()
         by_kind: dict[str, list[ResourceKey]] = {}
-        for key in sorted(self._absent):
-            by_kind.setdefault(key.kind, []).append(key)
         delete: list[ResourceKey] = []
-        waiting: list[Held] = []
+        for key in sorted(self._absent):
+            (delete if self._is_certain(key) else by_kind.setdefault(key.kind, [])).append(key)
         in_use = meshes_in_use(self._absent, view)
         # Meshes last: with a Mesh, everything in it is deleted, so it is held if anything is.
         for kind, keys in sorted(by_kind.items(), key=lambda each: each[0] == "Mesh"):
+            received = present[kind] - len(keys)
             asks = (
                 self._restored
+                or hold.is_behind
                 or kind in held
-                or is_suspicious(kind, present[kind], len(keys), received=present[kind] - len(keys))
+                or (not is_outdated and is_suspicious(kind, present[kind], len(keys), received))
                 or not all(self._is_copy(key) for key in keys)
                 or any(key.mesh in in_use for key in keys)
-                or (kind == "Mesh" and bool(waiting or in_use))
+                or (kind == "Mesh" and bool(hold.deletions or in_use))
             )
             if len(keys) <= allowed.get(kind, 0) or not asks:
                 delete += keys
             else:
-                names = tuple(f"{key.mesh}/{key.name}" if key.mesh else key.name for key in keys[:NAMES_MAX])
-                waiting.append(Held(kind, len(keys), present[kind], names))
-        return delete, tuple(waiting)
+                hold.hold_deletions(keys, present[kind])
+        return delete
+
+    def _is_certain(self, key: ResourceKey) -> bool:
+        """Whether the zone that a resource comes from is known not to have it."""
+        stored = self._view.get(*key)
+        return stored is not None and (
+            follows_pods(stored) or (not self._to_global and zone_of(stored) in self.current)
+        )
 
     def _is_copy(self, key: ResourceKey) -> bool:
         stored = self._view.get(*key)

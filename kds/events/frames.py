@@ -19,6 +19,8 @@ The receiver of events is called receiver, their sender is called sender. Both c
     sender    Compare                     the position cannot be resumed: find the differences
     receiver  Digests, Contents           sums of ranges; the resources of a range
     sender    Ask, Differences, Compared  ranges to look into; what differs; the end
+    receiver  Holding                     what it keeps until the operator confirms
+    sender    Confirmed                   Global only: the operator has confirmed that
 
 The comparison: see kds/events/digests.py.
 """
@@ -30,6 +32,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from kds.events.limits import HELLO_BYTES_MAX, MESSAGE_BYTES_MAX, PART_BYTES
+from kds.link_status import Allowed, Held
 
 PROTOCOL = 1
 # Raised when kds/rules send other copies than before, so that receivers compare once. 1: public keys for tokens.
@@ -46,12 +49,16 @@ class Frame(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One event: the copy of a resource, as mesh.documents.codec.encode_value has it, or None if it was deleted."""
+    """One event: the copy of a resource, as mesh.documents.codec.encode_value has it, or None if it was deleted.
+
+    version: the index that wrote the resource in the sender's log; 0 if unknown.
+    """
 
     kind: str
     mesh: str
     name: str
     value: bytes | None = None
+    version: int = 0
 
 
 class Hello(Frame, frozen=True):
@@ -112,13 +119,14 @@ class Refused(Frame, frozen=True):
 class Compare(Frame, frozen=True):
     """Events up to `index` follow as differences. id: returned in Digests and Contents.
 
-    restored: the sender's log is not the one that the position belongs to, or an older state of it; what it lacks may
-    only be deleted after a question.
+    restored: the sender's log is not the one that the position belongs to, or an older state of it; what differs is
+    held (kds/rules/held_changes.py). current: the zones with which Global has caught up since its restore.
     """
 
     id: int
     index: int
     restored: bool = False
+    current: tuple[str, ...] = ()
 
 
 class Digests(Frame, frozen=True):
@@ -155,6 +163,23 @@ class Compared(Frame, frozen=True):
     index: int
 
 
+class Holding(Frame, frozen=True):
+    """What the receiver holds. Sent when it has compared its resources with the sender's log, and after each change.
+
+    roots, notice: see LinkStatus.
+    """
+
+    held: tuple[Held, ...] = ()
+    roots: dict[str, str] = {}
+    notice: str = ""
+
+
+class Confirmed(Frame, frozen=True):
+    """The operator has confirmed on Global what the zone holds."""
+
+    allowed: Allowed
+
+
 _NAMES: dict[type[Frame], str] = {
     Hello: "hello",
     Resume: "resume",
@@ -168,6 +193,8 @@ _NAMES: dict[type[Frame], str] = {
     Ask: "ask",
     Differences: "differences",
     Compared: "compared",
+    Holding: "holding",
+    Confirmed: "confirmed",
 }
 _DECODERS = {name: msgspec.msgpack.Decoder(kind) for kind, name in _NAMES.items()}
 _outer = msgspec.msgpack.Decoder(list[tuple[str, msgspec.Raw]])

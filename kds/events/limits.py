@@ -54,4 +54,5 @@ QUESTIONS_MAX = 2_000
 
 # --- reports ----------------------------------------------------------------------------------
 PROBLEMS_MAX = 100
-NAMES_MAX = 20
+# CA certificates that a zone reports with what it holds: those of about a hundred meshes.
+ROOTS_BYTES_MAX = 192 * KIB

@@ -19,14 +19,13 @@ from msgspec import structs
 from kds.events.limits import PROBLEMS_MAX, VIEW_WAIT_S, WRITE_RETRY_S, WRITE_TIMEOUT_S
 from kds.events.position import key_of
 from kds.events.session import Session
-from kds.link_status import LinkStatus, Problem
+from kds.link_status import LinkStatus, Problem, epoch_of
 from kds.port import LiveViews
 from mesh.documents.codec import encode_value
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.resource import Resource
 from mesh.view import Changes, View
 from raftstore.errors import StoreError
-from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.port import Store
 from raftstore.types import Absent, Commit, Delete, Key, Outcome, Put, Txn, VersionIs
 
@@ -38,24 +37,30 @@ LOG_ID = Key("Config", "", "zone-link-log")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
-    """This cluster, as its links use it. release: of this control plane. replica: this one's name."""
+    """This cluster, as its links use it. release: of this control plane. replica: this one's name.
+
+    roots: see Session.
+    """
 
     store: Store
     live: LiveViews
     id: str
     release: str = ""
     replica: str = ""
+    roots: Callable[[View, str], bytes] = lambda view, mesh: b""
 
 
 class Link:
     """The link between Global and one zone, over one connection.
 
     zone: the name of the zone; on Global the authenticated one. is_global: whether this cluster is Global.
+    notice: see Session.
     """
 
     session_type = Session
 
-    def __init__(self, cluster: Cluster, zone: str, *, is_global: bool) -> None:
+    def __init__(self, cluster: Cluster, zone: str, *, is_global: bool, notice: str = "") -> None:
+        self._notice = notice
         self._cluster, self._zone, self._is_global = cluster, zone, is_global
         self._wake = asyncio.Event()  # something has happened
         self._may_write = asyncio.Event()  # and the session has processed it
@@ -68,8 +73,7 @@ class Link:
         `messages` and `send` raise.
         """
         clock = asyncio.get_running_loop().time
-        await self._become_current()
-        log_id = await self._log_id()
+        log_id = await self.log_id()
         session = self.session = self.session_type(
             self._cluster.live,
             self._zone,
@@ -79,6 +83,7 @@ class Link:
             replica=self._cluster.replica,
             now=clock(),
         )
+        session.notice, session.roots = self._notice, self._cluster.roots
         unsubscribe = self._cluster.live.subscribe(self._follow)
         jobs = [
             asyncio.ensure_future(job)
@@ -106,7 +111,7 @@ class Link:
         known = LinkStatus(self._zone, language="events", replica=self._cluster.replica)
         if session is None or session.peer is None or session.sender is None or session.receiver is None:
             return known
-        sender, receiver = session.sender, session.receiver
+        sender, receiver, holding = session.sender, session.receiver, session.holding
         problems = [
             *(Problem(*key, reason) for key, reason in islice(sender.withheld.items(), PROBLEMS_MAX)),
             *(Problem(*key, reason) for key, reason in receiver.refused.items()),
@@ -127,6 +132,10 @@ class Link:
             refused=receiver.refused_count + len(session.refused),
             problems=tuple(problems[:PROBLEMS_MAX]),
             held=receiver.held,
+            held_by_peer=holding.held if holding is not None else (),
+            peer_epoch=epoch_of(self._cluster.live.index) if holding is not None else None,
+            roots=session.zone_roots,
+            notice=holding.notice if holding is not None else "",
         )
 
     async def _become_current(self) -> None:
@@ -135,13 +144,14 @@ class Link:
         while not await self._cluster.live.wait_for(committed, VIEW_WAIT_S):
             log.info("zone %s: waiting for this replica's view", self._zone)
 
-    async def _log_id(self) -> str:
+    async def log_id(self) -> str:
         """The identity of the log, which positions name. The cluster's id does not suffice: a control plane without
         certificates has the same one after it was started with an empty disk, or restored from a backup."""
+        await self._become_current()
         live = self._cluster.live
         while True:
             record = live.view.get(*LOG_ID)
-            if record is not None and _epoch(record.version) == _epoch(live.view.index):
+            if record is not None and epoch_of(record.version) == epoch_of(live.view.index):
                 return f"{self._cluster.id}/{record.spec.config}"
             made = Resource(*LOG_ID, spec=ConfigSpec(config=uuid.uuid4().hex))
             unchanged = Absent(LOG_ID) if record is None else VersionIs(LOG_ID, record.version)
@@ -209,8 +219,3 @@ class Link:
                     reported = str(error)
                     log.warning("zone %s: events wait for the log: %s", self._zone, reported)
                 await asyncio.sleep(WRITE_RETRY_S)
-
-
-def _epoch(index: int) -> int:
-    """How often the log was restored: it then continues RESTORE_EPOCH_GAP above the last known index."""
-    return index // RESTORE_EPOCH_GAP

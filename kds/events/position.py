@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import msgspec
 
-from kds.link_status import POSITION, Held
+from kds.link_status import POSITION, Held, epoch_of, is_current
 from mesh.documents.codec import encode_value
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.reader import Reader
 from mesh.resource import Resource
+from mesh.view import View
 from raftstore.types import Key, Put
 
 
@@ -24,7 +25,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     be compared once.
     incomplete: a comparison has begun, and not all differences are written.
     over_budget: events were refused for the zone's budget, so the next connection compares.
-    held: deletions that wait for the operator.
+    held: differences that wait for the operator. behind: the sender has not caught up (kds/rules/held_changes.py).
     """
 
     cluster: str = ""
@@ -33,6 +34,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     incomplete: bool = False
     held: tuple[Held, ...] = ()
     over_budget: bool = False
+    behind: bool = False
 
 
 def key_of(zone: str) -> Key:
@@ -49,6 +51,13 @@ def read(reader: Reader, zone: str) -> tuple[Position, int]:
         return msgspec.json.decode(record.spec.config, type=Position), record.version
     except msgspec.DecodeError:
         return Position(), record.version
+
+
+def current_zones(view: View) -> tuple[str, ...]:
+    """The zones with which a restored Global has caught up; none if it was not restored."""
+    zones = (each.name for each in view.list("Zone")) if epoch_of(view.index) else ()
+    positions = ((zone, read(view, zone)[0]) for zone in zones if is_current(view, POSITION + zone))
+    return tuple(zone for zone, each in positions if not each.incomplete and not each.held)
 
 
 def written(zone: str, position: Position) -> Put:

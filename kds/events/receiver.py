@@ -6,8 +6,10 @@ from a view that includes the previous one: what is already there is not written
 part, because it exceeds a transaction, can be received again.
 
 A deletion comes from the event of a deletion, or from a comparison. The latter is held and reported if it is suspicious
-(kds/rules/mass_deletion.py), or if the sender's log was restored, until the operator allows it. An event that deletes
-a mesh with proxies is not applied: the receiver asks for a comparison instead, which holds the mesh and its contents.
+(kds/rules/mass_deletion.py). An event that deletes a mesh with proxies is not applied: the receiver asks for a
+comparison instead, which holds the mesh and its contents. If the sender's log was restored, other differences are held,
+too (kds/rules/held_changes.py). Only their summary is stored, so each connection begins with a comparison while
+anything is held, and so does a confirmation.
 """
 
 from __future__ import annotations
@@ -21,13 +23,13 @@ import msgspec
 from kds.budget import EXCEEDED
 from kds.events import frames, position
 from kds.events.differences import Differences
-from kds.events.frames import Change, Frame, Resume
+from kds.events.frames import Frame, Resume
 from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX
 from kds.events.position import Position
 from kds.events.writes import Batch, transactions
-from kds.link_status import ALLOWED, OTHER_GLOBAL, Held, allowed_deletions, bounded
+from kds.link_status import ALLOWED, POSITION, Allowed, Held, allowed, bounded, is_current
+from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import IncomingRules
-from kds.rules.known_global import FromKnownGlobal
 from kds.rules.mass_deletion import meshes_in_use
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -65,6 +67,7 @@ class Receiver:
     """
 
     differences_type = Differences
+    hold_type = LinkHold
 
     def __init__(
         self, rules: IncomingRules, zone: str, peer: str, releases: tuple[str, str], *, to_global: bool
@@ -84,7 +87,11 @@ class Receiver:
         self._comparing = False  # a comparison is requested or under way
         self._skipping = False  # events, until the comparison begins that replaces them
         self._answers: list[Frame] = []
-        self._has_asked = False  # for a comparison, because held deletions are allowed now
+        self._is_outdated = False  # this cluster was restored, and has not compared since
+        self._arrived = self._passed_on = Allowed()  # confirmed on Global: before and during its comparison
+        self._allowed = Allowed()  # confirmed when the comparison began
+        self._allowed_version = 0  # of the record of that
+        self.hold = self.hold_type(from_global=not to_global)
         self._over_budget = False  # since the last comparison began
         self._last = 0  # the last event that was taken from the queue
         self.index = self.last = 0
@@ -96,8 +103,13 @@ class Receiver:
 
     @property
     def held(self) -> tuple[Held, ...]:
-        """Deletions that wait for the operator."""
+        """Differences that wait for the operator."""
         return self._stored.held
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether `held` is about the present log of the sender."""
+        return self._stored.cluster == self._peer and not self._comparing
 
     # --- frames --------------------------------------------------------------------------------
 
@@ -105,12 +117,19 @@ class Receiver:
         """Read the position from the local log, and ask for what follows."""
         self._stored, self._version = position.read(view, self._zone)
         self.index = self._last = self.last = self._stored.index
-        self._look_at_identity(view)
-        is_other = self._stored.cluster != "" and self._stored.releases != self._releases
-        self._comparing = self._stored.cluster != self._peer or is_other
-        self._answers.append(
-            self._resume(compare=self._stored.incomplete or self._stored.over_budget or is_other)
+        stored = self._stored
+        # After a restore, the events since the position would lead through states that others have left behind.
+        self._is_outdated = bool(self._version) and not is_current(view, POSITION + self._zone)
+        is_other = stored.cluster != "" and stored.releases != self._releases
+        compare = (
+            is_other or self._is_outdated or stored.incomplete or stored.over_budget or bool(stored.held)
         )
+        self._comparing = stored.cluster != self._peer or compare
+        self._answers.append(self._resume(compare=compare))
+
+    def confirm(self, confirmed: Allowed) -> None:
+        """Accept what the operator has confirmed on Global."""
+        self._arrived = confirmed
 
     def frame(self, frame: Frame, end_bytes: int) -> None:
         """Process a frame of the sender."""
@@ -130,11 +149,16 @@ class Receiver:
             return answers
         if self._differences is not None:
             return self._differences.next()
-        is_current = not self._writing and view.index >= self._after
-        if self.held and is_current and not self._has_asked and allowed_deletions(view, self._zone):
-            self._has_asked = True
-            return [self._resume(compare=True)]
+        if not self._comparing and not self._writing and view.index >= self._after:
+            self._passed_on, self._arrived = self._arrived, Allowed()
+            if self.held and self._confirmed(view).covers_any(self.held):
+                self._ask_for_comparison()
+                return []
         return None
+
+    def _confirmed(self, view: View) -> Allowed:
+        here, there = allowed(view, self._zone), self._passed_on
+        return Allowed(there.deletions | here.deletions, there.changes | here.changes)
 
     def has_compared(self, index: int) -> bool:
         """Whether the result of a comparison with this cluster's state at `index`, or a later one, is written. Asks the
@@ -189,11 +213,13 @@ class Receiver:
             self.last = min(self._last, self.index)
             if self._ended is not None:
                 self._compared_index, self._ended, self._comparing = self._ended.index, None, False
+                self._is_outdated, self._passed_on = False, Allowed()
+                self.hold.end()
                 if self._stored.incomplete:
                     self._ask_for_comparison()
 
     def _next_steps(self, view: View) -> list[_Step]:
-        batch = Batch(view, self._rules)
+        batch = Batch(view, self._rules, self.hold)
         index = self.index
         while self._queue and not batch.is_full:
             frame = self._queue[0].frame
@@ -206,29 +232,34 @@ class Receiver:
             self.processed_bytes = max(self.processed_bytes, queued.end_bytes)
             match frame:
                 case frames.Compare():
-                    self._skipping = self._over_budget = False
-                    self._look_at_identity(view)
-                    self._differences = self.differences_type(
-                        view, self._rules, frame, to_global=self._to_global
-                    )
+                    self._begin_comparison(frame, view)
                 case frames.Commit() | frames.Bookmark() if self._skipping:
                     pass
                 case frames.Commit() if self._deletes_mesh_in_use(frame, view):
                     self._skipping = True
                     self._ask_for_comparison()
                 case frames.Commit():
-                    batch.apply(frame.changes)
+                    batch.apply(frame.changes, frame.index)
                     index = self._last = frame.index
                 case frames.Bookmark():
                     index = frame.index
-                case frames.Differences():
-                    batch.apply(frame.changes)
-                    if self._differences is not None:
-                        self._differences.absent(frame.absent)
+                case frames.Differences() if (differences := self._differences) is not None:
+                    batch.apply(frame.changes, differences.sender_index, differences.current)
+                    differences.absent(frame.absent)
                 case frames.Compared():
                     return self._end_of_comparison(batch, view, frame.index)
         self._report(batch)
         return self._planned(batch, index)
+
+    def _begin_comparison(self, frame: frames.Compare, view: View) -> None:
+        self._skipping = self._over_budget = False
+        # A confirmation is for the differences from one log, not from that of another restore.
+        self._allowed = Allowed() if frame.restored else self._confirmed(view)
+        record = view.get("Config", "", ALLOWED + self._zone)
+        self._allowed_version = record.version if record is not None else 0
+        is_behind = self._stored.behind or (frame.restored and self._stored.cluster != "")
+        self.hold.begin(is_behind=is_behind, confirmed=self._allowed.changed_kinds(self.held))
+        self._differences = self.differences_type(view, self._rules, frame, to_global=self._to_global)
 
     def _deletes_mesh_in_use(self, commit: frames.Commit, view: View) -> bool:
         deleted = (
@@ -244,6 +275,9 @@ class Receiver:
         after = msgspec.structs.replace(
             self._stored, over_budget=self._stored.over_budget or self._over_budget
         )
+        if self._compared_index >= 0 or not self._comparing:  # events may have settled differences
+            self.hold.end()
+            after = msgspec.structs.replace(after, held=self.hold.summary(), behind=self.hold.is_behind)
         if batch.writes or after != self._stored or index - self._stored.index >= UNWRITTEN_INDEXES_MAX:
             return self._divided(batch, msgspec.structs.replace(after, index=index))
         self.index = index
@@ -259,32 +293,29 @@ class Receiver:
         return [_Step(*step) for step in zip([*parts, last], guards, positions, strict=True)]
 
     def _end_of_comparison(self, batch: Batch, view: View, index: int) -> list[_Step]:
-        differences, self._differences, self._has_asked = self._differences, None, False
+        differences, self._differences = self._differences, None
         self._ended = differences
-        held: tuple[Held, ...] = ()
         again = False
         if differences is not None:
-            allowed = allowed_deletions(view, self._zone)
             differences.forget_deleted(batch.has)
-            delete, held = differences.decide(view, {each.kind for each in self.held}, allowed)
-            batch.apply(Change(*key) for key in delete)
+            before = {each.kind for each in self.held if each.deleted}
+            delete = differences.decide(
+                view, self.hold, before, self._allowed.deletions, is_outdated=self._is_outdated
+            )
+            for key in delete:
+                batch.delete(key)
             # With a mesh go the copies that Global still has in it, from a zone that holds the deletion.
             again = any(key.kind == "Mesh" for key in delete)
-            if allowed:
-                batch.writes.append(Delete(Key("Config", "", ALLOWED + self._zone)))
-        if isinstance(self._rules, FromKnownGlobal) and not self._rules.is_known:
-            held = (OTHER_GLOBAL, *(each for each in held if each.kind != OTHER_GLOBAL.kind))
+            record = view.get("Config", "", ALLOWED + self._zone)
+            if record is not None and record.version == self._allowed_version:
+                batch.writes.append(Delete(Key(*record.key)))
         self._report(batch)
         self._last = index
+        held = self.hold.summary()
+        behind = self.hold.is_behind and bool(held)
         return self._divided(
-            batch, Position(self._peer, index, self._releases, again, held, self._over_budget)
+            batch, Position(self._peer, index, self._releases, again, held, self._over_budget, behind)
         )
-
-    def _look_at_identity(self, view: View) -> None:
-        """Whether this is the Global that the zone knows, as far as it was found out before."""
-        if isinstance(self._rules, FromKnownGlobal):
-            held = {each.kind for each in self.held}
-            self._rules.begin(held, allowed_deletions(view, self._zone))
 
     def _is_enough(self) -> bool:
         """Whether the differences in the queue should be written: all of them at once, unless they are too many."""

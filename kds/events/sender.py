@@ -39,7 +39,7 @@ class Sender:
     of the last one that is applied; they do not change while nothing is sent.
     withheld: resources that the receiver cannot use, with the reason.
     may_end: whether a comparison of the state at an index may end now.
-    oldest: the oldest position that may be resumed, whatever the history has.
+    oldest: the oldest position that may be resumed, whatever the history has. current: see Compare.
     """
 
     def __init__(self, live: LiveViews, rules: OutgoingRules, cluster: str, *, to_global: bool) -> None:
@@ -55,6 +55,8 @@ class Sender:
         self.comparisons = 0
         self.may_end: Callable[[int], bool] = lambda index: True
         self.oldest = 0
+        self.current: Callable[[View], tuple[str, ...]] = lambda view: ()
+        self._current: tuple[str, ...] = ()
         self.position = 0
         self.last = self.acknowledged = 0
         self.sent = 0
@@ -104,6 +106,15 @@ class Sender:
             return False
         self.position = commit.index
         return True
+
+    @property
+    def has_more_current(self) -> bool:
+        """Whether Global has caught up with further zones since its last comparison, which has ended."""
+        return self._following and not set(self.current(self._live.view)) <= set(self._current)
+
+    def compare_again(self) -> None:
+        """Compare the resources instead of sending the next events."""
+        self.received(Resume(self._cluster, self.position, compare=True))
 
     @property
     def lag_events(self) -> int:
@@ -156,7 +167,8 @@ class Sender:
         self._comparison = Comparison(
             self.comparisons, view, self._copy, with_status=self._with_status, may_end=self.may_end
         )
-        return [Compare(self.comparisons, view.index, restored)]
+        self._current = self.current(view)
+        return [Compare(self.comparisons, view.index, restored, self._current)]
 
     def _compare(self, comparison: Comparison, now: float) -> list[Frame] | None:
         frames = comparison.next()
@@ -203,7 +215,7 @@ class Sender:
         self.withheld.update((each.key, each.reason) for each in found.withheld)
         there = {copy.key for copy in found.copies}
         yield from (Change(*key) for key in found.removed if key not in there)
-        yield from (Change(*copy.key, encode_value(copy)) for copy in found.copies)
+        yield from (Change(*copy.key, encode_value(copy), copy.version) for copy in found.copies)
 
     def _copy(self, key: ResourceKey, view: View) -> Resource | None:
         resource = view.get(*key)

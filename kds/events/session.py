@@ -8,19 +8,28 @@ session.due()                       when `next` must be called, even if nothing 
 
 from __future__ import annotations
 
-from kds.events import frames
+from collections.abc import Callable
+
+from kds.events import frames, position
 from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, ProtocolError, encoded
-from kds.events.limits import BOOKMARK_S, PROBLEMS_MAX, SILENCE_S, UNPROCESSED_BYTES_MAX, WINDOW_BYTES
+from kds.events.limits import (
+    BOOKMARK_S,
+    PROBLEMS_MAX,
+    ROOTS_BYTES_MAX,
+    SILENCE_S,
+    UNPROCESSED_BYTES_MAX,
+    WINDOW_BYTES,
+)
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
-from kds.link_status import TAKEOVER, bounded
-from kds.permissions import PERMISSIONS
+from kds.link_status import CONFIRMED_FOR, TAKEOVER, Allowed, allowed, bounded
+from kds.permissions import PERMISSIONS, permissions_of
 from kds.port import LiveViews
-from kds.rules.incoming import FromZone
-from kds.rules.known_global import FromKnownGlobal
+from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
 from mesh.registry import KINDS
+from mesh.view import View
 from raftstore.types import Outcome, Txn
 
 _FROM_RECEIVER = (frames.Resume, frames.Applied, frames.Refused, frames.Digests, frames.Contents)
@@ -36,6 +45,9 @@ class Session:
     zone: the name of the zone, on both sides. is_global: whether this cluster is Global.
     cluster, release, replica: this cluster's id, its release, and the name of the replica.
     peer: how the other cluster has introduced itself; None before that. Then sender and receiver exist, too.
+    holding: what the peer holds; None until it has said so.
+    notice: set before the first message if Global takes nothing from the zone: the reason.
+    roots: returns the CA certificates (PEM) that the proxies of a mesh trust.
     """
 
     sender_type = Sender
@@ -63,6 +75,11 @@ class Session:
         self._sent_bytes = 0
         self._credit_bytes = 0  # what the peer has processed of them
         self._told = (0, 0)  # the last Applied
+        self._told_holding: frames.Holding | None = None
+        self._told_confirmed = Allowed()
+        self.holding: frames.Holding | None = None
+        self.notice = ""
+        self.roots: Callable[[View, str], bytes] = lambda view, mesh: b""
         self.peer: Hello | None = None
         self.sender: Sender | None = None
         self.receiver: Receiver | None = None
@@ -77,13 +94,18 @@ class Session:
                 self._introduced(frame)
             elif self.sender is None or self.receiver is None:
                 raise ProtocolError("the first frame must be hello")
+            elif isinstance(frame, frames.Holding):
+                self.holding = self._bounded(frame)
+            elif isinstance(frame, frames.Confirmed):
+                if not self._is_global:
+                    self.receiver.confirm(frame.allowed)
             elif isinstance(frame, _FROM_RECEIVER):
                 self._answered(self.sender, frame)
             elif self._decoder.counted_bytes == counted_bytes:
                 raise ProtocolError("events in a message that does not count against the window")
             elif self._decoder.counted_bytes - self.receiver.processed_bytes > UNPROCESSED_BYTES_MAX:
                 raise ProtocolError("the peer has sent more events than the window allows")
-            else:
+            elif not self.notice:
                 self.receiver.frame(frame, self._decoder.counted_bytes)
 
     def next(self, now: float) -> list[bytes] | None:
@@ -102,8 +124,12 @@ class Session:
             raise Silent(f"the peer has sent nothing for {SILENCE_S:.0f} s")
         if self.sender is None or self.receiver is None:
             return None
+        if self.holding is not None and self.holding.held and self.sender.has_more_current:
+            self.sender.compare_again()
         events = self.sender.next(now) if self._has_credit() else None  # may need an answer first
         answers = self.receiver.answers(self._live.view)
+        if news := self._news(self.receiver):
+            answers = [*(answers or ()), *news]
         applied = (self.receiver.index, self.receiver.processed_bytes)
         if applied != self._told or is_due(self._sent_at + BOOKMARK_S, now):
             self._told = applied
@@ -157,24 +183,61 @@ class Session:
             kinds=frozenset(hello.kinds),
         )
         to_peer = ToZone(profile) if self._is_global else ToGlobal(self._zone)
-        from_peer = FromZone(self._zone) if self._is_global else FromKnownGlobal()
+        from_peer = FromZone(self._zone) if self._is_global else FromGlobal()
         own = self._hello
         self.sender = self.sender_type(self._live, to_peer, own.cluster, to_global=not self._is_global)
         releases = (own.release, f"{hello.release}/{hello.rules}" if hello.rules else hello.release)
         self.receiver = self.receiver_type(
             from_peer, self._zone, hello.cluster, releases, to_global=self._is_global
         )
-        self.receiver.begin(self._live.view)
+        if not self.notice:
+            self.receiver.begin(self._live.view)
         if self._is_global:
+            self.sender.current = position.current_zones
             # If Global's log does not reach back, a mesh may have been deleted there and created again, without what
             # the zone has in it. The zone has not changed that, so no event would bring it back.
-            self.sender.may_end = self.receiver.has_compared
+            if not self.notice:
+                self.sender.may_end = self.receiver.has_compared
             # The zone chooses its position. Older events would be filtered by older permissions, or have Secrets that
             # were deleted before the zone was taken over.
             records = (
                 self._live.view.get("Config", "", each + self._zone) for each in (PERMISSIONS, TAKEOVER)
             )
             self.sender.oldest = max((each.version for each in records if each is not None), default=0)
+
+    def _news(self, receiver: Receiver) -> list[Frame]:
+        """The frames about held differences that the peer does not have yet."""
+        news: list[Frame] = []
+        view, told = self._live.view, self._told_holding
+        if (receiver.is_settled or self.notice) and (told is None or told.held != receiver.held):
+            meshes = () if self._is_global else sorted(receiver.hold.meshes())
+            roots = {mesh: pem.decode(errors="replace") for mesh in meshes if (pem := self.roots(view, mesh))}
+            self._told_holding = frames.Holding(receiver.held, roots, self.notice)
+            news.append(self._told_holding)
+        if self._is_global and not self.notice and self.holding is not None:
+            confirmed = allowed(view, self._zone, CONFIRMED_FOR)
+            if confirmed and confirmed != self._told_confirmed:
+                news.append(frames.Confirmed(confirmed))
+            self._told_confirmed = confirmed
+        return news
+
+    @property
+    def zone_roots(self) -> dict[str, str]:
+        """See LinkStatus.roots."""
+        of_zone = self.holding if self._is_global else self._told_holding
+        return of_zone.roots if of_zone is not None else {}
+
+    def _bounded(self, frame: frames.Holding) -> frames.Holding:
+        """As much as fits into a record. A zone only speaks for the meshes whose CAs it gets anyway."""
+        view, roots, size = self._live.view, {}, 0
+        permissions = permissions_of(view, self._zone)
+        for mesh, pem in frame.roots.items():
+            size += len(mesh) + len(pem)
+            if size <= ROOTS_BYTES_MAX and view.get("Mesh", "", mesh) and permissions.allows_mesh(mesh):
+                roots[mesh] = pem
+        held = {each.kind: each.bounded() for each in frame.held if each.kind in KINDS}
+        notice = "" if self._is_global else bounded("", "", "", frame.notice)[3]
+        return frames.Holding(tuple(held.values()), roots, notice)
 
     def _answered(self, sender: Sender, frame: Frame) -> None:
         if isinstance(frame, Applied):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from kds.events.frames import Change
 from kds.events.limits import WRITE_BYTES_MAX, WRITES_MAX
+from kds.link_status import epoch_of
+from kds.rules.held_changes import Age, LinkHold, zone_of
 from kds.rules.incoming import IncomingRules
 from kds.rules.receiver import Refused
 from kds.rules.token_keys import replaced_by
@@ -40,8 +42,9 @@ class Batch:
     refused: copies that are not stored.
     """
 
-    def __init__(self, view: View, rules: IncomingRules) -> None:
+    def __init__(self, view: View, rules: IncomingRules, hold: LinkHold | None = None) -> None:
         self._view, self._rules = view, rules
+        self._hold = hold or LinkHold(from_global=rules.sends_meshes)
         self._changed: dict[ResourceKey, Resource | None] = {}
         self._mesh_deleted = False
         self._bytes = 0
@@ -55,16 +58,31 @@ class Batch:
         they must be applied to the resources that are left."""
         return self._mesh_deleted or len(self.writes) >= WRITES_MAX or self._bytes >= WRITE_BYTES_MAX
 
-    def apply(self, changes: Iterable[Change]) -> None:
-        """Add the writes for the events of one commit. What is stored already is not written again."""
+    def apply(
+        self, changes: Iterable[Change], index: int = 0, current: Collection[str] | None = None
+    ) -> None:
+        """Add the writes for the events of one commit. What is stored already is not written again.
+
+        index: of the sender's log. current: for differences instead of events, see Compare.
+        """
         for change in changes:
             key = ResourceKey(change.kind, change.mesh, change.name)
             if change.value is None:
-                self._delete(key)
-            elif refused := self._put(key, change.value):
+                if self._hold.admits_deletion(key, self._view):
+                    self.delete(key)
+                continue
+            is_event = current is None
+            # An earlier release sends no versions.
+            is_new = (
+                epoch_of(change.version) == epoch_of(index)
+                if change.version
+                else is_event or not epoch_of(index)
+            )
+            if refused := self._put(key, change.value, Age(is_new, is_event, change.version), current or ()):
                 self.refused.append(refused)
 
-    def _delete(self, key: ResourceKey) -> None:
+    def delete(self, key: ResourceKey) -> None:
+        """Add the deletion of a copy."""
         stored = self._get(key)
         self._rules.release(key, self._view)
         if stored is None or not self._rules.owns(stored):
@@ -78,13 +96,15 @@ class Batch:
             if not self._view.list("Dataplane", key.name):
                 self.guards.append(AbsentScope(Scope("Dataplane", key.name)))
 
-    def _put(self, key: ResourceKey, value: bytes) -> Refused | None:
+    def _put(self, key: ResourceKey, value: bytes, age: Age, current: Collection[str]) -> Refused | None:
         try:
             copy = decode_value(key, _checked(key, value), 0, 0, 0)
         except BadRequest as error:
             return Refused(key, str(error))
         stored = self._get(key)
         new = self._rules.stored_as(copy, stored)
+        if new is None:
+            self._hold.release(key)
         if not isinstance(new, Resource):
             return new
         if faults := validate(new):
@@ -95,6 +115,15 @@ class Batch:
             return Refused(key, f"has {len(value)} bytes; at most {VALUE_BYTES_MAX} can be stored")
         if refused := self._rules.charge(new, len(value), self._view):
             return refused
+        if self._rules.sends_meshes and zone_of(new) in current:
+            age = age._replace(is_new=True)
+        kept = self._hold.admit(new, stored, self._view, age)
+        if kept is not None and len(value := value if kept is new else encode_value(kept)) <= VALUE_BYTES_MAX:
+            self._store(kept, stored, value)
+        return None
+
+    def _store(self, new: Resource, stored: Resource | None, value: bytes) -> None:
+        key = new.key
         self._guard_name(key)
         if stored is not None and stored.version and new.status is stored.status is not None:
             self.guards.append(VersionIs(Key(*key), stored.version))
@@ -106,7 +135,6 @@ class Batch:
         if (private := replaced_by(new, self._get)) is not None:
             self._changed[private] = None
             self.writes.append(Delete(Key(*private)))
-        return None
 
     def has(self, key: ResourceKey) -> bool:
         """Whether a resource exists after the writes so far."""

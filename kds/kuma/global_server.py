@@ -21,12 +21,13 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
+from urllib.parse import unquote
 
 import grpc
 import grpc.aio
 
 from kds.kuma import messages
-from kds.kuma.zone.identity import KEY_HEADER
+from kds.kuma.zone.identity import KEY_HEADER, LOG_HEADER
 from kds.port import CallRefused
 
 log = logging.getLogger(__name__)
@@ -34,6 +35,7 @@ log = logging.getLogger(__name__)
 STOPPING = "the control plane is stopping; connect to another replica"
 ZONE_HEADER = "client-id"
 FEATURES_HEADER = "features"
+_LOG_CHARS_MAX = 300
 CLUSTER_HEADER = "cluster-id"
 # A dead connection is noticed after both.
 PING_INTERVAL_S = 15.0
@@ -77,6 +79,11 @@ class ZoneCall:
     def cluster(self) -> str:
         """The id of the zone's cluster if it runs raftmesh, else ""."""
         return self.headers.get(CLUSTER_HEADER, "")
+
+    @property
+    def log(self) -> str:
+        """The identity of the zone's log; "" for Kuma and earlier releases."""
+        return unquote(self.headers.get(LOG_HEADER, ""))[:_LOG_CHARS_MAX]
 
     @property
     def key_hash(self) -> str:

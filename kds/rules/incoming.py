@@ -97,8 +97,8 @@ class FromGlobal:
             return Refused(copy.key, 'has no label "kuma.io/origin: global"')
         if isinstance(copy.spec, Mesh):
             copy = replace(copy, spec=self._with_line(copy.spec, stored))
-        if stored is None:
-            return copy
+        if stored is None or (copy.kind == "Config" and stored.origin != "global"):
+            return copy  # also instead of the identity that the zone had before it joined
         # An equal resource passes to Global when a zone joins, but never a service or ingress of this zone.
         if not self.owns(stored) and (stored.spec != copy.spec or Kds.GLOBAL_TO_ZONES not in kind.kds):
             return Refused(copy.key, "this zone has another resource of that name")

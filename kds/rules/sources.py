@@ -6,21 +6,29 @@ Zones of Kuma 2.14 get ServiceInsights (`service_insights`). For Kuma 3.0, some 
 |---|---|---|
 | a policy for both directions | `<name>.rules` | the inbound one: there, a policy has one (`policies_3_0`) |
 | a Mesh | `<name> (in part)` | the fields that do not exist there; always withheld, so that they are reported |
+
+Kuma does not have the kind ZoneServices, so each ZoneIngress gets these services of its zone, as many as fit.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import lru_cache
+
+import msgspec
 
 from kds.rules import service_insights
 from kds.rules.policies_3_0 import INBOUND_PART, inbound_part
 from kds.rules.receiver import Abilities, MissingFields
 from mesh.admission import removed_forms
+from mesh.kinds.proxies.zoneproxy import AvailableService, fitting_offers
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 
+# Added to one ZoneIngress, which Kuma on Kubernetes stores in 1.5 MiB, and to all, which are one message of 10 MiB.
+_JOINED_BYTES_MAX, _ALL_JOINED_BYTES_MAX = 700 << 10, 6 << 20
 IN_PART = " (in part)"
 # Without an effect in a mesh that only has MeshServices, or after its creation.
 _NOT_MISSED = frozenset({"meshServices", "skipCreatingInitialPolicies"})
@@ -32,10 +40,11 @@ class Sources:
     def __init__(self, abilities: Abilities) -> None:
         self._insights = abilities.is_kuma and not abilities.is_3_0
         self._parts = abilities.is_3_0
+        self._joins = abilities.is_kuma
 
     def all(self, kind: str, view: View) -> Iterator[Resource]:
         """All sources of a kind."""
-        yield from view.list(kind)
+        yield from (self._joined(each, view) for each in view.list(kind))
         if self._insights and kind == service_insights.KIND:
             yield from service_insights.service_insights(view)
         if self._parts and _suffix(kind):
@@ -46,7 +55,7 @@ class Sources:
         """The source with that key."""
         stored = view.get(*key)
         if stored is not None:
-            return stored
+            return self._joined(stored, view)
         if self._insights and key.kind == service_insights.KIND:
             return service_insights.insight_to_send(view, key.mesh)
         suffix = _suffix(key.kind) if self._parts else ""
@@ -58,12 +67,40 @@ class Sources:
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
         """The keys of the sources that may differ after a change."""
         yield from changes.keys
+        if self._joins and (before.count("ZoneServices") or after.count("ZoneServices")):
+            is_scaled = before.count("ZoneIngress") != after.count("ZoneIngress")
+            if is_scaled or any(key.kind == "ZoneServices" for key in changes.keys):
+                yield from (each.key for each in after.list("ZoneIngress"))
         if self._insights:
             yield from service_insights.affected_insights(before, after, changes)
         if self._parts:
             yield from (
                 key._replace(name=key.name + suffix) for key in changes.keys if (suffix := _suffix(key.kind))
             )
+
+    def _joined(self, stored: Resource, view: View) -> Resource:
+        if not self._joins or stored.kind != "ZoneIngress":
+            return stored
+        found = _apart(view) if view.count("ZoneServices") else {}
+        apart = found.get(stored.zone)
+        if not apart:
+            return stored
+        services = (*stored.spec.available_services, *apart)
+        return replace(stored, spec=msgspec.structs.replace(stored.spec, available_services=services))
+
+
+@lru_cache(maxsize=2)
+def _apart(view: View) -> dict[str, tuple[AvailableService, ...]]:
+    """By zone, the services of its ZoneServices that each of its ingresses has room for."""
+    by_zone: dict[str, dict[str, list[AvailableService]]] = {}
+    for part in view.list("ZoneServices"):
+        by_zone.setdefault(part.zone, {}).setdefault(part.mesh, []).extend(part.spec.available_services)
+    ingresses = sum(each.zone in by_zone for each in view.list("ZoneIngress"))
+    bytes_max = min(_JOINED_BYTES_MAX, _ALL_JOINED_BYTES_MAX // max(ingresses, 1))
+    found = {zone: fitting_offers(meshes.values(), bytes_max) for zone, meshes in by_zone.items()}
+    # In its own zone, an ingress may have no label.
+    own = next((part.zone for part in view.list("ZoneServices") if part.origin != "global"), "")
+    return found | {"": found.get(own, ())}
 
 
 def _suffix(kind: str) -> str:

@@ -84,6 +84,7 @@ FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
             "availableServices": Rule.OFFERS,
             "availableServices[].tags": Rule.TAGS,
         },
+        "ZoneServices": {"availableServices": Rule.OFFERS, "availableServices[].tags": Rule.TAGS},
         "ZoneEgress": {"zone": Rule.GLOBAL, **_SHOWN},
         "Dataplane": {**_rows(Rule.TAGS, "inbound[].tags gateway.tags", "networking."), **_SHOWN},
         **{kind: {**_rows(Rule.PRODUCER, "targetRef to"), **_SHOWN} for kind in producers.SETTINGS},

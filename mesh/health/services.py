@@ -80,7 +80,7 @@ def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[Service
         role = "service" if proxy.role == "sidecar" else proxy.role
         for name in proxy.services or (proxy.caller,):
             services.add(proxy.mesh, name, proxy.zone, role, (proxy,))
-    for ingress in reader.list("ZoneIngress"):
+    for ingress in (*reader.list("ZoneIngress"), *reader.list("ZoneServices")):
         if own_zone and (zone := zone_of(ingress, own_zone)) != own_zone:
             for offered in ingress.spec.available_services:
                 services.add(offered.mesh, offered.service, zone, "service").status = "online"

@@ -14,7 +14,7 @@ from mesh.kinds.observability.insights import (
 from mesh.kinds.policy_kinds import KINDS as POLICIES
 from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
-from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS
+from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS, ZONE_SERVICES
 from mesh.kinds.security.accessrole import ACCESS_ROLE, ACCESS_ROLE_BINDING
 from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.kinds.security.secrets import CONFIG, GLOBAL_SECRET, SECRET
@@ -51,6 +51,7 @@ KINDS: tuple[Kind, ...] = (
     ZONE_INGRESS,
     ZONE_INGRESS_INSIGHT,
     ZONE_INSIGHT,
+    ZONE_SERVICES,
 )
 
 ALL: tuple[Kind, ...] = tuple(sorted((*KINDS, *POLICIES), key=lambda kind: kind.name))

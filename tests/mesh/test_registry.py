@@ -11,7 +11,7 @@ from mesh.registry import KINDS, kind_by_arg, kind_by_path
 def test_all_kinds_are_there() -> None:
     policies = {name for name, kind in KINDS.items() if kind.is_policy}
     assert len(policies) == 16
-    assert len(KINDS) == 42
+    assert len(KINDS) == 43
     assert list(KINDS) == sorted(KINDS)
 
 
@@ -73,6 +73,7 @@ def test_who_may_write_what() -> None:
         "ZoneEgressInsight",
         "ZoneIngressInsight",
         "ZoneInsight",
+        "ZoneServices",
     }
     assert {name for name, kind in KINDS.items() if kind.admin_only} == {"Secret", "GlobalSecret"}
 

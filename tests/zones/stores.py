@@ -20,7 +20,7 @@ from tests.kds.rules.clusters import kuma_2_14, kuma_3_0
 from tests.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked
 
 # Insights change all the time, and no API lists them by themselves. Keys of tokens have another form in zones.
-_LEFT_OUT = {"GlobalSecret", "Config", "ServiceInsight"}
+_LEFT_OUT = {"GlobalSecret", "Config", "ServiceInsight", "ZoneServices"}
 COMPARED = tuple(
     kind.name
     for kind in KINDS.values()

@@ -122,6 +122,15 @@ def originals() -> Iterator[Json]:
         if kind.name == "ZoneIngress":
             document |= ingress_spec(ADDRESS, (SHOP, "vault"))
         yield document
+        if kind.name == "ZoneIngress":
+            offers = document["availableServices"]
+            yield {
+                "type": "ZoneServices",
+                "mesh": SHOP,
+                "name": "sample",
+                "labels": labels,
+                "availableServices": offers,
+            }
         if kind.name == "MeshAccessLog":
             for collector in _COLLECTORS:
                 yield changed(document, (("spec", "to", 0, "default", "backends"), [collector])).document

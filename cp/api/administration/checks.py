@@ -19,7 +19,7 @@ from typing import Literal, NamedTuple
 from aiohttp import web
 from cryptography import x509
 
-from cp.api.administration.zone_links import known_links
+from cp.api.administration.zone_links import known_links, why_waiting
 from cp.api.context import Context
 from cp.api.summaries.expirations import certificate_files, of_file
 from cp.auth.open_access import grants, is_loopback, summary
@@ -40,11 +40,11 @@ from cp.view.unreadable import REMEDY, described
 from cp.write.denied_traffic import denies_everything, warning
 from cp.write.lost_identities import some_of
 from kds.budget import EXCEEDED
-from kds.link_status import HOLDER, LinkStatus, holder_of, links
+from kds.link_status import HOLDER, LinkStatus, count_of, holder_of, links
 from kds.permissions import WITHOUT_TOKEN
 from kds.rules.sharing import held_back
 from kds.rules.token_keys import is_private
-from kds.takeover import is_of_earlier_release, why_refused
+from kds.takeover import is_of_earlier_release
 from mesh.admission import sizes
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
@@ -292,23 +292,32 @@ def _keys_of_zones(reader: Reader) -> Iterator[Check]:
         yield Check("zones", "warning", text)
 
 
-def link_checks(config: Config, reader: Reader) -> Iterator[Check]:
+def link_checks(config: Config, reader: View) -> Iterator[Check]:
     """Whether the links between zones and Global need attention."""
     if config.mode == "global":
         yield from _admission_of_zones(config, reader)
         yield from _keys_of_zones(reader)
     for link in known_links(config, reader):
-        if refused := why_refused(reader, link.zone):
+        if refused := why_waiting(reader, link.zone) or (link.connected and link.notice):
             yield Check("zones", "error", refused)
         elif not link.connected:
             reason = f": {link.last_error}" if link.last_error else ""
             yield Check("zones", "warning", f"the link of {link.zone} is not connected{reason}")
-        elif link.held:
-            count, remedy = sum(each.deleted for each in link.held), f"see `raftmesh zone status {link.zone}`"
-            yield Check("zones", "warning", f"the link of {link.zone} holds {count} deletions; {remedy}")
-        else:
+        elif not link.held and not link.held_by_peer:
             yield Check("zones", "ok", f"the link of {link.zone} is connected")
+        if count := count_of((*link.held, *link.held_by_peer)):
+            remedy = (
+                f"`raftmesh zone status {link.zone}` shows them, and `raftmesh zone confirm` releases them"
+            )
+            yield Check(
+                "held changes", "warning", f"the link of {link.zone} holds {count} differences; {remedy}"
+            )
         if config.mode == "global":
+            if link.connected and (rival := holder_of(reader, link.zone).rival) is not None:
+                text = f"another cluster, at {rival.address}, has asked for the name of zone {link.zone}"
+                yield Check(
+                    "zones", "warning", f"{text}; stop it, or give it its own name (multizone.zone.name)"
+                )
             yield from _containment(reader, link)
 
 

@@ -2,9 +2,10 @@
 
 GET /zone-links
 GET /zone-links/{zone}
-PUT /zone-links/{zone}/allowed-deletions   {"kinds": ["MeshTimeout"]}, or {} for all that are held
+PUT /zone-links/{zone}/confirmation        release what is held: {"plan": "ID", "kinds": ["MeshTimeout"]}, both optional
+PUT /zone-links/{zone}/allowed-deletions   its former name
 PUT /zone-links/{zone}/permissions         the fields of kds/permissions.py that are to change
-PUT /zone-links/{zone}/takeover            Global may send its resources to a zone that has meshes (kds/takeover.py)
+PUT /zone-links/{zone}/takeover            Global may serve a zone that waits (kds/takeover.py, cp/zones/claims.py)
 """
 
 from __future__ import annotations
@@ -27,22 +28,29 @@ from cp.settings.federation import is_federated
 from cp.settings.schema import Config
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
+from cp.zones.claims import is_connected, waiting_rival
 from kds import link_status
 from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
     ALLOWED,
+    CONFIRMED_FOR,
+    HOLDER,
     TAKEOVER,
-    Allowed,
+    Holder,
     LinkStatus,
+    allowed,
     allowed_deletions,
+    epoch_of,
     holder_of,
+    is_current,
     link_of,
     links,
+    plan_of,
     record,
 )
 from kds.permissions import PERMISSIONS, WITHOUT_TOKEN, Permissions, permissions_of
 from kds.rules.sharing import held_back
-from kds.takeover import CONFIRMED, takeover_of, why_refused
+from kds.takeover import confirmed, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.features import Feature
 from mesh.reader import Reader
@@ -60,7 +68,8 @@ def routes(context: Context) -> list[web.RouteDef]:
     return [
         web.get("/zone-links", zone_links.list),
         web.get("/zone-links/{zone}", zone_links.get),
-        web.put("/zone-links/{zone}/allowed-deletions", zone_links.allow_deletions),
+        web.put("/zone-links/{zone}/confirmation", zone_links.confirm),
+        web.put("/zone-links/{zone}/allowed-deletions", zone_links.confirm),
         web.put("/zone-links/{zone}/permissions", zone_links.change_permissions),
         web.put("/zone-links/{zone}/takeover", zone_links.take_over),
     ]
@@ -79,20 +88,32 @@ class _ZoneLinks:
         view = await view_for(request, self._context)
         return json_answer(document_of(self._link(view, request.match_info["zone"]), view))
 
-    async def allow_deletions(self, request: web.Request) -> web.Response:
+    async def confirm(self, request: web.Request) -> web.Response:
         zone, body = request.match_info["zone"], await read_object(request)
         view = await view_for(request, self._context)
-        held = {each.kind: each.deleted for each in self._link(view, zone).held}
-        kinds = body.get("kinds", sorted(held))
+        link = self._link(view, zone)
+        if body.get("plan", plan_of(link)) != plan_of(link):
+            raise Problem(
+                409, TITLE, f"the differences have changed; see `raftmesh zone status {zone}`, and retry"
+            )
+        sides = {ALLOWED: link.held}
+        if self._context.config.mode == "global":
+            sides[CONFIRMED_FOR] = link.held_by_peer
+        known = sorted({each.kind for held in sides.values() for each in held})
+        kinds = body.get("kinds", known)
         if not isinstance(kinds, list) or not all(isinstance(kind, str) for kind in kinds):
             raise not_valid(TITLE, [FieldError("kinds", "must be a list of strings")])
-        if unknown := [kind for kind in kinds if kind not in held]:
-            reason = f"no deletions of {unknown[0][:40]} are held; held: {', '.join(sorted(held)) or 'none'}"
+        if unknown := [kind for kind in kinds if kind not in known]:
+            reason = f"no differences of {unknown[0][:40]} are held; held: {', '.join(known) or 'none'}"
             raise not_valid(TITLE, [FieldError("kinds", reason)])
         if not kinds:
-            raise Problem(409, TITLE, f"no deletions from {zone} are held")
-        deletions = allowed_deletions(view, zone) | {kind: held[kind] for kind in kinds}
-        return await self._write(request, PutOp(record(ALLOWED + zone, Allowed(deletions))))
+            raise Problem(409, TITLE, f"the link of {zone} holds nothing that can be confirmed here")
+        operations = [
+            PutOp(record(prefix + zone, allowed(view, zone, prefix).with_all(chosen)))
+            for prefix, held in sides.items()
+            if (chosen := [each for each in held if each.kind in kinds])
+        ]
+        return await self._write(request, *operations)
 
     async def change_permissions(self, request: web.Request) -> web.Response:
         zone, body = self._zone_of_global(request), await read_object(request)
@@ -114,9 +135,20 @@ class _ZoneLinks:
 
     async def take_over(self, request: web.Request) -> web.Response:
         zone = self._zone_of_global(request)
-        if takeover_of(await view_for(request, self._context), zone) == CONFIRMED:
-            return json_answer({})
-        return await self._write(request, PutOp(record(TAKEOVER + zone, CONFIRMED)))
+        view = await view_for(request, self._context)
+        operations: list[Operation] = []
+        wanted, is_stale = (
+            confirmed(view, zone),
+            epoch_of(view.index) and not is_current(view, TAKEOVER + zone),
+        )
+        known = takeover_of(view, zone)
+        if known is None or known.state != "confirmed" or known.restored or is_stale:
+            operations.append(PutOp(record(TAKEOVER + zone, wanted)))
+        holder, stored = holder_of(view, zone), view.get("Config", "", HOLDER + zone)
+        if stored is not None and holder.key_hash and not is_connected(view, zone):
+            successor = holder.rival or Holder(holder.address)  # without a rival, the next that connects
+            operations.append(PutOp(record(HOLDER + zone, successor), expect=Expect(version=stored.version)))
+        return await self._write(request, *operations)
 
     def _zone_of_global(self, request: web.Request) -> str:
         """The zone that the path names. Raises Problem if it cannot be one of this control plane."""
@@ -153,8 +185,14 @@ def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
         "allowedDeletions": allowed_deletions(view, link.zone),
         "permissions": msgspec.to_builtins(permissions_of(view, link.zone)),
         "address": holder_of(view, link.zone).address,
-        "awaitsTakeover": why_refused(view, link.zone),
+        "awaitsTakeover": why_waiting(view, link.zone),
+        "plan": plan_of(link),
     }
+
+
+def why_waiting(view: View, zone: str) -> str:
+    """Why Global does not serve a zone until the operator confirms, with the remedy; "" if it does."""
+    return why_refused(view, zone) or waiting_rival(view, zone)
 
 
 def _changed(before: Permissions, body: dict[str, Any], *, needs_networks: bool) -> Permissions:

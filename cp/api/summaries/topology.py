@@ -26,6 +26,7 @@ from cp.limits import TROUBLES_MAX
 from cp.settings.schema import Config
 from cp.view.history import History
 from cp.write.denied_traffic import denies_everything
+from kds.link_status import count_of
 from mesh.documents.codec import rfc3339
 from mesh.health.log_files import unwritten_logs
 from mesh.health.topology import Topology, topology_of
@@ -158,7 +159,7 @@ def _of_cluster(config: Config, view: View) -> Iterator[Trouble]:
         subject = "Zone", "", link.zone, link.zone
         if not link.connected:
             yield trouble("zone-disconnected", subject, "is not connected to Global", link.last_error)
-        elif count := link.withheld + link.refused + sum(each.deleted for each in link.held):
+        elif count := link.withheld + link.refused + count_of((*link.held, *link.held_by_peer)):
             yield trouble("zone-not-synchronised", subject, f"differs from Global in {count} resources")
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import secrets
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -51,8 +51,10 @@ _OF_OBSTACLES = ("MeshExternalService", "MeshGateway", "MeshTLS", *KINDS_BY_CLIE
 class Driver:
     """One mesh at one control plane. All methods raise CommandError."""
 
-    def __init__(self, client: Client, mesh: str) -> None:
+    def __init__(self, client: Client, mesh: str, without_zones: Collection[str] = ()) -> None:
+        """without_zones: on Global, the zones whose proxies are not awaited."""
         self.client = client
+        self._without_zones = without_zones
         self._mesh = mesh
         config = client.call("GET", "/config").body
         self._zone = "" if config["mode"] == "global" else str(config["multizone"]["zone"]["name"])
@@ -79,7 +81,11 @@ class Driver:
         )
         for kind in (KINDS[name] for name in (*_OF_PROGRESS, *more)):
             path = f"/{kind.path}" if kind.name in everywhere else path_of(kind, mesh)
-            listed = map(decode, all_items(self.client, path))
+            listed = (
+                each
+                for each in map(decode, all_items(self.client, path))
+                if each.zone not in self._without_zones
+            )
             found |= {each.key: each for each in listed if (each.kind, each.name) != ("Secret", RECORD)}
         return MeshState(View.of(found.values()), mesh, self._zone)
 

@@ -1,6 +1,6 @@
 """`raftmesh zone`: connect zones with Global, and see and change the state of their links.
 
-Each command goes to any replica: `join` and `allow-deletions` to either side, the others to Global.
+Each command goes to any replica: `join`, `status` and `confirm` to either side, the others to Global.
 """
 
 from __future__ import annotations
@@ -15,8 +15,7 @@ from urllib.parse import quote
 from cp.cli.client import Client
 from cp.cli.common import OUTPUTS, add_connection_flags, all_items, client_of, guarded, render
 from cp.cli.errors import CommandError
-from cp.cli.operations import zone_join, zone_permissions
-from cp.cli.resources.rollback import add_confirmation_flag, confirmed
+from cp.cli.operations import zone_confirm, zone_join, zone_permissions
 from cp.cli.tables import age, table
 
 Document = Mapping[str, Any]
@@ -53,16 +52,15 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser = _action(actions, "allow", "change how a zone may connect, and what it gets and may send", allow)
     _add_zone(parser)
     zone_permissions.add_flags(parser)
-    text = "connect a zone that has meshes; it deletes the meshes, CAs and policies that this Global lacks"
-    parser = _action(actions, "take-over", text, take_over)
-    _add_zone(parser)
-    add_confirmation_flag(parser)
-    text = "carry out deletions that are held because they are suspiciously many"
-    parser = _action(actions, "allow-deletions", text, allow_deletions)
-    _add_zone(parser)
-    parser.add_argument(
-        "kinds", nargs="*", metavar="KIND", help="only of these kinds (default: all that are held)"
-    )
+    for name, text, handler in zone_confirm.COMMANDS:
+        parser = _action(actions, name, text, handler)
+        if name == "confirm":
+            parser.add_argument(
+                "zone", nargs="?", default="", metavar="ZONE", help="only this zone (default: all)"
+            )
+        else:
+            _add_zone(parser)
+        zone_confirm.add_arguments(parser)
 
 
 def _action(
@@ -107,7 +105,7 @@ def _path(zone: str, last: str = "") -> str:
 
 
 def status(args: argparse.Namespace) -> int:
-    """Exit status 1 if a link needs attention: it is not connected, or holds deletions."""
+    """Exit status 1 if a link needs attention: it is not connected, waits, or holds differences."""
     client = client_of(args)
     links = [client.call("GET", _path(args.zone)).body] if args.zone else all_items(client, "/zone-links")
     if args.output != "table":
@@ -121,7 +119,7 @@ def status(args: argparse.Namespace) -> int:
     for link in links if args.output == "table" else ():
         for warning in warnings(link):
             print(f"Warning: {link['zone']}: {warning}", file=sys.stderr)
-    return 1 if any(not link["connected"] or held(link) for link in links) else 0
+    return 1 if any(not link["connected"] or any(warnings(link)) for link in links) else 0
 
 
 def row(link: Document, now: datetime) -> tuple[str, ...]:
@@ -139,18 +137,14 @@ def row(link: Document, now: datetime) -> tuple[str, ...]:
         behind,
         str(link[received]),
         str(link["withheld"] + link["refused"]),
-        str(sum(each["deleted"] for each in held(link))),
+        str(zone_confirm.count_of(link)),
     )
 
 
 def _state(link: Document) -> str:
-    return (
-        "connected"
-        if link["connected"]
-        else "awaits takeover"
-        if link.get("awaitsTakeover")
-        else "not connected"
-    )
+    if link.get("awaitsTakeover"):
+        return "awaits takeover"
+    return "connected" if link["connected"] else "not connected"
 
 
 def details(link: Document, now: datetime) -> Iterator[str]:
@@ -178,10 +172,8 @@ def details(link: Document, now: datetime) -> Iterator[str]:
     for each in link["problems"]:
         side = "the peer: " if each["side"] == "peer" else ""
         yield f"  {_named(each)}: {side}{each['reason']}"
-    yield f"held:        {sum(each['deleted'] for each in held(link))} deletions"
-    for each in held(link):
-        names = ", ".join(each["names"][:5]) + (", …" if each["deleted"] > 5 else "")
-        yield f"  {each['deleted']} of {each['present']} {each['kind']}: {names}"
+    yield f"held:        {zone_confirm.count_of(link)} differences"
+    yield from zone_confirm.plan_lines(link)
 
 
 def warnings(link: Document) -> Iterator[str]:
@@ -190,17 +182,13 @@ def warnings(link: Document) -> Iterator[str]:
         yield str(link["awaitsTakeover"])
     elif not link["connected"] and link["lastError"]:
         yield str(link["lastError"])
-    if kinds := [each["kind"] for each in held(link)]:
+    elif link["connected"] and link.get("notice"):
+        yield str(link["notice"])
+    if kinds := sorted({each["kind"] for _, held in zone_confirm.sides(link) for each in held}):
         yield (
-            f"deletions of {', '.join(kinds)} are held; if they are intended, run "
-            f"`raftmesh zone allow-deletions {link['zone']}`"
+            f"differences of {', '.join(kinds)} are held; if they are intended, run "
+            f"`raftmesh zone confirm {link['zone']}`"
         )
-
-
-def held(link: Document) -> list[Document]:
-    """The held deletions that the operator has not allowed yet."""
-    allowed = link["allowedDeletions"]
-    return [each for each in link["held"] if each["deleted"] > allowed.get(each["kind"], 0)]
 
 
 def _named(problem: Document) -> str:
@@ -246,33 +234,6 @@ def allow(args: argparse.Namespace) -> int:
         print(f"Warning: {zone_permissions.handed_out(args.zone, permissions)}", file=sys.stderr)
     text = "\n".join([f"zone:        {args.zone}", *zone_permissions.lines(permissions)])
     return _done(args, {"zone": args.zone, **permissions}, text)
-
-
-def take_over(args: argparse.Namespace) -> int:
-    client = _global(args)
-    meshes = ", ".join(str(each["name"]) for each in all_items(client, "/meshes")) or "none"
-    print(
-        f"Warning: {args.zone} will delete every mesh that this Global lacks, with everything in it, and the policies "
-        f"and keys of its previous Global. The meshes here ({meshes}) replace those of the same name, with their mTLS "
-        "settings. A zone of Kuma that has a token also needs `raftmesh zone allow ZONE --signing-keys`.",
-        file=sys.stderr,
-    )
-    if not confirmed(args):
-        return 0
-    client.call("PUT", _path(args.zone, "/takeover"), body={})
-    text = f"{args.zone} is taken over; it connects within a minute"
-    return _done(args, {"zone": args.zone, "takenOver": True}, text)
-
-
-def allow_deletions(args: argparse.Namespace) -> int:
-    client = client_of(args)
-    client.call(
-        "PUT", _path(args.zone, "/allowed-deletions"), body={"kinds": args.kinds} if args.kinds else {}
-    )
-    allowed = client.call("GET", _path(args.zone)).body["allowedDeletions"]
-    numbers = ", ".join(f"{number} {kind}" for kind, number in sorted(allowed.items()))
-    text = f"allowed: {numbers or 'done already'}"
-    return _done(args, {"zone": args.zone, "allowedDeletions": allowed}, text)
 
 
 def _unknown(zone: str, client: Client) -> CommandError:

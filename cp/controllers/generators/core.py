@@ -26,13 +26,16 @@ from cp.controllers.generators.serving import is_served
 from cp.controllers.generators.statuses import address_of, found_of, observed, status_of
 from cp.reconciliation.work_queue import AT_ONCE, WorkQueue
 from cp.settings.schema import Config
+from kds.link_status import epoch_of
 from mesh.admission.admit import complete
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import encode_value
+from mesh.features import Feature
 from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
+from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
-from mesh.resource import DISPLAY_NAME, MANAGED_BY, WORKLOAD, Resource, ResourceKey
+from mesh.resource import DISPLAY_NAME, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.types import Absent, Delete, Guard, Key, Put, VersionIs, Write
 from xds.engine import DerivationFailed, Engine, Query
@@ -43,7 +46,7 @@ LEAVING = "kuma.io/deletion-grace-period-started-at"
 so each new leader waits for the whole grace period, by a monotonic clock."""
 
 MANAGERS = {"MeshService": services.MANAGER, "Workload": workloads.MANAGER}
-KINDS = (*SELECTORS, "Workload", *LABELLED_KINDS)
+KINDS = (*SELECTORS, "Workload", "ZoneServices", *LABELLED_KINDS)
 
 
 @dataclass(slots=True)
@@ -107,6 +110,8 @@ class Generators:
         for key in changes.keys:
             if key.kind in KINDS:
                 self._look_at(key)
+            elif key.kind == "ZoneIngressInsight" and epoch_of(view.index):
+                self._look_at(key._replace(kind="ZoneIngress"))
         for index_key in changes.index_keys:
             match index_key:
                 case "dataplane_by_service", str(mesh), str(service):
@@ -211,6 +216,10 @@ class Generators:
         except DerivationFailed as failed:
             self.failures[key] = failed.summary
             return None  # the stored resource stays; a change of what was read marks it again
+        if wanted is None and key.kind == "ZoneServices":
+            if key.name not in ingresses.PARTS or self._view.get("Mesh", "", key.mesh) is None:
+                self._forget(key)
+            return None if stored is None else Delete(Key(*key))
         if wanted is None:
             if stored is None:
                 if key.kind != "MeshService" or not self._has_dataplanes(*key[1:]):
@@ -256,6 +265,8 @@ class Generators:
     def _wanted(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
         """The desired resource; None if it should not exist."""
         made = stored
+        if key.kind == "ZoneServices":
+            return self._part(key, stored)
         if key.kind in LABELLED_KINDS:
             if stored is None or not self._is_local(stored):
                 return stored
@@ -277,9 +288,42 @@ class Generators:
 
     def _ingress(self, stored: Resource) -> Resource:
         found = self._of(stored.mesh).engine.get(ingresses.services_behind, stored.name)
-        if found is None:
+        if found is None or self._is_of_backup(stored.name):
             return stored
-        return replace(stored, spec=msgspec.structs.replace(stored.spec, available_services=found))
+        for mesh in found.apart:
+            self._look_at_parts(mesh)
+        if found.failed:
+            self.failures[stored.key] = (
+                f"the services of the mesh {found.failed[0]} cannot be derived; the former stay"
+            )
+        elif found.left_out:
+            refusal = Feature.ZONE_SERVICES.refusal(self._view)
+            self.failures[stored.key] = (
+                f"availableServices: {found.left_out} services have no room; {refusal}"
+            )
+        kept = (each for each in stored.spec.available_services if each.mesh in found.failed)
+        services = (*found.services, *kept)
+        return replace(stored, spec=msgspec.structs.replace(stored.spec, available_services=services))
+
+    def _part(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
+        """A ZoneServices; those of other zones have other names."""
+        if key.name not in ingresses.PARTS:
+            return stored
+        if stored is not None:
+            self._look_at_parts(key.mesh)
+        found = self._of(key.mesh).engine.get(ingresses.services_of_part, key.mesh, key.name)
+        labels = {ORIGIN: "zone", ZONE: self._config.multizone.zone.name}
+        return Resource(*key, labels, ZoneServices(found)) if found else None
+
+    def _look_at_parts(self, mesh: str) -> None:
+        for key in (ResourceKey("ZoneServices", mesh, name) for name in ingresses.PARTS):
+            if key not in self._watched:
+                self._look_at(key)
+
+    def _is_of_backup(self, ingress: str) -> bool:
+        """Whether nothing is known of an ingress since a restore. A write would tell other zones that it exists."""
+        insight = self._view.get("ZoneIngressInsight", "", ingress)
+        return insight is not None and epoch_of(insight.version) < epoch_of(self._view.index)
 
     def _generated(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
         resource = stored or Resource(*key, labels={MANAGED_BY: MANAGERS.get(key.kind, "")})
@@ -329,6 +373,8 @@ def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
         return ingresses.services_behind.query(name), is_served.query(*key)
     if kind == "MeshZoneAddress":
         return (is_served.query(*key),)
+    if kind == "ZoneServices":
+        return (ingresses.services_of_part.query(mesh, name),) if name in ingresses.PARTS else ()
     if kind == "Workload":
         return (workloads.wanted_workload.query(mesh, name),)
     found = found_of.query(kind, mesh, name)
@@ -342,6 +388,8 @@ def _key_of(query: Query) -> ResourceKey:
         return ResourceKey("MeshService", *args)
     if query.derivation is workloads.wanted_workload:
         return ResourceKey("Workload", *args)
+    if query.derivation is ingresses.services_of_part:
+        return ResourceKey("ZoneServices", *args)
     if query.derivation is ingresses.services_behind:
         return ResourceKey("ZoneIngress", "", *args)
     return ResourceKey(*args)

@@ -1,25 +1,65 @@
 """The services that other zones reach through the zone's ingresses, by the tags of their inbounds.
 
 Control planes of other zones read them from `availableServices` of a ZoneIngress. Meshes that use MeshServices only do
-not need them.
+not need them. No record grows with the mesh (ADR 69):
+
+- An ingress only tells instances apart by the tags that a route names (xds/envoy/plans/zone_ingress.py). So if a
+  service has many sets of tags, those that differ only in other tags are merged, and their instances are added up.
+- The services of a mesh that is still too large move to resources of the kind ZoneServices, and stay there. Each has
+  a part of them, so a change rewrites only that part.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections import Counter
+from collections.abc import Callable
+from typing import NamedTuple
 
-from mesh.kinds.proxies.zoneproxy import AvailableService
+from mesh.features import Feature
+from mesh.kinds.proxies.zoneproxy import OFFERS_BYTES_MAX, AvailableService, fitting_offers, offers_bytes
 from mesh.proxies.serving import takes_traffic
-from xds.engine import Context, derivation
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
+from xds.engine import Context, DerivationFailed, derivation
 from xds.envoy.inputs.dataplanes import closed_ports
+from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.services import services_of
+from xds.envoy.plans.zone_ingress import route_subsets
 
 # An update of the services causes work in every zone, so changes within this time (in seconds) become one.
 PAUSE_S = 1.0
+# Sets of tags of one service that are listed as they are, and that remain at most after they were merged.
+LISTED_SETS_MAX, MERGED_SETS_MAX = 16, 1_000
+# Of the services in a ZoneIngress, all of which each change rewrites: about 2,500.
+INLINE_BYTES_MAX = 256 << 10
+PARTS = tuple(f"part-{number}" for number in range(64))
+"""The names of the ZoneServices of a mesh."""
+_ALWAYS = frozenset({SERVICE_TAG, PROTOCOL_TAG, ZONE_TAG})
+
+
+class Offers(NamedTuple):
+    """services: those for a ZoneIngress. apart: the meshes that have ZoneServices, or are to get them.
+
+    left_out: how many sets of tags have no room, while the cluster version does not allow ZoneServices.
+    failed: the meshes whose services cannot be derived; the stored ones stay.
+    """
+
+    services: tuple[AvailableService, ...]
+    apart: tuple[str, ...]
+    left_out: int
+    failed: tuple[str, ...]
+
+
+class _OfMesh(NamedTuple):
+    """size: in bytes."""
+
+    services: tuple[AvailableService, ...]
+    size: int
+    has_failed: bool = False
 
 
 @derivation
-def services_behind(ctx: Context, ingress: str) -> tuple[AvailableService, ...] | None:
+def services_behind(ctx: Context, ingress: str) -> Offers | None:
     """The services behind an ingress of the local zone: each set of tags with its number of instances.
 
     None if its proxy has ended: the record must not change then, because it is removed after a time without changes.
@@ -34,14 +74,93 @@ def _has_ended(ctx: Context, ingress: str) -> bool:
 
 
 @derivation
-def all_services(ctx: Context) -> tuple[AvailableService, ...]:
+def all_services(ctx: Context) -> Offers:
     """The services of all meshes, sorted."""
+    apart = _meshes_apart(ctx)
+    # A mesh stays in the ZoneIngress until its parts are stored.
+    found = {mesh: _of_mesh(ctx, mesh) for mesh in _meshes(ctx) if not _has_parts(ctx, mesh)}
+    inline = [each.services for each in found.values()]
+    failed = tuple(mesh for mesh, each in found.items() if each.has_failed)
+    services = fitting_offers(inline, OFFERS_BYTES_MAX)
+    return Offers(services, apart, 0 if apart else sum(map(len, inline)) - len(services), failed)
+
+
+@derivation
+def _meshes_apart(ctx: Context) -> tuple[str, ...]:
+    """The meshes that have ZoneServices, and the largest ones of the others if these exceed a ZoneIngress."""
+    found = [mesh for mesh in _meshes(ctx) if _has_parts(ctx, mesh)]
+    size = 0
+    if Feature.ZONE_SERVICES.is_enabled(ctx):
+        for own, mesh in sorted(
+            (_of_mesh(ctx, mesh).size, mesh) for mesh in _meshes(ctx) if mesh not in found
+        ):
+            size += own
+            found += [mesh] if size > INLINE_BYTES_MAX else []
+    return tuple(sorted(found))
+
+
+@derivation
+def services_of_part(ctx: Context, mesh: str, part: str) -> tuple[AvailableService, ...]:
+    """The services of one ZoneServices of the local zone."""
+    if mesh not in _meshes(ctx):
+        return ()
+    return tuple(each for service in _names_of_part(ctx, mesh, part) for each in _offered(ctx, mesh, service))
+
+
+@derivation
+def _meshes(ctx: Context) -> tuple[str, ...]:
+    return tuple(mesh.name for mesh in ctx.list("Mesh", "") if mesh.spec.mesh_services_mode != "Exclusive")
+
+
+@derivation
+def _has_parts(ctx: Context, mesh: str) -> bool:
+    return any(each.origin != "global" for each in ctx.list("ZoneServices", mesh))
+
+
+@derivation
+def _names_by_part(ctx: Context, mesh: str) -> dict[str, tuple[str, ...]]:
+    found: dict[str, list[str]] = {}
+    for service in services_of(ctx, mesh, False):
+        found.setdefault(PARTS[zlib.crc32(service.encode()) % len(PARTS)], []).append(service)
+    return {part: tuple(names) for part, names in found.items()}
+
+
+@derivation
+def _names_of_part(ctx: Context, mesh: str, part: str) -> tuple[str, ...]:
+    return _names_by_part(ctx, mesh).get(part, ())
+
+
+@derivation
+def _of_mesh(ctx: Context, mesh: str) -> _OfMesh:
+    try:
+        found = tuple(
+            each for service in services_of(ctx, mesh, False) for each in _offered(ctx, mesh, service)
+        )
+    except DerivationFailed:
+        return _OfMesh((), 0, has_failed=True)
+    return _OfMesh(found, offers_bytes(found))
+
+
+@derivation
+def _offered(ctx: Context, mesh: str, service: str) -> tuple[AvailableService, ...]:
+    """The sets of tags of a service, merged if they are many."""
+    offers = _of_service(ctx, mesh, service)
+    if len(offers) > LISTED_SETS_MAX:
+        named = {pair for tags in route_subsets(ctx, mesh) if (SERVICE_TAG, service) in tags for pair in tags}
+        offers = _merged(offers, lambda pair: pair[0] in _ALWAYS or pair in named)
+    return offers if len(offers) <= MERGED_SETS_MAX else _merged(offers, lambda pair: pair[0] in _ALWAYS)
+
+
+def _merged(
+    offers: tuple[AvailableService, ...], is_kept: Callable[[tuple[str, str]], bool]
+) -> tuple[AvailableService, ...]:
+    found: dict[Pairs, int] = {}
+    for each in offers:
+        tags = tuple(filter(is_kept, (each.tags or {}).items()))
+        found[tags] = found.get(tags, 0) + each.instances
     return tuple(
-        each
-        for mesh in ctx.list("Mesh", "")
-        if mesh.spec.mesh_services_mode != "Exclusive"
-        for service in services_of(ctx, mesh.name, False)
-        for each in _of_service(ctx, mesh.name, service)
+        AvailableService(tags=dict(tags), instances=found[tags], mesh=offers[0].mesh)
+        for tags in sorted(found)
     )
 
 

@@ -24,3 +24,7 @@ ROUND_SLICES = 32
 
 # Resources of one mesh that are compared and written in one round: up to a tenth of a second.
 ROUND_KEYS = 1_000
+
+# MeshServices that the status of a MeshMultiZoneService lists; its condition counts all. Without a limit, the status
+# with its address could not be written any more.
+LISTED_MEMBERS_MAX = 1_000

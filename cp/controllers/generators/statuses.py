@@ -7,6 +7,7 @@ from typing import Any, Literal
 import msgspec
 
 from cp.controllers.generators.hostnames import names_of
+from cp.controllers.generators.limits import LISTED_MEMBERS_MAX
 from cp.controllers.generators.proxies import Behind, proxies_behind
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, Vip
 from mesh.kinds.services.meshexternalservice import MeshExternalServiceStatus
@@ -121,7 +122,7 @@ def status_of(resource: Resource, found: Found, address: str, *, local: bool) ->
         )
     if resource.kind == "MeshMultiZoneService":
         return MeshMultiZoneServiceStatus(
-            mesh_services=found.members,
+            mesh_services=found.members[:LISTED_MEMBERS_MAX],
             addresses=found.addresses,
             vips=(Vip(ip=address),),
             hostname_generators=found.generators,

@@ -40,11 +40,11 @@ function linkFacts(link) {
   });
 }
 
-function notCopied({ zone, problems, held }) {
-  const waiting = ({ deleted, kind }) =>
-    notice("warning", `${count(deleted, "deletion")} of ${kind} wait for you: see raftmesh zone status ${zone}`);
+function notCopied({ zone, problems, held, heldByPeer }) {
+  const waiting = ({ deleted, changed, kind }) =>
+    notice("warning", `${count(deleted + changed, "difference")} of ${kind} wait for you: see raftmesh zone status ${zone}`);
   const resource = ({ kind, mesh, name }) => `${kind} ${mesh && `${mesh}/`}${name}`;
-  return [held.map(waiting), table("problems", problems, { Resource: resource, Reason: (each) => each.reason })];
+  return [[...held, ...heldByPeer].map(waiting), table("problems", problems, { Resource: resource, Reason: (each) => each.reason })];
 }
 
 /** What the zone told Global about itself. */

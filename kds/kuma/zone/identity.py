@@ -8,6 +8,7 @@ from urllib.parse import quote
 ZONE_FEATURES = ("zone-ping-health", "hash-suffix")
 # Only zones of raftmesh send these.
 KEY_HEADER = "cluster-key"
+LOG_HEADER = "cluster-log"
 MESHES_HEADER = "zone-meshes"
 GLOBAL_HEADER = "global-id"
 
@@ -17,6 +18,7 @@ class ZoneIdentity:
     """name: of the zone. instance: the unique name of this process. version: of Kuma, whose protocol this is. config:
     the settings as JSON, without secrets. token: a zone token, "" if Global needs none. cluster: the id of the zone's
     cluster. key: a secret of that cluster, by which a Global of raftmesh knows that a new leader is of the same zone.
+    log: the identity of the cluster's log, which a restore changes (cp/zones/claims.py).
     meshes, global_id: how many meshes the zone has, and the id of the Global that they are from (kds/takeover.py)."""
 
     name: str
@@ -26,6 +28,7 @@ class ZoneIdentity:
     token: str = field(default="", repr=False)
     cluster: str = ""
     key: str = field(default="", repr=False)
+    log: str = ""
     meshes: int | None = None
     global_id: str = ""
 
@@ -42,6 +45,8 @@ class ZoneIdentity:
         ]
         if self.key:
             pairs.append((KEY_HEADER, self.key))
+        if self.log:
+            pairs.append((LOG_HEADER, quote(self.log, safe="/")))
         if self.meshes is not None:
             pairs += [(MESHES_HEADER, str(self.meshes)), (GLOBAL_HEADER, quote(self.global_id, safe=""))]
         return (*pairs, ("authorization", f"Bearer {self.token}")) if self.token else tuple(pairs)

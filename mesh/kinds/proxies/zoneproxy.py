@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
+
+import msgspec
+
 from mesh.errors import FieldError
 from mesh.kinds import checks
 from mesh.kinds.base import Kds, Kind, Model, Tags, UInt32
@@ -40,6 +46,31 @@ class AvailableService(Model):
         return (self.tags or {}).get(SERVICE_TAG, "")
 
 
+# Of the services of one ZoneIngress. The log stores 1 MiB of a resource, and Kuma on Kubernetes 1.5 MiB of JSON.
+OFFERS_BYTES_MAX = 900 << 10
+
+
+def offers_bytes(offers: Sequence[AvailableService]) -> int:
+    """The size of these services in a record."""
+    return len(msgspec.msgpack.encode(offers))
+
+
+def fitting_offers(
+    meshes: Iterable[Sequence[AvailableService]], bytes_max: int
+) -> tuple[AvailableService, ...]:
+    """The services of several meshes, sorted by mesh. If they exceed the size, only the largest meshes lose some."""
+    sized = sorted(((offers_bytes(each), each) for each in meshes if each), key=lambda each: each[0])
+    found: list[AvailableService] = []
+    for number, (size, offers) in enumerate(sized):
+        share = bytes_max // (len(sized) - number)
+        if size > share:
+            sums = list(accumulate(offers_bytes((each,)) for each in offers))
+            offers, size = offers[: bisect_right(sums, share)], share
+        found += offers
+        bytes_max -= size
+    return tuple(sorted(found, key=lambda each: each.mesh))
+
+
 class ZoneIngress(Model):
     """Accepts traffic from other zones. An empty `zone` means the local one. zone: in which it runs."""
 
@@ -52,6 +83,15 @@ class ZoneIngress(Model):
         """Whether other zones can reach it: both public address and port are known."""
         networking = self.networking
         return networking is not None and bool(networking.advertised_address and networking.advertised_port)
+
+
+class ZoneServices(Model):
+    """A part of the services that a zone offers in a mesh that has too many for its ZoneIngresses. The zone writes it.
+
+    availableServices: as in a ZoneIngress; they are reached through all ingresses of the zone.
+    """
+
+    available_services: tuple[AvailableService, ...] = ()
 
 
 class EgressNetworking(Model):
@@ -82,11 +122,17 @@ def validate_ingress(resource: Resource, reader: Reader) -> Errors:
     yield from _advertised(networking)
     yield from _address(networking.address)
     yield from _admin(networking)
-    for position, service in enumerate(ingress.available_services):
+    yield from _offers(resource, reader)
+
+
+def _offers(resource: Resource, reader: Reader) -> Errors:
+    for position, service in enumerate(resource.spec.available_services):
         # Kuma's field name is singular, and clients may rely on it.
         path = f"availableService[{position}].tags"
         yield from checks.service_tag(path, service.tags)
         yield from checks.tag_set(path, service.tags or {})
+        if resource.mesh and service.mesh != resource.mesh:
+            yield FieldError(f"availableService[{position}].mesh", "must be the mesh of the resource")
 
 
 def _advertised(networking: IngressNetworking) -> Errors:
@@ -136,6 +182,20 @@ ZONE_INGRESS = Kind(
     has_insight="ZoneIngressInsight",
     kds=Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES,
     validate=validate_ingress,
+)
+
+ZONE_SERVICES = Kind(
+    name="ZoneServices",
+    scope="mesh",
+    path="",
+    singular="Zone Services",
+    plural="Zone Services",
+    spec_type=ZoneServices,
+    wrapped=False,
+    read_only=True,
+    in_kumactl=False,
+    kds=Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES,
+    validate=_offers,
 )
 
 ZONE_EGRESS = Kind(

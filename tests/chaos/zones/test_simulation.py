@@ -10,6 +10,7 @@ import pytest
 from chaos.zones import directed
 from chaos.zones.__main__ import main
 from chaos.zones.broken_links import BROKEN, Build
+from chaos.zones.promises import NeverBackwards
 from chaos.zones.schedule import Schedule
 
 # 302: a replica that did not know its successor compared its old view with what that had sent.
@@ -34,6 +35,15 @@ def test_what_a_restored_global_lacks_is_kept_until_the_operator_allows_its_dele
 
 def test_a_global_may_be_restored_twice_from_the_same_backup() -> None:
     directed.run(directed.restored_twice)
+
+
+def test_older_states_of_a_restored_global_wait_for_the_operator() -> None:
+    directed.run(directed.restored_with_older_states)
+
+
+@pytest.mark.parametrize("build", BROKEN[-2:], ids=lambda build: build.name)
+def test_the_validator_notices_older_states_in_a_random_schedule(build: Build) -> None:
+    assert isinstance(Schedule(0, build).violation(), NeverBackwards)
 
 
 def test_a_mesh_that_got_a_proxy_while_global_deleted_it_is_held() -> None:
@@ -61,5 +71,5 @@ def test_a_broken_build_is_detected(build: Build) -> None:
 
 def test_the_command_reports_violations(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "0", "--build", "link: resumes at the newest event"]) == 1
-    assert "ZonesConvergent" in capsys.readouterr().out
+    assert "seed 0: EventsComplete" in capsys.readouterr().out
     assert main(["--seed", "0", "--build", "none"]) == 2

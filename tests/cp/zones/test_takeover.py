@@ -66,7 +66,7 @@ async def test_a_zone_with_meshes_gets_nothing_until_the_operator_confirms(
     caplog: pytest.LogCaptureFixture,
     own: dict[str, Any],
 ) -> None:
-    remedy = "raftmesh zone take-over east"
+    remedy = "raftmesh zone confirm east"
     zone = Zone(api, "east")
     await zone.put(MESH, own)
     assert remedy in await refused(api, zone)

@@ -50,6 +50,14 @@ async def link(zone: Api, **wanted: Any) -> LinkStatus:
     return found
 
 
+async def holds(zone: Api, *kinds: str) -> None:
+    async def held() -> bool:
+        found = link_of(zone.worker.live.view, ZONE)
+        return found is not None and tuple(each.kind for each in found.held) == kinds
+
+    await until(f"the zone holds {kinds}", held, 15.0)
+
+
 async def test_a_zone_has_the_resources_of_global_and_global_those_of_the_zone(make_api: ApiFactory) -> None:
     async with local_global() as central:
         await central.put(MESH, secret(), timeout("of-global"))
@@ -91,8 +99,7 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
     async with local_global("after", central.port) as central:
         await central.put(MESH, secret("AQ=="), timeout("new"))
         await has(zone, "a", "new")
-        held = {each.kind for each in (await link(zone, connected=True, refused=3)).held}
-        assert held == {"Config", "MeshTimeout"}
+        await holds(zone, "Config", "Mesh", "MeshTimeout", "Secret")
         view = zone.worker.live.view
         assert view.get("Mesh", "", "default").spec.enabled_ca is not None  # type: ignore[union-attr]
         assert view.get("Secret", "default", KEY).spec.data == "AA=="  # type: ignore[union-attr]
@@ -101,6 +108,34 @@ async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) 
         status = await link(zone, connected=True, held=(), refused=0)
         assert not status.problems
         assert zone.worker.live.view.get("Secret", "default", KEY).spec.data == "AQ=="  # type: ignore[union-attr]
+
+
+def permission(name: str, action: str) -> dict[str, Any]:
+    rule = {"targetRef": {"kind": "Mesh"}, "default": {"action": action}}
+    spec = {"targetRef": {"kind": "Mesh"}, "from": [rule]}
+    return {"type": "MeshTrafficPermission", "mesh": "default", "name": name, "spec": spec}
+
+
+async def test_a_restored_global_brings_nothing_back(make_api: ApiFactory) -> None:
+    """It has the same identity, and the protocol tells no age."""
+    kind, backup = "MeshTrafficPermission", (MESH, secret(), permission("open", "Allow"))
+    async with local_global() as central:
+        await central.put(*backup)
+        zone = await make_api(**ENVIRON, KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS=central.url)
+        await has(zone, "open", kind=kind)
+        await has(zone, KEY, kind="Secret")
+        await central.put(secret("AQ=="), permission("closed", "Deny"))
+        await central.delete((kind, "default", "open"))
+        await has(zone, "closed", kind=kind)
+    async with local_global(port=central.port) as central:
+        await central.put(*backup, timeout("anew"))
+        await has(zone, "anew")
+        await holds(zone, kind, "Secret")
+        assert names(zone, kind) == {"closed"}
+        assert zone.worker.live.view.get("Secret", "default", KEY).spec.data == "AQ=="  # type: ignore[union-attr]
+        assert (await zone.put(f"/zone-links/{ZONE}/confirmation", {})).status == 200
+        await has(zone, "open", kind=kind)
+        await link(zone, connected=True, held=())
 
 
 async def test_a_running_zone_joins(make_api: ApiFactory) -> None:

@@ -16,7 +16,7 @@ from cp.view.history import History
 from kds.events import client, server
 from kds.events.link import Link
 from kds.events.position import key_of, read
-from kds.link_status import ALLOWED, OTHER_GLOBAL, Allowed, record
+from kds.link_status import ALLOWED, Allowed, record
 from kds.permissions import PERMISSIONS, Permissions
 from kds.port import CallRefused
 from kds.rules.outgoing import CLUSTER_ID
@@ -135,11 +135,14 @@ async def test_a_global_that_lost_its_log_changes_no_mesh_until_it_is_accepted()
                 running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
                 await eventually(lambda number=number: f"t{number}" in shown(zone))
                 assert encrypts()
-                assert (OTHER_GLOBAL in link.status().held) is (number > 0)
+                assert ("Config" in {each.kind for each in link.status().held}) is (number > 0)
                 if number == 2:
-                    await zone.write(resource(record(ALLOWED + "east", Allowed({"Config": 1}))))
+                    await eventually(lambda link=link: link.session.receiver.is_settled)
+                    await zone.write(
+                        resource(record(ALLOWED + "east", Allowed().with_all(link.status().held)))
+                    )
                     await eventually(lambda: not encrypts())
-                    await eventually(lambda link=link: OTHER_GLOBAL not in link.status().held)
+                    await eventually(lambda link=link: not link.status().held)
                 running.cancel()
                 await asyncio.gather(running, return_exceptions=True)
 

@@ -13,8 +13,7 @@ from kds.events.writes import Batch
 from kds.link_status import HOLDER, Holder, record
 from kds.permissions import PERMISSIONS, Permissions
 from kds.received_copies import Message, ReceivedCopies
-from kds.rules.incoming import FromZone, IncomingRules
-from kds.rules.known_global import FromKnownGlobal
+from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, changed_copies
@@ -328,10 +327,10 @@ def of_global(kind: str, name: str, mesh: str = "") -> Resource:
     ids=lambda each: f"{each.kind}-{each.name}",
 )
 def test_global_neither_creates_nor_takes_over_what_is_local(protocol: str, sent: Resource) -> None:
-    assert Connection(protocol, FromKnownGlobal(), [MESH]).send(sent)
+    assert Connection(protocol, FromGlobal(), [MESH]).send(sent)
     if sent.kind != "Mesh":
         own = replace(sent, labels={})
-        zone = Connection(protocol, FromKnownGlobal(), [MESH, own])
+        zone = Connection(protocol, FromGlobal(), [MESH, own])
         assert zone.send(sent)
         zone.send(sent, delete=True)
         assert zone.view.get(*own.key) == replace(own, version=1)
@@ -340,5 +339,5 @@ def test_global_neither_creates_nor_takes_over_what_is_local(protocol: str, sent
 @pytest.mark.parametrize("kind", ["MeshService", "ZoneIngress", "MeshZoneAddress"])
 def test_global_does_not_take_over_the_services_and_ingresses_of_a_zone(protocol: str, kind: str) -> None:
     sent = of_global(kind, "own")
-    zone = Connection(protocol, FromKnownGlobal(), [MESH, replace(sent, labels={"kuma.io/origin": "zone"})])
+    zone = Connection(protocol, FromGlobal(), [MESH, replace(sent, labels={"kuma.io/origin": "zone"})])
     assert "another resource of that name" in zone.send(sent)

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from kds.received_copies import Message, ReceivedCopies
-from kds.rules.known_global import FromKnownGlobal
+from kds.rules.held_changes import LinkHold
+from kds.rules.incoming import FromGlobal
 from mesh.documents.codec import decode
 from mesh.proxies import mtls_rollout
 from mesh.resource import ORIGIN, Resource
@@ -35,43 +36,47 @@ def complete(kind: str, *copies: Resource) -> Message:
     return Message(kind, copies, is_complete=True)
 
 
+def of_global(*, is_known: bool) -> tuple[ReceivedCopies, LinkHold]:
+    hold = LinkHold(from_global=True)
+    if not is_known:
+        hold.meet_other_global()
+    return ReceivedCopies(FromGlobal(), hold=hold), hold
+
+
 @pytest.mark.parametrize("known", [True, False])
 def test_a_fresh_mesh_and_new_keys_of_an_unknown_global_wait(known: bool) -> None:
-    rules = FromKnownGlobal()
-    rules.is_known = known
     for stored, sent in (
         (MESH, resource("Mesh", "default")),
         (KEY, resource("Secret", KEY.name, data="AQ==")),
     ):
-        judgement = ReceivedCopies(rules).judge(VIEW, complete(sent.kind, sent))
-        assert bool(judgement.refused) is not known
+        copies, hold = of_global(is_known=known)
+        judgement = copies.judge(VIEW, complete(sent.kind, sent))
+        assert bool(hold.summary()) is not known
         assert (stored.key in {change.key for change in judgement.changes}) is known
 
 
 def test_an_unknown_global_deletes_nothing_but_adds() -> None:
-    rules = FromKnownGlobal()
-    rules.is_known = False
     new = replace(TIMEOUT, name="t2")
-    copies = ReceivedCopies(rules)
+    copies, _ = of_global(is_known=False)
     judgement = copies.judge(VIEW, complete("MeshTimeout", new))
     assert [change.key for change in judgement.changes] == [new.key]
     assert judgement.held is not None and judgement.held.names == ("default/t1",)
     allowed = copies.retry(VIEW, "MeshTimeout", allowed=1)
-    assert [(change.key, change.new) for change in allowed.changes] == [(TIMEOUT.key, None)]
+    assert (allowed.changes[-1].key, allowed.changes[-1].new) == (TIMEOUT.key, None)
 
 
 def test_a_mesh_with_proxies_is_not_deleted_without_a_question() -> None:
     """It may be the only one, so that its number is not suspicious."""
-    held = ReceivedCopies(FromKnownGlobal()).judge(VIEW, complete("Mesh"))
+    held = ReceivedCopies(FromGlobal()).judge(VIEW, complete("Mesh"))
     assert held.held is not None and not held.changes
-    unused, copies = View.of([MESH]), ReceivedCopies(FromKnownGlobal())
+    unused, copies = View.of([MESH]), ReceivedCopies(FromGlobal())
     copies.judge(unused, complete("Mesh"))
     copies.settle()
     assert copies.retry(unused, "Mesh").changes
 
 
 def test_the_removal_of_a_mesh_with_proxies_waits_for_the_operator() -> None:
-    copies = ReceivedCopies(FromKnownGlobal())
+    copies = ReceivedCopies(FromGlobal())
     copies.settle()
     judged = copies.judge(VIEW, Message("Mesh", (), (MESH.key,)))
     assert judged.held is not None and not judged.changes
@@ -79,13 +84,11 @@ def test_the_removal_of_a_mesh_with_proxies_waits_for_the_operator() -> None:
 
 
 def test_running_proxies_switch_mtls_in_steps() -> None:
-    changes = (
-        ReceivedCopies(FromKnownGlobal()).judge(VIEW, complete("Mesh", resource("Mesh", "default"))).changes
-    )
+    changes = ReceivedCopies(FromGlobal()).judge(VIEW, complete("Mesh", resource("Mesh", "default"))).changes
     assert [change.key.name for change in changes] == [mtls_rollout.record_name("default"), "default"]
     assert (
         len(
-            ReceivedCopies(FromKnownGlobal())
+            ReceivedCopies(FromGlobal())
             .judge(View.of([MESH]), complete("Mesh", resource("Mesh", "default")))
             .changes
         )
@@ -96,7 +99,7 @@ def test_running_proxies_switch_mtls_in_steps() -> None:
 def test_a_kind_that_the_new_release_of_global_lacks_is_kept() -> None:
     """Kuma 3.0 answers for a removed kind as if all of its resources had been deleted."""
     gateway = resource("MeshGateway", "edge", selectors=[{"match": {"kuma.io/service": "edge"}}])
-    rules, stored = FromKnownGlobal(), View.of([MESH, gateway])
+    rules, stored = FromGlobal(), View.of([MESH, gateway])
     assert list(rules.owned("MeshGateway", stored)) == [gateway]
     rules.version = (3, 0, 1)
     assert not list(rules.owned("MeshGateway", stored))
@@ -109,7 +112,7 @@ def test_keys_for_tokens_of_zone_proxies_are_kept() -> None:
         decode({"type": "GlobalSecret", "name": "zone-token-signing-public-key-1", "data": "AA=="}),
         labels={ORIGIN: "global"},
     )
-    rules = FromKnownGlobal()
+    rules = FromGlobal()
     assert list(rules.owned("GlobalSecret", View.of([key])))
     rules.version = (3, 0, 1)
     assert not list(rules.owned("GlobalSecret", View.of([key])))

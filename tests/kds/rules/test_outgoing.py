@@ -39,6 +39,7 @@ DIRECTIONS = {
     "MeshService": Z2G | SHARED,
     "MeshZoneAddress": Z2G | SHARED,
     "ZoneIngress": Z2G | SHARED,
+    "ZoneServices": Z2G | SHARED,  # only between clusters of raftmesh
     "Workload": Z2G,
     "Dataplane": Z2G,
     "DataplaneInsight": Z2G,

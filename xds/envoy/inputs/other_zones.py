@@ -35,6 +35,8 @@ from xds.envoy.inputs.facts import Pairs, destination, mesh_facts, protocol_of
 WEIGHT_FACTOR_MAX = 5040
 # Other zones choose their numbers of instances. Envoy would reject all endpoints, also the local ones, beyond that.
 REMOTE_WEIGHTS_MAX = 1 << 30
+# Of one service in the ZoneServices of one zone, which chooses both factors: sets of tags, and addresses.
+APART_ENDPOINTS_MAX = 10_000
 
 
 @derivation
@@ -307,20 +309,21 @@ def remote_service_endpoints(ctx: Context, mesh: str, tags: Pairs, zone: str) ->
 @derivation
 def remote_services(ctx: Context, mesh: str, own: str) -> tuple[str, ...]:
     """The services of a mesh that other zones offer."""
-    return tuple(sorted({dict(tags).get(SERVICE_TAG, "") for *_, tags, _ in _offers(ctx, mesh, own)} - {""}))
+    return tuple(sorted({*_offers(ctx, mesh, own), *_offers_apart(ctx, mesh, own)} - {""}))
 
 
 @derivation
 def remote_protocols(ctx: Context, mesh: str, service: str) -> tuple[str, ...]:
     """The protocols of a service, as the ingresses of all zones report them."""
-    offered = (dict(tags) for *_, tags, _ in _offers(ctx, mesh, ""))
-    found = (tags.get(PROTOCOL_TAG, "tcp") for tags in offered if tags.get(SERVICE_TAG) == service)
+    found = (dict(tags).get(PROTOCOL_TAG, "tcp") for *_, tags, _ in _offers_of(ctx, mesh, "", service))
     return tuple(sorted({protocol_of(protocol) for protocol in found}))
 
 
 def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[RemoteEndpoint]:
     seen: set[tuple[str, str, int, Pairs]] = set()
-    for zone, address, port, offered, instances in _offers(ctx, mesh, own):
+    for zone, address, port, offered, instances in _offers_of(
+        ctx, mesh, own, dict(tags).get(SERVICE_TAG, "")
+    ):
         if not set(tags) <= set(offered) or (zone, address, port, offered) in seen:
             continue
         if (address, port) not in _open_addresses(ctx, zone):
@@ -330,12 +333,50 @@ def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[
         yield RemoteEndpoint(zone, address, port, rest, max(instances, 1))
 
 
-def _offers(ctx: Context, mesh: str, own: str) -> Iterator[tuple[str, str, int, Pairs, int]]:
-    """(zone, address, port, tags, instances) of each service of a mesh that the ingresses of other zones offer."""
+_Offer = tuple[str, str, int, Pairs, int]
+"""(zone, address, port, tags, instances)"""
+
+
+@derivation
+def _offers_of(ctx: Context, mesh: str, own: str, service: str) -> tuple[_Offer, ...]:
+    found = list(_offers(ctx, mesh, own).get(service, ()))
+    for zone, offers in _offers_apart(ctx, mesh, own).get(service, {}).items():
+        addresses = list(dict.fromkeys(each[:2] for each in ingresses(ctx, zone)))
+        product = ((zone, *at, *offer) for offer in offers for at in addresses)
+        found += itertools.islice(product, APART_ENDPOINTS_MAX)
+    return tuple(found)
+
+
+@derivation
+def _offers_apart(ctx: Context, mesh: str, own: str) -> dict[str, dict[str, list[tuple[Pairs, int]]]]:
+    """(tags, instances) in the ZoneServices of other zones, by service and zone."""
+    found: dict[str, dict[str, list[tuple[Pairs, int]]]] = {}
+    zones = {zone for zone in other_zones(ctx, own) if zone_enabled(ctx, zone)}
+    for part in ctx.list("ZoneServices", mesh):
+        for service, offer in _offers_in(ctx, mesh, part.name) if part.zone in zones else ():
+            found.setdefault(service, {}).setdefault(part.zone, []).append(offer)
+    return found
+
+
+@derivation
+def _offers(ctx: Context, mesh: str, own: str) -> dict[str, list[_Offer]]:
+    """What the ingresses of other zones offer in a mesh, by service."""
+    found: dict[str, list[_Offer]] = {}
     for zone in other_zones(ctx, own):
         if not zone_enabled(ctx, zone):
             continue
         for address, port, _, services in ingresses(ctx, zone):
-            for offered_mesh, offered, instances in services:
+            for offered_mesh, tags, instances in services:
                 if offered_mesh == mesh:
-                    yield zone, address, port, offered, instances
+                    service = next((value for key, value in tags if key == SERVICE_TAG), "")
+                    found.setdefault(service, []).append((zone, address, port, tags, instances))
+    return found
+
+
+@derivation
+def _offers_in(ctx: Context, mesh: str, name: str) -> tuple[tuple[str, tuple[Pairs, int]], ...]:
+    part = ctx.get("ZoneServices", mesh, name)
+    offers = part.spec.available_services if part is not None else ()
+    return tuple(
+        (each.service, (tuple(sorted((each.tags or {}).items())), each.instances)) for each in offers
+    )

@@ -118,10 +118,18 @@ def asked_tags(ctx: Context, mesh: str, services: Collection[str]) -> tuple[Pair
     for service in services:
         found[(SERVICE_TAG, service),] = None
     known = set(services)
+    found |= dict.fromkeys(tags for tags in route_subsets(ctx, mesh) if dict(tags)[SERVICE_TAG] in known)
+    return tuple(found)
+
+
+@derivation
+def route_subsets(ctx: Context, mesh: str) -> tuple[Pairs, ...]:
+    """The sets of tags, each with its service, by which routes of the mesh split traffic."""
+    found: dict[Pairs, None] = {}
     for kind in ("MeshHTTPRoute", "MeshTCPRoute"):
         for resource in ctx.list(kind, mesh):
             for ref in _refs(item_of(resource).spec):
-                if ref.get("kind") == "MeshServiceSubset" and ref.get("name") in known:
+                if ref.get("kind") == "MeshServiceSubset" and ref.get("name"):
                     found[pairs({SERVICE_TAG: ref["name"], **(ref.get("tags") or {})})] = None
     return tuple(found)
 

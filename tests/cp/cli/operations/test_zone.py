@@ -55,11 +55,11 @@ async def test_a_link_that_needs_attention(on_global: Api, cli: Cli) -> None:
     )
     ran = await cli("zone", "status", "east", api=on_global)
     assert ran.status == 1
-    for told in ("MeshTLS default/t: the peer: unknown field x", "20 of 25 MeshTimeout: a, b"):
+    for told in ("MeshTLS default/t: the peer: unknown field x", "- MeshTimeout b", "and 18 more"):
         assert told in ran.out
-    assert "raftmesh zone allow-deletions east" in ran.err
+    assert "raftmesh zone confirm east" in ran.err
     allowed = await cli("zone", "allow-deletions", "east", "--output", "json", api=on_global)
-    assert json.loads(allowed.out) == {"zone": "east", "allowedDeletions": {"MeshTimeout": 20}}
+    assert json.loads(allowed.out) == {"confirmed": ["east"]}
     assert (await cli("zone", "status", "east", api=on_global)).status == 0
 
 

@@ -7,18 +7,27 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
+from cp.controllers.generators import ingresses
 from cp.controllers.generators.core import LEAVING, Generators
 from cp.controllers.generators.limits import CONNECTING_S
 from cp.reconciliation.work_queue import RETRY_S_MAX
 from cp.settings.loader import load
-from mesh.documents.codec import decode_value, to_document
+from kds.rules.incoming import FromZone
+from kds.rules.outgoing import ToGlobal
+from kds.rules.receiver import Receiver
+from kds.rules.sent import all_copies
+from mesh.admission.validation import validate
+from mesh.documents.codec import decode_value, encode_value, to_document
 from mesh.features import version_record
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
 from tests.xds.envoy.worlds import MTLS, resource
+from xds.engine import Engine
+from xds.envoy.inputs.other_zones import remote_services
 
 CONFIG = load(None, {}).config
 GRACE_S = int(CONFIG.mesh_service.deletion_grace_period)
@@ -540,3 +549,81 @@ def test_other_zones_are_told_which_ingresses_take_no_traffic() -> None:
     world.move(version_record())
     assert labelled(state="goodbye") == ["in", "own"]
     assert labelled() == []
+
+
+# --- many services ---------------------------------------------------------------------------
+
+INGRESS = {
+    "type": "ZoneIngress",
+    "name": "i",
+    "labels": {"kuma.io/zone": CONFIG.multizone.zone.name},
+    "networking": {"address": "10.0.0.1", "port": 10001},
+}
+
+
+def instances(name: str, tags: Any, count: int, mesh: str = "default") -> Any:
+    """A Dataplane with many inbounds. tags: returns those of the n-th."""
+    inbound = [{"port": 1000 + n, "tags": tags(n)} for n in range(count)]
+    return {
+        "type": "Dataplane",
+        "mesh": mesh,
+        "name": name,
+        "networking": {"address": "10.0.0.1", "inbound": inbound},
+    }
+
+
+def settled_offers(world: World) -> list[Any]:
+    for _ in range(3):
+        world.settle()
+        world.now += 1
+    records = (*world.view.list("ZoneIngress"), *world.view.list("ZoneServices"))
+    assert all(len(encode_value(each)) < 300_000 for each in records)
+    return [each for record in records for each in record.spec.available_services]
+
+
+def test_twenty_thousand_sets_of_tags_are_merged_except_for_what_routes_select() -> None:
+    def tags(first: int) -> Any:
+        return lambda n: {"kuma.io/service": f"s{first}", "version": f"v{n % 2}", "instance": f"i{n}"}
+
+    ref = {"kind": "MeshServiceSubset", "name": "s3", "tags": {"instance": "i999"}}
+    to = {"targetRef": {"kind": "MeshService", "name": "s3"}, "rules": [{"default": {"backendRefs": [ref]}}]}
+    route = {"type": "MeshTCPRoute", "mesh": "default", "name": "r", "spec": {"to": [to]}}
+    many = [instances(f"d{n}", tags(n), 1000) for n in range(20)]
+    offers = settled_offers(World({"type": "Mesh", "name": "default"}, INGRESS, route, *many))
+    assert sum(each.instances for each in offers) == 20_000 and len(offers) == 21
+    assert [each.instances for each in offers if each.tags.get("instance") == "i999"] == [1]
+
+
+def test_a_mesh_with_too_many_services_moves_to_parts_and_delays_no_other(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(ingresses, "INLINE_BYTES_MAX", 5_000)
+    meshes = [{"type": "Mesh", "name": name} for name in ("default", "small")]
+    world = World(*meshes, INGRESS, instances("d", lambda n: {"kuma.io/service": f"s{n}"}, 300))
+    world.move(version_record())
+    assert len(settled_offers(world)) == 300
+    before = {each.key: each.version for each in world.view.list("ZoneServices")}
+    world.put(dataplane("new", 80), dataplane("other", 80) | {"mesh": "small"})
+    offers = settled_offers(world)
+    assert {("default", "web"), ("small", "web")} <= {(each.mesh, each.service) for each in offers}
+    assert len(offers) == 302
+    assert sum(each.version != before.get(each.key) for each in world.view.list("ZoneServices")) == 1
+
+    # Another zone of raftmesh gets the parts, and one of Kuma gets their services in the ingress.
+    ingress = world.view.list("ZoneIngress")[0]
+    public = structs.replace(ingress.spec.networking, advertised_address="10.0.0.1", advertised_port=10001)
+    world.move(replace(ingress, spec=structs.replace(ingress.spec, networking=public)))
+    sent = [
+        copy
+        for kind in ("ZoneIngress", "ZoneServices")
+        for copy in all_copies(ToGlobal("east"), kind, world.view).copies
+    ]
+    assert all(
+        isinstance(FromZone("east").stored_as(copy, None), Resource) and not validate(copy) for copy in sent
+    )
+    assert len(Engine(View.of(sent)).get(remote_services, "default", "west")) == 301
+    (of_kuma,) = all_copies(ToGlobal("east", Receiver(name="")), "ZoneIngress", world.view).copies
+    assert len(of_kuma.spec.available_services) == 302
+
+    world.delete(("Dataplane", "default", "d"), ("Dataplane", "default", "new"))
+    assert [each.mesh for each in settled_offers(world)] == ["small"]

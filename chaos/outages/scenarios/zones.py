@@ -1,0 +1,190 @@
+"""Global and zones that come back with less than they had, copies of a zone, and zones with very many services."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any
+
+from chaos.outages.clusters import Cluster
+from chaos.outages.promises import NeverBackwards, TenantsAreApart
+from chaos.outages.proxies import Proxy
+from chaos.outages.rig import MESH, Rig, permission
+from chaos.outages.traffic import request
+from chaos.outages.trial import scenario
+from chaos.trials import RigFailed, until
+
+CA = f"/meshes/{MESH}/secrets/{MESH}.ca-builtin-cert-ca"
+
+
+async def _two_zones(rig: Rig) -> tuple[Cluster, Cluster, Cluster]:
+    global_ = await rig.cluster("global", 1, {"mode": "global"})
+    await rig.mesh(global_)
+    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
+    return global_, east, west
+
+
+async def _link(global_: Cluster, zone: str, field: str, *, has: bool = True) -> None:
+    """Wait until a field of a link is set, or is not."""
+
+    async def is_so() -> bool:
+        return bool((await global_.call("GET", f"/zone-links/{zone}"))[field]) is has
+
+    await until(f"{field} of {zone} is {has}", is_so, 90.0, 0.5)
+
+
+async def _is_served(caller: Proxy, service: str) -> bool:
+    return bool((await request(caller, caller.ports_of(service)[1])).served_by)
+
+
+@scenario(
+    NeverBackwards,
+    broken={
+        "zones-take-older-states": {
+            "kds.rules.held_changes:LinkHold._is_guarded": lambda original: lambda *_: False
+        }
+    },
+    quick=True,
+)
+async def global_loses_a_permission(rig: Rig) -> None:
+    """Global is restored from before a caller was allowed, and a policy is written anew."""
+    global_ = await rig.cluster("global", 1, {"mode": "global"})
+    await rig.mesh(global_)
+    await global_.put(permission("allow-all", {"other": "Allow"}))
+    backup, east = await asyncio.gather(global_.backup(), rig.zone("east", global_))
+    await global_.put(permission("allow-all", {"*": "Allow"}))
+    web, stock = await asyncio.gather(rig.proxy(east, "web-1", calls=["stock"]), rig.proxy(east, "stock-1"))
+    await rig.traffic(web, "stock", stock)
+    await global_.restore(backup)
+    await global_.start()
+    await global_.put(permission("anew", {"other": "Allow"}))
+
+    async def has_arrived() -> bool:
+        return len(await east.names(f"/meshes/{MESH}/meshtrafficpermissions")) == 2
+
+    await until("the new policy is in the zone", has_arrived, 60.0, 0.25)
+    await rig.watch(3)
+
+
+@scenario(NeverBackwards)
+async def global_is_restored(rig: Rig) -> None:
+    """Global is restored from before a rotation of the CA and a narrowed permission; one zone returns 25 s later.
+    Then the operator confirms the return to the old CA."""
+    global_, east, west = await _two_zones(rig)
+    web, stranger, stock, _ = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["stock"]),
+        rig.proxy(west, "stranger-1", calls=["stock"]),
+        rig.proxy(west, "stock-1"),
+        rig.proxy(west, "ingress-1"),
+    )
+    await rig.traffic(web, "stock", stock)
+    backup, retired = await global_.backup(), (await global_.call("GET", CA))["data"]
+    await global_.put(permission("allow-all", {"*": "Allow", "stranger": "Deny", "stranger-tcp": "Deny"}))
+    await global_.raftmesh("mesh", "rotate-ca", "--yes")
+
+    async def has_gone_back() -> bool:
+        cas = [(await zone.call("GET", CA))["data"] for zone in (east, west)]
+        return retired in cas or await _is_served(stranger, "stock")
+
+    async def watch(seconds: float) -> None:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            rig.check(not await has_gone_back(), "a zone has the retired CA or the wider permission")
+            await rig.watch(1)
+
+    await global_.restore(backup)
+    async with rig.cut(east.replicas, global_.replicas):
+        await global_.start()
+        await watch(25)
+    for zone in (west, east):
+        await _link(global_, zone.name, "heldByPeer")
+    await watch(3)
+    await global_.raftmesh("zone", "confirm", "--yes")
+    for zone in (east, west):
+        rig.check((await zone.call("GET", CA))["data"] == retired, f"{zone.name} lacks the confirmed CA")
+    await rig.watch(5)
+    rig.check(await _is_served(stranger, "stock"), "the confirmed permission has no effect")
+
+
+@scenario(
+    NeverBackwards,
+    broken={
+        "names-belong-to-connections": {"cp.zones.claims:may_own": lambda original: lambda *_, **__: True}
+    },
+)
+async def zone_is_copied(rig: Rig) -> None:
+    """A second cluster has the settings of a zone, and waits while the real one restarts. Then the zone is restored."""
+    global_, east, west = await _two_zones(rig)
+    web, stock, _ = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["stock"]), rig.proxy(west, "stock-1"), rig.proxy(west, "ingress-1")
+    )
+    backup = await west.backup()
+    traffic = await rig.traffic(web, "stock", stock)
+    copy = await rig.zone("copy", global_, zone="west")
+    await west.replicas[0].stop()
+    await rig.watch(20)
+    await west.start()
+    await global_.put(permission("later", {"web": "Allow"}))
+    end = time.monotonic() + 30
+    while len(await west.names(f"/meshes/{MESH}/meshtrafficpermissions")) < 2:
+        rig.check(time.monotonic() < end, "the real zone is locked out")
+        await rig.watch(0.5)
+    rig.check(not await copy.names("/meshes"), "the copy was served")
+    await copy.kill()
+
+    await west.restore(backup)
+    await west.start()
+    await _link(global_, "west", "awaitsTakeover")
+    await rig.watch(10)
+    await global_.raftmesh("zone", "confirm", "west", "--yes")
+    await _link(global_, "west", "connected")
+    await rig.watch(10)
+    await traffic.served_by(stock)
+
+
+def _crowd(number: int) -> dict[str, Any]:
+    """A Dataplane with 500 inbounds of 25 services, each with eight tags, one of them its own."""
+    common = {f"example.com/label-{each}": f"a-value-of-usual-length-{each}" for each in range(6)}
+    inbounds = [
+        {
+            "port": 1000 + n,
+            "tags": {"kuma.io/service": f"crowd-{n % 25}", "instance": f"i-{number}-{n}", **common},
+        }
+        for n in range(500)
+    ]
+    networking = {"address": f"192.0.2.{number + 1}", "inbound": inbounds}
+    labels = {"kuma.io/origin": "zone"}
+    return {
+        "type": "Dataplane",
+        "mesh": "crowded",
+        "name": f"crowd-{number}",
+        "labels": labels,
+        "networking": networking,
+    }
+
+
+@scenario(TenantsAreApart)
+async def many_sets_of_tags(rig: Rig) -> None:
+    """One mesh of a zone has 20,000 sets of tags. A new service of another mesh is reached from the other zone."""
+    global_, east, west = await _two_zones(rig)
+    await rig.mesh(global_, "crowded")
+    web, stock, _ = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["stock", "late"]),
+        rig.proxy(west, "stock-1"),
+        rig.proxy(west, "ingress-1"),
+    )
+    await rig.traffic(web, "stock", stock)
+    await west.put(*map(_crowd, range(40)))
+    late = await rig.proxy(west, "late-1")
+
+    async def have_crossed() -> bool:
+        (ingress,) = (await east.call("GET", "/zoneingresses"))["items"]
+        offers = ingress.get("availableServices", ())
+        return sum(each.get("instances", 0) for each in offers if each["mesh"] == "crowded") == 20_000
+
+    try:
+        await rig.traffic(web, "late", late)
+        await until("the other zone knows all instances", have_crossed, 60.0, 0.5)
+    except RigFailed as error:
+        rig.check(False, str(error))
+    await rig.watch(5)

@@ -1,0 +1,262 @@
+"""Decides what a receiver keeps while the sender is behind it (ADR 69). Pure.
+
+A sender is *behind* after a restore, a recovery or an empty start, until nothing differs any more or an operator has
+confirmed the differences. Meanwhile:
+
+| the sender's copy | is |
+|---|---|
+| equal to the stored one | no longer held: the sender has caught up |
+| from before its restore | held, whether it changes a resource or brings one back |
+| written since | stored, unless it builds on what was lost (`_builds_on_loss`) |
+| a revocation list, or the services of a zone ingress | merged with the stored one; what it lacks is held |
+| absent | held; the protocols decide that (kds/rules/mass_deletion.py) |
+
+A Global that starts empty also has another identity. What it writes by itself looks new, such as a mesh `default`
+without mTLS, so it may add resources, but not replace what the zone had when it connected.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+from itertools import islice
+from typing import Any, NamedTuple
+
+import msgspec
+
+from kds.link_status import NAMES_MAX, Held
+from kds.rules.outgoing import CLUSTER_ID
+from mesh.indexes import SHARED_KINDS
+from mesh.kinds.base import Kds
+from mesh.kinds.security.secrets import SecretSpec, in_use
+from mesh.kinds.security.transition import RECORD, parsed
+from mesh.reader import Reader
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+
+IDENTITY = ResourceKey("Config", "", CLUSTER_ID)
+RETURN = "zone confirm"
+"""The command of the transition that leads the zones to the CA of a restored Global."""
+_SECRETS = ("Secret", "GlobalSecret")
+_FIELDS_MAX = 4
+
+
+class _Difference(NamedTuple):
+    """fields: the paths that differ; none if the resource would be created. version: of the source on Global."""
+
+    fields: tuple[str, ...]
+    version: int
+
+
+class LinkHold:
+    """What one connection holds. from_global: the receiver is a zone.
+
+    is_behind: see the module. is_other: Global has another identity than the one that the zone knows.
+    deletions: stored resources that the sender lacks, if the protocol has handed them over.
+    """
+
+    def __init__(self, *, from_global: bool) -> None:
+        self._from_global = from_global
+        self._confirmed: Collection[str] = ()
+        self._changes: dict[ResourceKey, _Difference] = {}
+        self._lacking: dict[ResourceKey, set[tuple[str, str]]] = {}  # (mesh, service) by zone ingress
+        self._summary: tuple[Held, ...] | None = ()
+        self._present: dict[str, int] = {}
+        self.deletions: set[ResourceKey] = set()
+        self.is_behind = self.is_other = False
+
+    def begin(self, *, is_behind: bool, confirmed: Collection[str] = ()) -> None:
+        """Forget what is held, because all differences follow. confirmed: kinds whose changes are not held again."""
+        self.is_behind, self.is_other, self._confirmed = is_behind, False, confirmed
+        self._changes, self._lacking, self.deletions, self._summary = {}, {}, set(), ()
+
+    def meet_other_global(self) -> None:
+        """Note that Global has another identity than before, unless the operator has accepted that."""
+        if IDENTITY.kind not in self._confirmed:
+            self.is_other = self.is_behind = True
+
+    def end(self) -> None:
+        """All differences are known. If none is held, the sender has caught up."""
+        self._confirmed = ()
+        self.is_behind &= bool(self._changes or self.deletions)
+
+    def hold_deletions(self, keys: Collection[ResourceKey], present: int = 0) -> None:
+        """Add deletions of one kind. present: how many resources of that kind the sender decides about."""
+        for key in keys:
+            self.deletions.add(key)
+            self._present[key.kind] = max(present, self._present.get(key.kind, 0), len(keys))
+            self._summary = None
+
+    def release(self, key: ResourceKey) -> None:
+        """Note that both sides agree about a resource."""
+        if self._is_held(key):
+            self._changes.pop(key, None)
+            self._lacking.pop(key, None)
+            self.deletions.discard(key)
+            self._summary = None
+
+    def admit(self, new: Resource, stored: Resource | None, reader: Reader, age: Age) -> Resource | None:
+        """Return what to store for a valid copy that differs from the stored resource; None to keep that."""
+        key = new.key
+        if key == IDENTITY and stored is not None and stored.origin == "global" and stored.spec != new.spec:
+            self.meet_other_global()
+        kept = self._kept(new, stored, reader, age) if self._is_guarded(new, stored) else new
+        if kept is not None and kept.spec == new.spec:
+            self.release(key)
+            return new
+        fields = () if stored is None else tuple(islice(_differing(stored, new), _FIELDS_MAX))
+        self._changes[key] = _Difference(fields, 0 if zone_of(new) else age.version)
+        self.deletions.discard(key)
+        self._summary = None
+        return None if kept is None or stored is None or kept.spec == stored.spec else kept
+
+    def admits_deletion(self, key: ResourceKey, reader: Reader) -> bool:
+        """Whether the sender may delete a resource now: not the CA that the zone still uses instead of the sender's."""
+        stored = reader.get(*key) if self.is_behind and key.kind == "Secret" else None
+        if stored is not None and key.kind not in self._confirmed and any(in_use(stored, reader)):
+            self._changes.pop(key, None)
+            self.hold_deletions((key,))
+            return False
+        self.release(key)
+        return True
+
+    def summary(self) -> tuple[Held, ...]:
+        """What is held, by kind."""
+        if self._summary is None:
+            kinds = sorted({key.kind for key in (*self._changes, *self.deletions)})
+            self._summary = tuple(map(self._of_kind, kinds))
+        return self._summary
+
+    def meshes(self) -> set[str]:
+        """The meshes of which the Mesh or a Secret is held, so that they may have another CA than on Global."""
+        keys = (*self._changes, *self.deletions)
+        return {key.mesh or key.name for key in keys if key.kind in ("Mesh", "Secret")}
+
+    def _is_held(self, key: ResourceKey) -> bool:
+        return key in self._changes or key in self.deletions
+
+    def _is_guarded(self, new: Resource, stored: Resource | None) -> bool:
+        """What only Global shows of a zone affects no request, and neither does a status."""
+        if not self.is_behind or new.kind in self._confirmed:
+            return False
+        if stored is not None and (stored.labels, stored.spec) == (new.labels, new.spec):
+            return False
+        return self._from_global or new.kind in SHARED_KINDS
+
+    def _kept(self, new: Resource, stored: Resource | None, reader: Reader, age: Age) -> Resource | None:
+        if stored is not None and is_revocation_list(new):
+            return _with_revocations(new, stored)
+        if not age.is_new or self._builds_on_loss(new, stored, reader):
+            return None
+        if self.is_other and stored is not None and not zone_of(new):
+            return None if new.kind in ("Mesh", "Config", *_SECRETS) or not age.is_event else new
+        if self._from_global or (age.is_event and not self._is_held(new.key)):
+            return new
+        # The controllers of a restored zone write what they know so far, while its proxies return one by one.
+        if new.kind in ("ZoneIngress", "ZoneServices") and stored is not None:
+            return self._with_services(new, stored)
+        if new.kind == "MeshService" and (stored is None or stored.spec.state == "Available"):
+            is_served = new.status is not None and new.status.dataplane_proxies.connected > 0
+            return new if is_served and new.spec.state == "Available" else None
+        return new
+
+    def _builds_on_loss(self, new: Resource, stored: Resource | None, reader: Reader) -> bool:
+        """Whether a write after the restore would replace a CA or signing key, or make proxies trust the old CA."""
+        if new.kind == "Mesh":
+            return self._is_held(new.key) if stored is None else stored.spec.mtls != new.spec.mtls
+        if new.kind not in _SECRETS:
+            return False
+        if new.name == RECORD:
+            transition = parsed(new.spec.value())
+            return transition is None or transition.command != RETURN
+        return stored is not None and ("-token-signing-" in new.name or any(in_use(stored, reader)))
+
+    def _with_services(self, new: Resource, stored: Resource) -> Resource:
+        """The ingress with the stored services that it has not offered since the restore."""
+        offers = stored.spec.available_services
+        lacking = self._lacking.setdefault(new.key, {(each.mesh, each.service) for each in offers})
+        lacking -= {(each.mesh, each.service) for each in new.spec.available_services}
+        kept = tuple(each for each in offers if (each.mesh, each.service) in lacking)
+        services = (*new.spec.available_services, *kept)
+        return replace(new, spec=msgspec.structs.replace(new.spec, available_services=services))
+
+    def _of_kind(self, kind: str) -> Held:
+        deleted = sorted(key for key in self.deletions if key.kind == kind)
+        changes = sorted(each for each in self._changes.items() if each[0].kind == kind)
+        versions = [(*key, difference.version) for key, difference in changes]
+        lines = (
+            f"~ {name_of(key)}: {', '.join(each.fields)}" if each.fields else f"+ {name_of(key)}"
+            for key, each in changes[:NAMES_MAX]
+        )
+        return Held(
+            kind,
+            len(deleted),
+            max(self._present.get(kind, 0), len(deleted)) if deleted else 0,
+            tuple(map(name_of, deleted[:NAMES_MAX])),
+            len(changes),
+            tuple(lines),
+            hashlib.blake2b(msgspec.json.encode(versions), digest_size=8).hexdigest() if changes else "",
+        ).bounded()
+
+
+class Age(NamedTuple):
+    """What is known of the time of a copy.
+
+    is_new: it was written after the sender's restore. is_event: it was written while the link was connected.
+    version: the index of the sender's log that wrote it; 0 if unknown.
+    """
+
+    is_new: bool = True
+    is_event: bool = True
+    version: int = 0
+
+
+def zone_of(copy: Resource) -> str:
+    """The zone whose service or ingress a copy is; "" for the kinds that Global may write itself."""
+    return "" if Kds.GLOBAL_TO_ZONES in KINDS[copy.kind].kds else copy.zone
+
+
+def is_revocation_list(resource: Resource) -> bool:
+    """Whether it is a secret that lists revoked tokens."""
+    return resource.kind in _SECRETS and "-token-revocations" in resource.name
+
+
+def name_of(key: ResourceKey) -> str:
+    """The name of a resource in a plan."""
+    return f"{key.mesh}/{key.name}" if key.mesh else key.name
+
+
+def _with_revocations(new: Resource, stored: Resource) -> Resource:
+    """The list with the entries of both (cp/auth/revocations.py)."""
+
+    def entries(secret: Resource) -> set[bytes]:
+        return {each.strip() for each in secret.spec.value().replace(b"\n", b",").split(b",")} - {b""}
+
+    sent, known = entries(new), entries(stored)
+    if known <= sent:
+        return new
+    if sent <= known:
+        return stored
+    return replace(new, spec=SecretSpec(data=base64.b64encode(b",".join(sorted(sent | known))).decode()))
+
+
+def _differing(stored: Resource, new: Resource) -> Iterator[str]:
+    """The paths of the fields that differ, without values: these may be secret."""
+    yield from _paths(msgspec.to_builtins(stored.spec), msgspec.to_builtins(new.spec), "")
+    if stored.labels != new.labels:
+        yield "labels"
+
+
+def _paths(one: Any, other: Any, path: str) -> Iterable[str]:
+    if one == other:
+        return
+    if isinstance(one, dict) and isinstance(other, dict):
+        for name in sorted(one.keys() | other.keys()):
+            yield from _paths(one.get(name), other.get(name), f"{path}.{name}" if path else name)
+    elif isinstance(one, list | tuple) and isinstance(other, list | tuple) and len(one) == len(other):
+        for at, items in enumerate(zip(one, other, strict=True)):
+            yield from _paths(*items, f"{path}[{at}]")
+    else:
+        yield path
