@@ -50,6 +50,14 @@ def not_valid(title: str, invalid: Sequence[FieldError]) -> Problem:
     return Problem(400, title, INVALID_DETAIL, invalid)
 
 
+def too_many_rules(reason: str) -> Problem:
+    """The error for an inspection that would list too many rules by tags."""
+    remedy = (
+        "They are in force all the same; `raftmesh inspect dataplane NAME --type=config` shows the result."
+    )
+    return Problem(422, "Too many rules to list", f"{reason}. {remedy}")
+
+
 def bad_parameter(name: str, reason: str) -> Problem:
     """The error for an invalid query parameter or header."""
     return Problem(400, "Bad Request", f"invalid {name}", [FieldError(name, reason)])

@@ -61,7 +61,8 @@ def with_mismatches(results: Sequence[Result], after: View, *, plain_meshes: boo
             key for key in keys if key.kind in ("Mesh", "MeshIdentity") and mesh == (key.mesh or key.name)
         )
         issuer, written = next(issuers, None), set(keys)
-        for policy, code, message in permissions.mismatches(after, mesh):
+        own = None if issuer else [each for key in keys if key.mesh == mesh and (each := after.get(*key))]
+        for policy, code, message in permissions.mismatches(after, mesh, own):
             cause = policy.key if policy.key in written else issuer
             if cause is not None and (code == "policy-without-mtls") == plain_meshes:
                 text = f'{policy.kind} "{policy.display_name}" {message}; {CODES[code][1]}'

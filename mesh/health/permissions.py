@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 from typing import NamedTuple
 
 from mesh.admission.labels import PROXY_TYPE
@@ -27,12 +28,13 @@ class Mismatch(NamedTuple):
     message: str
 
 
-def mismatches(reader: Reader, mesh: str) -> Iterator[Mismatch]:
-    """The policies of a mesh that its certificates or proxies cannot enforce as they are written."""
+def mismatches(reader: Reader, mesh: str, among: Sequence[Resource] | None = None) -> Iterator[Mismatch]:
+    """The policies of a mesh that its certificates or proxies cannot enforce as they are written. among: the
+    MeshTrafficPermissions and MeshTLS policies to look at; None: all."""
     has_ca = has_mesh_ca(reader, mesh)
     has_ids = has_issuing_identity(reader, mesh)
     restricting = []
-    for policy in (*reader.list(PERMISSION, mesh), *reader.list("MeshTLS", mesh)):
+    for policy in (*reader.list(PERMISSION, mesh), *reader.list("MeshTLS", mesh)) if among is None else among:
         if policy.labels.get("kuma.io/effect") == "shadow":
             continue
         if not has_ca and not has_ids and _restricts(policy):
@@ -157,15 +159,17 @@ def _at_external_services(reader: Reader, mesh: str, denials: Sequence[Resource]
 
 def _by_labels(reader: Reader, mesh: str, denials: Sequence[Resource]) -> Iterator[Mismatch]:
     """Certificates contain the tags of a proxy, but not its labels."""
+
+    @cache
+    def missed(key: str, value: str) -> str:
+        labelled = set(reader.lookup("by_label", "Dataplane", mesh, key, value))
+        untagged = labelled and labelled.difference(reader.lookup("dataplane_by_tag", mesh, key, value))
+        return min(untagged).name if untagged else ""
+
     for denial in denials:
         clients = (each.target_ref for each in denial.spec.from_ if each.default.action == "Deny")
-        for key, value in (
-            pair for ref in clients for pair in (ref.tags or {}).items() if pair[0] != SERVICE_TAG
-        ):
-            labelled = set(reader.lookup("by_label", "Dataplane", mesh, key, value))
-            if missed := labelled.difference(reader.lookup("dataplane_by_tag", mesh, key, value)):
-                message = (
-                    f"does not deny {min(missed).name}, which has {key}={value} as a label, not as a tag"
-                )
+        for key, value in (pair for ref in clients for pair in (ref.tags or {}).items()):
+            if key != SERVICE_TAG and (name := missed(key, value)):
+                message = f"does not deny {name}, which has {key}={value} as a label, not as a tag"
                 yield Mismatch(denial, "denial-by-label", message)
                 break

@@ -7,7 +7,8 @@ From stored policies to a configuration there is one module for each step, all p
     precedence            the order of importance for all merging
     merging/outbound      `to`: merged policy configs per destination (`outbound_rules`, `config_for`)
     merging/inbound       `rules` (and `from`): policy configs per inbound (`inbound_rules`)
-    merging/subset        `from` by tags of the client, for policies that still use them
+    merging/last_match    `from` by tags of the client, as conditions for Envoy
+    merging/subset        the same as combinations of tags, which the inspection API lists
     merging/single        policies with one `default` (`single_rule`)
     merging/typed         a merged policy config as the typed value of its kind
     inspection/documents  the rules of a proxy and their origins, as the inspection API returns them

@@ -299,3 +299,59 @@ async def test_meshtls_lets_plain_traffic_in_when_permissive(mesh: Services) -> 
         await until("a plain request is answered", plain)
         await statuses(mesh, (200, 200))
         assert (await mesh.request(mesh.inbounds["v2"])).status == 0
+
+
+def tagged(key: str, value: str, action: str = "Allow") -> Any:
+    return {"targetRef": {"kind": "MeshSubset", "tags": {key: value}}, "default": {"action": action}}
+
+
+@pytest.mark.parametrize(("keys", "count"), [(1, 2000), (13, 13), (200, 200), (6, 60)])
+async def test_a_denial_holds_among_many_elements(mesh: Services, keys: int, count: int) -> None:
+    names = ["kuma.io/service", *(f"key{n}" for n in range(1, keys))]
+    others = [tagged(names[n % keys], f"other{n}", "Deny" if n % 3 == 2 else "Allow") for n in range(count)]
+    before, after = others[: count // 2], others[count // 2 :]
+    denial = tagged("kuma.io/service", "web", "Deny")
+    exception = tagged("kuma.io/protocol", "http", "AllowWithShadowDeny")
+    server = mesh.proxies["backend-v1"]
+    async with mesh.policy("MeshTrafficPermission", {**AT_V1, "from": [*before, denial, *after]}):
+        await statuses(mesh, (403, 200))
+        await mesh.settled()
+        assert await mesh.says(mesh.ports.lines) == ""
+        counted = await server.stat("rbac.shadow_denied$")
+        async with mesh.policy("MeshTrafficPermission", {**AT_V1, "from": [exception, *after]}, "exception"):
+            await statuses(mesh, (200, 200))
+            assert await server.stat("rbac.shadow_denied$") > counted
+    await statuses(mesh, (200, 200))
+
+
+async def test_a_denial_holds_among_many_identities(mesh: Services) -> None:
+    ids = [{"spiffeID": {"type": "Exact", "value": f"spiffe://default/other{n}"}} for n in range(2000)]
+    ids.insert(1000, {"spiffeID": {"type": "Exact", "value": "spiffe://default/web"}})
+    allowed = [{"spiffeID": {"type": "Prefix", "value": "spiffe://default"}}]
+    async with mesh.policy(
+        "MeshTrafficPermission", {**AT_V1, "rules": [{"default": {"allow": allowed, "deny": ids}}]}
+    ):
+        await statuses(mesh, (403, 200))
+    await statuses(mesh, (200, 200))
+
+
+async def test_the_last_of_many_faults_for_a_client_is_injected(mesh: Services) -> None:
+    def aborting(key: str, value: str, *statuses: int) -> Any:
+        faults = [
+            {"abort": {"httpStatus": status, "percentage": 100 * (status != 500)}} for status in statuses
+        ]
+        return tagged(key, value) | {"default": {"http": faults}}
+
+    others = [aborting(f"key{n}", "x", 501) for n in range(200)]
+    everybody = aborting("", "", 502, 502, 502) | {"targetRef": {"kind": "Mesh"}}
+    for own, expected in (((500, 418), 418), ((500,), 200), (None, 502)):
+        web = (
+            [aborting("kuma.io/protocol", "http", 504), aborting("kuma.io/service", "web", *own)]
+            if own
+            else []
+        )
+        spec = {**AT_V1, "from": [everybody, *others[:100], *web, *others[100:]]}
+        async with mesh.policy("MeshFaultInjection", spec):
+            await mesh.settled()
+            await statuses(mesh, (expected, 200))
+    await statuses(mesh, (200, 200))

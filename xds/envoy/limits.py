@@ -26,6 +26,10 @@ LINGER_S = 30.0
 # finding each one takes a few derivations.
 CAUSES_MAX = 100
 
+# In a resource of more than 2 KB fewer are listed: at least 3, and at most this divided by its size.
+EXPLAINED_BYTES_MAX = 200_000
+CAUSES_MIN = 3
+
 # Resources that are checked as a cause, besides policies. Groups without effect are excluded in one
 # step, so this bounds memory more than time.
 CANDIDATES_MAX = 20_000
@@ -39,3 +43,16 @@ COMMITS_TRIED_MAX = 500
 # After a slice of this many derivations (some 50 ms) a mesh pauses, for about a fifth of the time that it took.
 PAUSE_AFTER = 200
 PAUSE_S_PER_RUN = 0.00005
+
+# Distinct sets of permissions whose RBAC messages are cached. One with 2,000 elements takes about a megabyte.
+PERMISSIONS_KEPT = 64
+
+# Server names in the permissions of an egress up to which each of its filter chains gets the rules for all of them.
+SHARED_SERVER_NAMES_MAX = 16
+
+# Conditions in one expression of an access log's filter. Envoy limits the length of an expression.
+CONDITIONS_PER_EXPRESSION = 32
+
+# Elements of policies for which an explanation derives the configuration again to tell whether they are overridden:
+# the most important ones of each kind.
+OVERRIDES_CHECKED_MAX = 20

@@ -21,13 +21,14 @@ from cp.api.requests.kinds import expect_kind
 from cp.api.resources.lists import filters_of, next_page, page_of
 from cp.http.answers import json_answer
 from cp.http.costly_requests import within_budget
-from cp.problems import Problem, bad_request, not_found, not_valid
+from cp.problems import Problem, bad_request, not_found, not_valid, too_many_rules
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames
 from mesh.kinds.removed import removed_kind
 from mesh.naming import Kri, parse_kri
 from mesh.policy.inspection import attachments, documents
 from mesh.policy.matching.proxy import item_of
+from mesh.policy.merging.subset import TooManySubsets
 from mesh.proxies.layout import layout_document
 from mesh.proxies.selection import dataplanes_of, dataplanes_of_gateway
 from mesh.registry import KINDS, Kind
@@ -64,7 +65,10 @@ def routes(context: Context) -> list[web.RouteDef]:
 
 async def _computed(document: Callable[[], Json]) -> web.Response:
     """Respond with a document that may be costly. Raises Problem."""
-    return json_answer(await within_budget(*_BUDGET, document))
+    try:
+        return json_answer(await within_budget(*_BUDGET, document))
+    except TooManySubsets as error:
+        raise too_many_rules(str(error)) from None
 
 
 class _Inspect:

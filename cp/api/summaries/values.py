@@ -12,10 +12,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.http.answers import json_answer
-from cp.problems import bad_parameter, not_found
+from cp.problems import bad_parameter, not_found, too_many_rules
 from mesh.health.set_aside import effective
 from mesh.hostnames import SELECTORS
 from mesh.policy.inspection.provenance import Callee, sections_of
+from mesh.policy.merging.subset import TooManySubsets
 from mesh.view import View
 
 
@@ -28,7 +29,10 @@ def routes(context: Context) -> list[web.RouteDef]:
         if dataplane is None:
             raise not_found("Could not retrieve Dataplane")
         callee = _callee(request, view)
-        return json_answer({"sections": await asyncio.to_thread(sections_of, view, dataplane, callee)})
+        try:
+            return json_answer({"sections": await asyncio.to_thread(sections_of, view, dataplane, callee)})
+        except TooManySubsets as error:
+            raise too_many_rules(str(error)) from None
 
     return [web.get("/meshes/{mesh}/dataplanes/{name}/_values", values)]
 

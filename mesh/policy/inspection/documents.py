@@ -17,7 +17,14 @@ from mesh.policy.merging.inbound import InboundRule, InboundRules, from_entries,
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.merging.outbound import OutboundRules, ResourceRule, outbound_rules
 from mesh.policy.merging.single import single_rule
-from mesh.policy.merging.subset import SubsetRule, expand_routes, from_subset_rules, to_subset_rules
+from mesh.policy.merging.subset import (
+    Steps,
+    SubsetRule,
+    TooManySubsets,
+    expand_routes,
+    from_subset_rules,
+    to_subset_rules,
+)
 from mesh.policy.metadata import Meta
 from mesh.policy.values import Item, Source
 from mesh.reader import Reader
@@ -27,13 +34,13 @@ Json = dict[str, Any]
 
 
 def rules_document(reader: Reader, dataplane: Resource, *, shadow: bool = False) -> Json:
-    """All rules of a Dataplane."""
+    """All rules of a Dataplane. Raises TooManySubsets, which names the kind, if its rules by tags are too many."""
     item = item_of(dataplane)
     return _document(reader, item.meta, proxy_of(reader, item), shadow=shadow)
 
 
 def gateway_rules_document(reader: Reader, gateway: Resource, *, shadow: bool = False) -> Json:
-    """All rules of a MeshGateway, as for a proxy that serves it."""
+    """All rules of a MeshGateway, as for a proxy that serves it. Raises TooManySubsets."""
     item = item_of(gateway)
     tags = next((dict(s.get("match") or {}) for s in item.spec.get("selectors") or ()), {})
     return _document(reader, item.meta, gateway_proxy(item.meta, item, "", tags), shadow=shadow)
@@ -43,13 +50,21 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
     exclusive = meshservices_exclusive(reader, proxy.meta.mesh)
     rules: list[Json] = []
     http_matches: dict[str, Any] = {}
+    steps = Steps()
     for kind in POLICY_KINDS:
         matched = match_proxy(reader, proxy, kind.name, shadow=shadow)
         if not matched.policies:
             continue
         to_resources = outbound_rules(reader, kind.name, proxy.meta.mesh, matched.policies)
-        to_tags = [] if exclusive else _to_tags(reader, kind, matched)
-        rule = _rule_json(kind, matched, to_resources, to_tags)
+        try:
+            to_tags = (
+                []
+                if exclusive
+                else to_subset_rules(kind.name, expand_routes(reader, matched.policies), steps)
+            )
+            rule = _rule_json(kind, matched, to_resources, to_tags, steps)
+        except TooManySubsets as error:
+            raise too_many(matched, error) from None
         if rule is not None:
             rules.append(rule)
         if kind.name == "MeshHTTPRoute":
@@ -65,19 +80,28 @@ def meshservices_exclusive(reader: Reader, mesh: str) -> bool:
     return mode == "Exclusive"
 
 
-def _to_tags(reader: Reader, kind: PolicyKind, matched: MatchedPolicies) -> list[SubsetRule]:
-    return to_subset_rules(kind.name, expand_routes(reader, matched.policies))
+def too_many(matched: MatchedPolicies, error: TooManySubsets) -> TooManySubsets:
+    """The error with the kind and the first names of the policies."""
+    names = [policy.meta.name for policy in matched.policies]
+    more = f" and {len(names) - 3:,} more" if len(names) > 3 else ""
+    return TooManySubsets(
+        f"the selectors of {matched.kind} {', '.join(names[:3])}{more} overlap too much: {error}"
+    )
 
 
 def _rule_json(
-    kind: PolicyKind, matched: MatchedPolicies, to_resources: OutboundRules, to_tags: Sequence[SubsetRule]
+    kind: PolicyKind,
+    matched: MatchedPolicies,
+    to_resources: OutboundRules,
+    to_tags: Sequence[SubsetRule],
+    steps: Steps,
 ) -> Json | None:
     proxy_rule = single_rule(kind.name, matched.policies) if kind.single else None
     result: Json = {
         "type": kind.name,
         "toRules": [_subset_json(rule) for rule in to_tags],
         "toResourceRules": [_resource_rule_json(rule) for rule in to_resources],
-        "fromRules": list(_from_json(kind, matched)),
+        "fromRules": list(_from_json(kind, matched, steps)),
         "inboundRules": list(_inbound_json(kind, matched)),
     }
     if proxy_rule is not None:
@@ -88,9 +112,9 @@ def _rule_json(
     return result | {"warnings": []}
 
 
-def _from_json(kind: PolicyKind, matched: MatchedPolicies) -> Iterator[Json]:
+def _from_json(kind: PolicyKind, matched: MatchedPolicies, steps: Steps) -> Iterator[Json]:
     for endpoint, policies in _by_port(matched):
-        if rules := from_subset_rules(kind.name, list(from_entries(policies))):
+        if rules := from_subset_rules(kind.name, list(from_entries(policies)), steps):
             yield {"inbound": _endpoint_json(endpoint), "rules": [_subset_json(rule) for rule in rules]}
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from mesh.policy.inspection.documents import meshservices_exclusive
+from mesh.policy.inspection.documents import meshservices_exclusive, too_many
 from mesh.policy.kinds import POLICY_KINDS
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import MatchedPolicies, match_proxy
@@ -18,14 +18,13 @@ from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rul
 from mesh.policy.merging.outbound import Rule, merge_entries, outbound_rules
 from mesh.policy.merging.single import single_rule
 from mesh.policy.merging.subset import (
+    Steps,
     Subset,
     SubsetRule,
     Tag,
-    by_precedence,
-    contains,
+    TooManySubsets,
     expand_routes,
-    from_subset_rules,
-    to_subset_rules,
+    selector_rules,
 )
 from mesh.policy.values import Item
 from mesh.reader import Reader
@@ -46,9 +45,13 @@ class Callee(NamedTuple):
 
 
 def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = None) -> list[Json]:
-    """All sections of a Dataplane; with `callee`, only those that apply to its calls of this destination."""
+    """All sections of a Dataplane; with `callee`, only those that apply to its calls of this destination.
+
+    Raises TooManySubsets.
+    """
     proxy = proxy_of(reader, item_of(dataplane))
     sections = []
+    steps = Steps()
     for kind in POLICY_KINDS:
         matched = match_proxy(reader, proxy, kind.name)
         arguments = reader, kind.name, dataplane.mesh, matched.policies
@@ -57,7 +60,7 @@ def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = Non
         elif kind.single:
             directions = {"proxy": _whole(kind.name, matched.policies)}
         else:
-            directions = {"inbound": _inbound(kind.name, matched), "outbound": _outbound(*arguments)}
+            directions = {"inbound": _inbound(kind.name, matched, steps), "outbound": _outbound(*arguments)}
         sections += [
             {"kind": kind.name, "direction": direction, "scope": scope, "values": _values(kind.name, rule)}
             for direction, rules in directions.items()
@@ -74,7 +77,7 @@ def _whole(kind: str, policies: Sequence[Item]) -> Scoped:
         yield "the whole proxy", rule
 
 
-def _inbound(kind: str, matched: MatchedPolicies) -> Scoped:
+def _inbound(kind: str, matched: MatchedPolicies, steps: Steps) -> Scoped:
     for (_, port), policies in matched.by_socket().items():
         rules = inbound_rules(kind, policies)
         if kind == PERMISSION and rules:  # these add up instead of being merged, and turn `from` off
@@ -86,8 +89,11 @@ def _inbound(kind: str, matched: MatchedPolicies) -> Scoped:
         if catch_all := rules.catch_all():
             yield f"port {port}", catch_all
         if kind not in FROM_AS_RULES:
-            for each in by_precedence(from_subset_rules(kind, list(from_entries(policies)))):
-                yield f"port {port}, from {_words(each.subset)}", each.rule
+            try:
+                by_tags = selector_rules(kind, list(from_entries(policies)), steps)
+            except TooManySubsets as error:
+                raise too_many(matched, error) from None
+            yield from ((f"port {port}, from {_words(each.subset)}", each.rule) for each in by_tags)
 
 
 def _outbound(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) -> Scoped:
@@ -105,7 +111,7 @@ def _outbound(reader: Reader, kind: str, mesh: str, policies: Sequence[Item]) ->
 def _to_callee(reader: Reader, kind: str, mesh: str, policies: Sequence[Item], callee: Callee) -> Scoped:
     if callee.resource is None:
         tags = (Tag(SERVICE_TAG, callee.name),)
-        matching = (each.rule for each in _by_tags(reader, kind, policies) if contains(each.subset, tags))
+        matching = (each.rule for each in _by_tags(reader, kind, policies) if each.subset in (tags, ()))
         rule = next(matching, None)
     else:
         ports = getattr(callee.resource.spec, "ports", ())
@@ -117,16 +123,13 @@ def _to_callee(reader: Reader, kind: str, mesh: str, policies: Sequence[Item], c
 
 
 def _by_tags(reader: Reader, kind: str, policies: Sequence[Item]) -> list[SubsetRule]:
-    rules = by_precedence(to_subset_rules(kind, expand_routes(reader, policies)))
+    rules = selector_rules(kind, expand_routes(reader, policies))
     return [each for each in rules if each.config_index == 0]
 
 
 def _words(subset: Subset) -> str:
-    def word(tag: Tag) -> str:
-        text = tag.value if tag.key == SERVICE_TAG else f"{tag.key}={tag.value}"
-        return f"not {text}" if tag.negated else text
-
-    return ", ".join(map(word, subset)) or "any service"
+    words = (tag.value if tag.key == SERVICE_TAG else f"{tag.key}={tag.value}" for tag in subset)
+    return ", ".join(words) or "any service"
 
 
 # --- which rule set a value -----------------------------------------------------------------

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
 from mesh.policy.merging.merge import merge_configs
@@ -52,16 +53,25 @@ class InboundRules:
 
         Rules with equal matches are combined, in the order of the policies.
         """
-        base = [rule.entry for rule in self.rules if rule.match is None]
+        return self._matched
+
+    @cached_property
+    def _matched(self) -> list[tuple[Match, Rule]]:
+        """Cached, because an egress asks for each of its server names."""
+        base = self.catch_all()
         groups: dict[str, list[InboundRule]] = {}
         for rule in self.rules:
             if rule.match is not None:
                 groups.setdefault(repr(match_rank(rule.match)), []).append(rule)
         ordered = sorted(groups.values(), key=lambda group: match_rank(group[0].match or {}))
-        return [
-            (group[0].match or {}, merge_entries(self.kind, [*base, *(rule.entry for rule in group)]))
-            for group in ordered
-        ]
+        return [(group[0].match or {}, self._over(base, [rule.entry for rule in group])) for group in ordered]
+
+    def _over(self, base: Rule | None, entries: Sequence[Entry]) -> Rule:
+        own = merge_entries(self.kind, entries)
+        if base is None:
+            return own
+        configs = merge_configs(self.kind, [base.config, *(entry.config for entry in entries)])
+        return Rule(tuple(configs), base.origins + own.origins, base.entries + own.entries)
 
     def merged(self) -> PolicyConfig:
         """All policy configs merged in order, whatever they match; for kinds whose configs contain matches."""

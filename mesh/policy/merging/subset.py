@@ -1,39 +1,58 @@
 """Rules by tags of the peer: `from` selectors, and `to` selectors of old service names.
 
-Each selector is a set of tags, and selectors may overlap (`version: v1` and `env: prod`).  Envoy needs
-disjoint alternatives.  So selectors are grouped: those that overlap pairwise form one group (a maximal
-clique), since a client can match all of them only if no two contradict each other.  Within a
-group, each combination of present and absent tags is one alternative, with the merged configs of all selectors
-that contain it.  Alternatives that no selector contains are dropped.
+Each selector is a set of tags, and selectors may overlap (`version: v1` and `env: prod`).  Kuma lists
+alternatives instead.  Selectors that overlap pairwise form one group (a maximal clique), since a client can match all
+of them only if no two contradict each other.  Within a group, each combination of present and absent tags is one
+alternative, with the merged configs of all selectors that contain it.  Alternatives that no selector contains are
+dropped.
 
-Cliques, unlike connected components, keep unrelated selectors apart: twenty services that are
-selected in addition to the whole mesh are twenty groups of two alternatives, not one group of a million.
+The number of groups and of alternatives is exponential, so the work is counted in `Steps`. Envoy's configuration does
+not depend on them: see last_match.py (ADR 67).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
+from typing import NamedTuple
 
-from mesh.policy.limits import SUBSET_TAGS_MAX
+from mesh.policy.limits import INSPECT_STEPS_MAX
 from mesh.policy.matching.targetref import find_route
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.merging.outbound import Rule, merge_entries, outbound_entries
 from mesh.policy.values import Entry, Item, Source, TargetRef, elements, target_of
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG
+from mesh.work import spend
 
 MATCHES_TAG = "__rule-matches-hash__"
 """Pseudo tag for the hash of a route's matches, in policies for a route."""
 
 
 class TooManySubsets(ValueError):
-    """The `from` selectors of a proxy overlap in too many tags."""
+    """Listing the rules by tags takes more steps than allowed."""
 
 
-@dataclass(frozen=True, order=True)
-class Tag:
+class Steps:
+    """The work that is left for listing rules by tags. Several lists may share it."""
+
+    def __init__(self, limit: int = INSPECT_STEPS_MAX) -> None:
+        self.limit = limit
+        self.spent = 0
+
+    def spend(self, count: int) -> None:
+        """Count steps before they are taken, also for the budget of the running task. Raises TooManySubsets."""
+        self.spent += count
+        if self.spent > self.limit:
+            raise TooManySubsets(
+                f"listing all combinations of their tags takes more than {self.limit:,} steps"
+            )
+        spend(count)
+
+
+class Tag(NamedTuple):
     key: str
     value: str
     negated: bool = False
@@ -55,35 +74,49 @@ class SubsetRule:
         return self.rule.configs[self.config_index]
 
 
-def from_subset_rules(kind: str, entries: Sequence[Entry]) -> list[SubsetRule]:
+class Alternative(NamedTuple):
+    """One combination of present and absent tags. positions: of the selectors that contain it, ascending."""
+
+    subset: Subset
+    positions: list[int]
+
+
+def from_subset_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = None) -> list[SubsetRule]:
     """Rules of `from` elements, in the order of their policies and lists, most positive tags first.
 
-    Raises TooManySubsets, which names the policies, if there would be too many combinations.
+    Raises TooManySubsets if there are too many combinations.
     """
-    return _with_negations(kind, entries) if entries else []
+    return _rules(kind, entries, alternatives([subset_of(each.target) for each in entries], steps or Steps()))
 
 
-def to_subset_rules(kind: str, entries: Sequence[Entry]) -> list[SubsetRule]:
+def to_subset_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = None) -> list[SubsetRule]:
     """Rules of `to` elements by service name, the elements as in `from_subset_rules`.
 
     Unlike among resources, an element for the service does not take precedence over one for the mesh: later policies
-    do, and later elements of a policy. Negations appear if several tag keys are involved."""
+    do, and later elements of a policy. Negations appear if several tag keys are involved. Raises TooManySubsets."""
     entries = [entry for entry in entries if entry.target["kind"] in _SUBSET_KINDS]
-    subsets = list(dict.fromkeys(subset_of(entry.target) for entry in entries))
-    if len({tag.key for subset in subsets for tag in subset}) > 1:
-        return _with_negations(kind, entries)
-    rules = [rule for subset in subsets for rule in _rules_for(kind, subset, entries)]
-    return sorted(rules, key=lambda rule: -len(rule.subset))
+    keys = {tag.key for entry in entries for tag in subset_of(entry.target)}
+    return (from_subset_rules if len(keys) > 1 else selector_rules)(kind, entries, steps or Steps())
 
 
-def by_precedence(rules: Sequence[SubsetRule]) -> list[SubsetRule]:
-    """The rules, ordered so that the first one that matches a client is the right one.
+def selector_rules(kind: str, entries: Sequence[Entry], steps: Steps | None = None) -> list[SubsetRule]:
+    """One rule for each distinct selector, most tags first: the config for a peer that has these tags and no others.
 
-    The listed order (most positive tags first) is the familiar one, but a client can match alternatives of
-    several groups.  The right one belongs to the group with all selectors that match the client; it has more
-    contributing policies than the others.
+    Raises TooManySubsets, but only with `steps`.
     """
-    return sorted(rules, key=lambda rule: -len(rule.rule.entries))
+    entries = [entry for entry in entries if entry.target["kind"] in _SUBSET_KINDS]
+    positions = _positions([subset_of(entry.target) for entry in entries])
+    uses = Counter(tag for subset in positions for tag in subset)
+    by_rarest_tag: dict[Tag | None, list[Subset]] = {}
+    for subset in positions:
+        by_rarest_tag.setdefault(min(subset, key=uses.__getitem__, default=None), []).append(subset)
+    found = []
+    for subset in sorted(positions, key=len, reverse=True):
+        candidates = [other for tag in (None, *subset) for other in by_rarest_tag.get(tag, ())]
+        (spend if steps is None else steps.spend)(sum(len(positions[other]) for other in candidates))
+        wider = filter(set(subset).issuperset, candidates)
+        found.append(Alternative(subset, sorted(at for other in wider for at in positions[other])))
+    return _rules(kind, entries, found)
 
 
 _SUBSET_KINDS = frozenset({"Mesh", "MeshSubset", "MeshService", "MeshServiceSubset"})
@@ -125,84 +158,98 @@ def _route_targets(route: Item) -> list[TargetRef]:
     return targets
 
 
-def _with_negations(kind: str, entries: Sequence[Entry]) -> list[SubsetRule]:
-    subsets = [subset_of(entry.target) for entry in entries]
-    rules: list[SubsetRule] = []
-    for clique in _cliques(subsets):
-        tags = sorted({tag for index in clique for tag in subsets[index]})
-        if len(tags) > SUBSET_TAGS_MAX:
-            names = sorted({entries[index].source.meta.name for index in clique})
-            raise TooManySubsets(
-                f"{kind} {', '.join(names)}: 'from' selectors overlap in {len(tags)} tags; "
-                f"at most {SUBSET_TAGS_MAX} are supported; use 'rules' instead"
-            )
-        for alternative in _alternatives(tags):
-            rules.extend(_rules_for(kind, alternative, entries))
-    return sorted(rules, key=lambda rule: -sum(not tag.negated for tag in rule.subset))
+def _rules(kind: str, entries: Sequence[Entry], found: Iterable[Alternative]) -> list[SubsetRule]:
+    # Subset rules have policies as origins, not elements of policies.
+    entries = [Entry(Source(each.source.meta), each.top, each.target, each.config) for each in entries]
+    merged = ((subset, merge_entries(kind, [entries[at] for at in positions])) for subset, positions in found)
+    return [SubsetRule(subset, rule, index) for subset, rule in merged for index in range(len(rule.configs))]
 
 
-def _alternatives(tags: Sequence[Tag]) -> Iterator[Subset]:
-    """Each combination of a clique's tags and their negations, the all-positive one last.
-
-    The first tag changes fastest.  No two tags of a clique have the same key, so none contradict each other.
-    """
-    combinations = list(product((False, True), repeat=len(tags)))
-    for flags in combinations[1:] + combinations[:1]:
-        yield tuple(Tag(tag.key, tag.value, flag) for tag, flag in zip(tags, reversed(flags), strict=True))
+def _positions(selectors: Sequence[Subset]) -> dict[Subset, list[int]]:
+    found: dict[Subset, list[int]] = {}
+    for at, subset in enumerate(selectors):
+        found.setdefault(subset, []).append(at)
+    return found
 
 
-def _rules_for(kind: str, subset: Subset, entries: Sequence[Entry]) -> Iterator[SubsetRule]:
-    relevant = [entry for entry in entries if contains(subset_of(entry.target), subset)]
-    if not relevant:
-        return
-    rule = merge_entries(kind, _without_index(relevant))
-    for index in range(len(rule.configs)):
-        yield SubsetRule(subset, rule, index)
+def alternatives(selectors: Sequence[Subset], steps: Steps) -> list[Alternative]:
+    """The combinations of tags that Kuma lists for some selectors, in its order. Raises TooManySubsets."""
+    steps.spend(len(selectors))
+    positions = _positions(selectors)
+    groups = []
+    for clique in _cliques(list(positions), steps):
+        tags = sorted({tag for subset in clique for tag in subset})
+        steps.spend((len(tags) + sum(len(positions[subset]) for subset in clique)) << len(tags))
+        groups.append((sorted(at for subset in clique for at in positions[subset]), tags))
+    found = []
+    for members, tags in sorted(groups, key=lambda group: ":".join(map(str, group[0])), reverse=True):
+        for subset in _combinations(tags):
+            present = set(subset)
+            if containing := [at for at in members if present.issuperset(selectors[at])]:
+                found.append(Alternative(subset, containing))
+    return sorted(found, key=lambda each: -sum(not tag.negated for tag in each.subset))
 
 
-def _without_index(entries: Sequence[Entry]) -> list[Entry]:
-    """Entries without their position: subset rules have policies as origins, not elements of policies."""
-    return [Entry(Source(entry.source.meta), entry.top, entry.target, entry.config) for entry in entries]
+def _combinations(tags: Sequence[Tag]) -> list[Subset]:
+    """Each combination of tags and their negations. The first tag changes fastest; the all-positive one is last."""
+    choices = [(tag, tag._replace(negated=True)) for tag in reversed(tags)]
+    first, *others = (combination[::-1] for combination in product(*choices))
+    return [*others, first]
 
 
-def contains(outer: Subset, inner: Subset) -> bool:
-    """Whether `outer` contains all that is in `inner`.  The empty subset contains everything."""
-    return all(
-        any(tag.key == other.key for other in inner)
-        and all(_tag_contains(tag, other) for other in inner if other.key == tag.key)
-        for tag in outer
-    )
+class Overlaps:
+    """An index of selectors. Sets of them are bit masks, in which bit n is the selector that was added as the nth."""
+
+    def __init__(self, selectors: Iterable[Subset] = ()) -> None:
+        self._count = 0
+        self._by_key: dict[str, int] = {}
+        self._by_tag: dict[Tag, int] = {}
+        for subset in selectors:
+            self.add(subset)
+
+    def add(self, subset: Subset) -> None:
+        bit = 1 << self._count
+        self._count += 1
+        for tag in subset:
+            self._by_key[tag.key] = self._by_key.get(tag.key, 0) | bit
+            self._by_tag[tag] = self._by_tag.get(tag, 0) | bit
+
+    def of(self, subset: Subset) -> int:
+        """The selectors that overlap with one: they require no other value for any of its keys."""
+        found = (1 << self._count) - 1
+        for tag in subset:
+            found &= ~self._by_key.get(tag.key, 0) | self._by_tag.get(tag, 0)
+        return found
 
 
-def _tag_contains(outer: Tag, inner: Tag) -> bool:
-    if outer.negated == inner.negated:
-        return outer.value == inner.value
-    return outer.negated and outer.value != inner.value
+def bits(mask: int) -> Iterator[int]:
+    """The positions of the bits that are set, ascending."""
+    while mask:
+        lowest = mask & -mask
+        yield lowest.bit_length() - 1
+        mask ^= lowest
+
+
+def _cliques(selectors: Sequence[Subset], steps: Steps) -> Iterator[list[Subset]]:
+    """Maximal groups of pairwise overlapping selectors (Bron and Kerbosch, with pivoting)."""
+    steps.spend(len(selectors) ** 2 >> 11)  # the memory of the masks
+    index = Overlaps(selectors)
+    neighbours = [index.of(subset) & ~(1 << at) for at, subset in enumerate(selectors)]
+    waiting = [(0, (1 << len(selectors)) - 1, 0)]
+    while waiting:
+        clique, candidates, excluded = waiting.pop()
+        if not candidates | excluded:
+            yield [selectors[at] for at in bits(clique)]
+            continue
+        steps.spend((candidates | excluded).bit_count())
+        _, pivot = max(((neighbours[at] & candidates).bit_count(), at) for at in bits(candidates | excluded))
+        for at in bits(candidates & ~neighbours[pivot]):
+            waiting.append((clique | 1 << at, candidates & neighbours[at], excluded & neighbours[at]))
+            candidates ^= 1 << at
+            excluded |= 1 << at
 
 
 def overlap(one: Subset, other: Subset) -> bool:
-    """Whether some set of tags matches both."""
+    """Whether two selectors require no different values for a key."""
     values = {tag.key: tag.value for tag in one}
     return all(values.get(tag.key, tag.value) == tag.value for tag in other)
-
-
-def _cliques(subsets: Sequence[Subset]) -> list[list[int]]:
-    """Maximal groups of pairwise overlapping subsets (Bron and Kerbosch with pivoting), last ones first."""
-    count = len(subsets)
-    neighbours = [
-        {j for j in range(count) if i != j and overlap(subsets[i], subsets[j])} for i in range(count)
-    ]
-    found: list[list[int]] = []
-
-    def extend(clique: list[int], candidates: set[int], excluded: set[int]) -> None:
-        if not candidates and not excluded:
-            found.append(sorted(clique))
-            return
-        pivot = max(candidates | excluded, key=lambda node: len(neighbours[node] & candidates))
-        for node in sorted(candidates - neighbours[pivot]):
-            extend([*clique, node], candidates & neighbours[node], excluded & neighbours[node])
-            candidates.discard(node)
-            excluded.add(node)
-
-    extend([], set(range(count)), set())
-    return sorted(found, reverse=True)

@@ -19,7 +19,7 @@ from xds.envoy.explain.dependencies import explain
 from xds.envoy.explain.json_diff import diff
 from xds.envoy.explain.json_paths import ABSENT, Path
 from xds.envoy.explain.unused_policies import PassedOver, unused, verdicts
-from xds.envoy.limits import CANDIDATES_MAX, COMMITS_TRIED_MAX
+from xds.envoy.limits import CANDIDATES_MAX, COMMITS_TRIED_MAX, PASSED_OVER_MAX
 
 PATHS_SHOWN_MAX = 20
 
@@ -77,7 +77,7 @@ def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shado
     others = needed(probe.without, probe.value, _others(view, found.keys, found.index_keys))
     parts = (*reversed(policies.parts), *others.parts)
     causes = tuple(_cause(view, probe, key, parts) for key in dict.fromkeys(part.key for part in parts))
-    passed = (*unused(view, probe, decided.chosen, policies.parts), *decided.passed)
+    passed = (*unused(view, probe, decided.chosen, policies.parts)[:PASSED_OVER_MAX], *decided.passed)
     used = {part.key for part in policies.parts}
     return Why(
         probe.path,
@@ -97,7 +97,7 @@ def _policy_causes(view: View, probe: Probe, selected: Sequence[Item]) -> Needed
     parts = [
         Part(policy.key) for kind in BY_NAME for policy in view.list(kind, mesh) if policy.key not in mine
     ]
-    return needed(probe.without, probe.value, parts + ordered_parts(view, selected))
+    return needed(probe.without, probe.value, parts + ordered_parts(view, selected), probe.causes_max)
 
 
 def _others(view: View, keys: Iterable[tuple[str, str, str]], index_keys: Iterable[Any]) -> list[Part]:

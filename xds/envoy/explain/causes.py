@@ -28,7 +28,7 @@ from xds.engine import DerivationFailed, Engine, Query
 from xds.envoy.explain.config_dump import render
 from xds.envoy.explain.dependencies import find_item, find_within, within
 from xds.envoy.explain.json_paths import ABSENT, Path, counterpart, normalised, value_at
-from xds.envoy.limits import CAUSES_MAX
+from xds.envoy.limits import CAUSES_MAX, CAUSES_MIN, EXPLAINED_BYTES_MAX
 from xds.envoy.resources.backends import Item as PlanItem
 from xds.types import Encoded
 
@@ -120,6 +120,12 @@ class Probe:
         """Whether the proxy has the resource."""
         return self.document is not ABSENT
 
+    @property
+    def causes_max(self) -> int:
+        """How many causes to look for: fewer in a large resource, since each trial derives and renders all of it."""
+        size = len(self._encoded.frame) if self._encoded is not None else 1
+        return max(CAUSES_MIN, min(CAUSES_MAX, EXPLAINED_BYTES_MAX // size))
+
     def without(self, parts: Iterable[Part]) -> Any:
         """The value without these parts; ABSENT if there is none."""
         self.restore()
@@ -185,16 +191,18 @@ class Needed(NamedTuple):
     complete: bool
 
 
-def needed(value_without: Callable[[list[Part]], Any], value: Any, parts: Sequence[Part]) -> Needed:
+def needed(
+    value_without: Callable[[list[Part]], Any], value: Any, parts: Sequence[Part], limit: int = CAUSES_MAX
+) -> Needed:
     """The parts that determine the value, in the given order: least important first.
 
-    value_without: returns the value without some parts.
+    value_without: returns the value without some parts. limit: the most parts to return.
     """
     gone: list[Part] = []
     found: list[Part] = []
     waiting = [list(parts)]
     while waiting:
-        if len(found) == CAUSES_MAX:
+        if len(found) == limit:
             return Needed(tuple(found), complete=False)
         block = waiting.pop()
         if not block:

@@ -23,12 +23,13 @@ from mesh.view import View
 from xds.envoy.explain.causes import Part, Probe, ordered_parts, parts_of
 from xds.envoy.explain.dependencies import path_to, queries_below
 from xds.envoy.inputs import policy_sets
-from xds.envoy.limits import PASSED_OVER_MAX
+from xds.envoy.limits import OVERRIDES_CHECKED_MAX, PASSED_OVER_MAX
 from xds.envoy.model.inbound import Inbound
 
 _ABOUT_OUTBOUND = "only has `to`, which applies to outgoing traffic"
 _ABOUT_INBOUND = "only applies to incoming traffic"
 NOT_SET = "applies, but does not set this value"
+_UNCHECKED = "was not examined: too many elements of its kind apply to this traffic"
 _SAME = "sets the same value as without any policy"
 
 
@@ -220,6 +221,8 @@ def _overridden(
     for kind in dict.fromkeys(stored.kind for stored, _ in candidates):
         hidden = [part for part in used if part.key.kind == kind]
         asked = [each for each in candidates if each[0].kind == kind]
+        limit = min(OVERRIDES_CHECKED_MAX, probe.causes_max)
+        asked, unchecked = asked[-limit:], asked[:-limit]
         if not hidden:
             same = [each for each in asked if probe.without([each[1]]) != probe.value]
             yield from (PassedOver(stored, part.rule, _SAME) for stored, part in same)
@@ -239,6 +242,7 @@ def _overridden(
                 hidden.append(part)
                 over = over if part.key in over else [*over, part.key]
         yield from (PassedOver(stored, part.rule, NOT_SET) for stored, part in silent)
+        yield from (PassedOver(stored, part.rule, _UNCHECKED) for stored, part in reversed(unchecked))
 
 
 def _names(keys: Iterable[ResourceKey]) -> str:

@@ -3,32 +3,25 @@
 A denial must hold whichever certificate the denied client presents. It is widened to the client's other names where
 they are known. Where they are not, the clients that cannot be told apart are denied, too.
 
-The result is JSON for policies/permission.py. Both of its lists must admit a client:
-
-    {"rules": [{"kri": ..., "conf": {"allow": [...], "deny": [...]}}],
-     "from": [{"tags": [{"key": ..., "value": ..., "not": false}], "unless": [tags, ...], "conf": {"action": ...}}],
-     "deniesByTags": true}
+The result is `Permissions` as JSON, for policies/permission.py. Its cost is proportional to the number of elements
+(ADR 67).
 """
 
 from __future__ import annotations
 
 import contextlib
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import combinations
-from typing import Any
+from typing import Any, NamedTuple
+
+import msgspec
 
 from mesh.formats.go_templates import TemplateError
 from mesh.policy.matching.destination import resolve
 from mesh.policy.merging.inbound import from_entries, inbound_rules
-from mesh.policy.merging.subset import (
-    Subset,
-    TooManySubsets,
-    by_precedence,
-    from_subset_rules,
-    overlap,
-    subset_of,
-)
+from mesh.policy.merging.last_match import Clients, are_exact, chosen_clients, small_alternatives
+from mesh.policy.merging.subset import Subset, subset_of
 from mesh.policy.values import MESH, Entry, Item, TargetRef, target_of
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of, trust_domain
@@ -37,12 +30,41 @@ from xds.engine import Context, derivation
 from xds.envoy.identity.server_identities import identities_of
 from xds.envoy.identity.spiffe import spiffe_ids_of, trusts
 from xds.envoy.inputs.facts import destination
-from xds.envoy.inputs.policy_config import Names, policy_of, tags_of, text_of
+from xds.envoy.inputs.policy_config import Names, policy_of, text_of
+from xds.envoy.limits import SHARED_SERVER_NAMES_MAX
 
 KIND = "MeshTrafficPermission"
+ALLOW, DENY, SHADOW_DENY = "Allow", "Deny", "AllowWithShadowDeny"
 Json = dict[str, Any]
-Aliases = tuple[tuple[str, ...], ...]
-"""For each client: all SPIFFE IDs by which it may be known."""
+Aliases = tuple[tuple[str, tuple[str, ...]], ...]
+"""Each SPIFFE ID of each client, sorted, with all IDs by which that client may be known."""
+
+
+class ByTags(msgspec.Struct, frozen=True):
+    """What `from` decides. denies: whether it denies some clients by their tags."""
+
+    allowed: Sequence[Clients] = ()
+    shadow_denied: Sequence[Clients] = ()
+    denies: bool = False
+
+
+class Permissions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Each part that is not None must admit a client. rules: `{"kri": ..., "conf": {"allow": [...], ...}}`."""
+
+    rules: list[Json] | None = None
+    by_tags: ByTags | None = None
+
+
+ALLOW_ALL = text_of(Permissions(by_tags=ByTags([Clients()])))
+DENY_ALL = text_of(Permissions(by_tags=ByTags()))
+
+
+class _Element(NamedTuple):
+    """An element of `from`. is_targeted: its policy is for certain proxies."""
+
+    subset: Subset
+    action: str
+    is_targeted: bool = False
 
 
 @derivation
@@ -52,31 +74,63 @@ def permission_rules(ctx: Context, mesh: str, names: Names, zone: str) -> str:
     If one of them has `rules`, `from` allows nobody, but still denies.
     """
     items = [item for name in names if (item := policy_of(ctx, KIND, mesh, name)) is not None]
-    entries = [wider for entry in from_entries(items) for wider in _expressible(ctx, entry, zone)]
+    by_tags = (item.meta.name for item in items if item.spec.get("from"))
+    elements = [element for name in by_tags for element in _elements_of(ctx, mesh, name, zone)]
     by_identity = [item for item in items if item.spec.get("rules")]
     if not by_identity:
-        return text_of(_by_tags(entries)) if items else ""
+        return text_of(Permissions(by_tags=_by_tags(elements))) if items else ""
     rules = [
-        {"kri": rule.source.meta.kri, "conf": _with_aliases(ctx, mesh, zone, rule.config)}
-        for rule in inbound_rules(KIND, by_identity).rules
+        {"kri": rule.source.meta.kri, "conf": rule.config} for rule in inbound_rules(KIND, by_identity).rules
     ]
-    denials = _denials_beside(by_identity, entries)
-    return text_of({"rules": rules} | (_by_tags(denials) if any(map(_denies, denials)) else {}))
+    if trusts(ctx, mesh) or has_issuing_identity(ctx, mesh):
+        rules = list(_with_aliases(ctx, mesh, zone, rules))
+    denials = _denials_beside(by_identity, elements)
+    denies = any(element.action == DENY for element in denials)
+    return text_of(Permissions(rules, _by_tags(denials) if denies else None))
+
+
+@derivation
+def permissions_by_sni(ctx: Context, mesh: str, names: Names, zone: str) -> Mapping[str, str]:
+    """As `permission_rules`, for each server name (SNI) of an egress; under "" for all others.
+
+    Each name has a filter chain with its own RBAC filter. If the rules mention many names, a chain gets only those for
+    its own and for any name. Otherwise it gets all, as in Kuma.
+    """
+    text = permission_rules(ctx, mesh, names, zone)
+    found = msgspec.json.decode(text or "{}", type=Permissions)
+    by_sni: dict[str, dict[int, Json]] = {"": {}}
+    for at, rule in enumerate(found.rules or ()):
+        for field, matches in rule["conf"].items():
+            for match in matches or ():
+                own = by_sni.setdefault(_key(match)[0], {}).setdefault(at, rule | {"conf": {}})
+                own["conf"].setdefault(field, []).append(match)
+    if len(by_sni) <= SHARED_SERVER_NAMES_MAX:
+        return {"": text}
+    general = list(by_sni[""].values())
+    return {
+        sni: text_of(Permissions([*own.values(), *general] if sni else general, found.by_tags))
+        for sni, own in by_sni.items()
+    }
 
 
 # --- by tags -------------------------------------------------------------------------------------
 
 
-def _denies(entry: Entry) -> bool:
-    return bool(entry.config.get("action", "Deny") == "Deny")
+@derivation
+def _elements_of(ctx: Context, mesh: str, name: str, zone: str) -> tuple[_Element, ...]:
+    """The `from` of one policy. A derivation of its own, so that another policy does not repeat the look-ups."""
+    policy = policy_of(ctx, KIND, mesh, name)
+    found = []
+    for entry in from_entries([policy] if policy is not None else []):
+        action = entry.config.get("action", DENY)
+        targets = _denied_targets(ctx, entry, zone) if action == DENY else [entry.target]
+        found += [_Element(subset_of(target), action, entry.top["kind"] != "Mesh") for target in targets]
+    return tuple(found)
 
 
-def _expressible(ctx: Context, entry: Entry, zone: str) -> Iterator[Entry]:
-    """An element of `from`; for a denial, with the tags that the certificates of its clients really contain."""
+def _denied_targets(ctx: Context, entry: Entry, zone: str) -> list[TargetRef]:
+    """The target of a denial, with the tags that the certificates of its clients really contain."""
     target, meta = entry.target, entry.source.meta
-    if not _denies(entry):
-        yield entry
-        return
     tags = {key: value for key, value in (target.get("tags") or {}).items() if value != "*"}
     targets: list[TargetRef] = [] if target.get("labels") else [{**target, "tags": tags}]
     if target["kind"] == "MeshService":
@@ -88,80 +142,69 @@ def _expressible(ctx: Context, entry: Entry, zone: str) -> Iterator[Entry]:
         targets += [{"kind": "MeshService", "name": name} for name in sorted(names)]
         if services and not targets:  # its proxies are in another zone, and their names are unknown
             targets = [MESH]
-    yield from (replace(entry, target=each) for each in targets)
+    return targets
 
 
-def _denials_beside(by_identity: Sequence[Item], entries: Sequence[Entry]) -> list[Entry]:
+def _denials_beside(by_identity: Sequence[Item], elements: Sequence[_Element]) -> list[_Element]:
     """The elements of `from` that restrict what `rules` allow, after one that allows all.
 
     A denial of the whole mesh is the default of `rules` anyway. It only counts if it is for certain proxies, and all
     `rules` are for the whole mesh.
     """
-    start = max((at for at, entry in enumerate(entries) if not subset_of(entry.target)), default=-1)
-    is_targeted = start >= 0 and _denies(entries[start]) and entries[start].top["kind"] != "Mesh"
+    start = max((at for at, element in enumerate(elements) if not element.subset), default=-1)
+    is_targeted = start >= 0 and elements[start].action == DENY and elements[start].is_targeted
     if is_targeted and all(target_of(item)["kind"] == "Mesh" for item in by_identity):
-        return list(entries[start:])
-    later = entries[start + 1 :]
-    return [replace(later[0], target=MESH, config={"action": "Allow"}), *later] if later else []
+        return list(elements[start:])
+    return [_Element((), ALLOW), *elements[start + 1 :]]
 
 
-def _by_tags(entries: Sequence[Entry]) -> Json:
-    """The last element that matches a client decides. Envoy admits a client that matches any allowing rule, so
-    Kuma's combinations of tags are only used where they mean the same."""
-    subsets = [subset_of(entry.target) for entry in entries]
-    rules = [_unless_overridden(entries, subsets, at) for at in range(len(entries))]
-    is_overridden = any(
-        rule["unless"] for rule, entry in zip(rules, entries, strict=True) if not _denies(entry)
+def _by_tags(elements: Sequence[_Element]) -> ByTags:
+    """The last element that matches a client decides. Kuma's combinations of tags are used where they are few and
+    mean the same."""
+    selectors, actions = [each.subset for each in elements], [each.action for each in elements]
+    allows, shadows = [each != DENY for each in actions], [each == SHADOW_DENY for each in actions]
+    start = max((at for at, subset in enumerate(selectors) if not subset and allows[at]), default=-1)
+    denies = any(each.subset and each.action == DENY for each in elements[start + 1 :])
+    found = small_alternatives(selectors)
+    if found is None or not (are_exact(found, selectors, allows) and are_exact(found, selectors, shadows)):
+        return ByTags(chosen_clients(selectors, allows), chosen_clients(selectors, shadows), denies)
+    allowed, shadow_denied = (
+        [Clients(subset) for subset, positions in found if actions[positions[-1]] == action]
+        for action in (ALLOW, SHADOW_DENY)
     )
-    denies = any(
-        subsets[at] and _denies(entries[at]) and () not in rules[at]["unless"] for at in range(len(rules))
-    )
-    if not is_overridden or all(overlap(*pair) for pair in combinations(subsets, 2)):
-        with contextlib.suppress(TooManySubsets):
-            found = by_precedence(from_subset_rules(KIND, entries))
-            rules = [{"tags": rule.subset, "unless": [], "conf": rule.config} for rule in found]
-    return {
-        "from": [
-            {
-                "tags": tags_of(rule["tags"]),
-                "unless": list(map(tags_of, rule["unless"])),
-                "conf": rule["conf"],
-            }
-            for rule in rules
-            if () not in rule["unless"]
-        ],
-        "deniesByTags": denies,
-    }
-
-
-def _unless_overridden(entries: Sequence[Entry], subsets: Sequence[Subset], at: int) -> Json:
-    """One element, with the later ones that decide otherwise for some of its clients."""
-    later = (
-        subsets[other]
-        for other in range(at + 1, len(entries))
-        if _denies(entries[other]) != _denies(entries[at]) and overlap(subsets[at], subsets[other])
-    )
-    return {"tags": subsets[at], "unless": list(dict.fromkeys(later)), "conf": entries[at].config}
+    return ByTags([*allowed, *shadow_denied], shadow_denied, denies)
 
 
 # --- by identity ---------------------------------------------------------------------------------
 
 
-def _with_aliases(ctx: Context, mesh: str, zone: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The config of a rule, whose denials also name the other IDs of the denied clients."""
-    denied = list(config.get("deny") or ())
-    if not denied or not (trusts(ctx, mesh) or has_issuing_identity(ctx, mesh)):
-        return config
-    added = [
-        {**match, "spiffeID": {"type": "Exact", "value": alias}}
-        for match in denied
-        if match.get("spiffeID")
-        for ids in _candidates(ctx, mesh, zone, match["spiffeID"])
-        if any(matches_id(match["spiffeID"], each) for each in ids)
-        for alias in ids
-        if not any(_covers(each, match, alias) for each in denied)
-    ]
-    return {**config, "deny": [*denied, *{text_of(each): each for each in added}.values()]}
+def _with_aliases(ctx: Context, mesh: str, zone: str, rules: Sequence[Json]) -> Iterator[Json]:
+    """The rules, whose denials also name the other IDs of the denied clients, unless a denial covers them already."""
+    denied = {_key(match) for rule in rules for match in rule["conf"].get("deny") or ()}
+    lengths = {len(value) for _, kind, value in denied if kind == "Prefix"}
+    widened: set[tuple[str, str, str]] = set()
+
+    def is_denied(sni: str, alias: str) -> bool:
+        forms = [("Exact", alias), *(("Prefix", alias[:length]) for length in lengths)]
+        return any((name, *form) in denied for name in {"", sni} for form in forms)
+
+    for rule in rules:
+        own, added = rule["conf"].get("deny") or (), []
+        for match in own:
+            if not match.get("spiffeID") or (key := _key(match)) in widened:
+                continue
+            widened.add(key)
+            for alias in _aliases_of(match["spiffeID"], _candidates(ctx, mesh, zone, match["spiffeID"])):
+                if not is_denied(key[0], alias):
+                    denied.add((key[0], "Exact", alias))
+                    added.append({**match, "spiffeID": {"type": "Exact", "value": alias}})
+        yield rule | {"conf": rule["conf"] | {"deny": [*own, *added]}} if added else rule
+
+
+def _key(match: Json) -> tuple[str, str, str]:
+    """The server name of a match ("": any), and the type and value of its SPIFFE ID."""
+    spiffe = match.get("spiffeID") or {"type": "Prefix", "value": ""}
+    return (match.get("sni") or {}).get("value", ""), spiffe["type"], spiffe["value"]
 
 
 def matches_id(matcher: Mapping[str, str], spiffe_id: str) -> bool:
@@ -170,9 +213,12 @@ def matches_id(matcher: Mapping[str, str], spiffe_id: str) -> bool:
     return spiffe_id.startswith(value) if matcher["type"] == "Prefix" else spiffe_id == value
 
 
-def _covers(match: Json, widened: Json, spiffe_id: str) -> bool:
-    spiffe = match.get("spiffeID")
-    return match.get("sni") in (None, widened.get("sni")) and (not spiffe or matches_id(spiffe, spiffe_id))
+def _aliases_of(matcher: Mapping[str, str], aliases: Aliases) -> Iterator[str]:
+    """All IDs of the clients that have one that matches."""
+    at = bisect_left(aliases, (matcher["value"],))
+    while at < len(aliases) and matches_id(matcher, aliases[at][0]):
+        yield from aliases[at][1]
+        at += 1
 
 
 def _candidates(ctx: Context, mesh: str, zone: str, matcher: Mapping[str, str]) -> Aliases:
@@ -211,7 +257,7 @@ def _aliases(ctx: Context, mesh: str, zone: str, proxies: Iterable[str], service
             own = _domains_of(ctx, mesh, facts.zone)
             old = (f"spiffe://{mesh}/{value}" for kind, value in facts.identities if kind == "ServiceTag")
             found.add((*old, *(value for _, value in facts.identities if value.startswith(own))))
-    return tuple(sorted(found))
+    return tuple(sorted((each, ids) for ids in found for each in ids))
 
 
 @derivation

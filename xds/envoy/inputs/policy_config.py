@@ -8,7 +8,6 @@ and listeners that it configures.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -21,20 +20,11 @@ from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import find_route, match_policies, ordered_policies
 from mesh.policy.merging.inbound import InboundRules, from_entries, inbound_rules
+from mesh.policy.merging.last_match import are_disjoint, small_alternatives
 from mesh.policy.merging.merge import hash_matches, merge_configs
 from mesh.policy.merging.outbound import OutboundRules, Rule, lookup_keys, outbound_entries, outbound_rules
 from mesh.policy.merging.single import single_rule
-from mesh.policy.merging.subset import (
-    Subset,
-    SubsetRule,
-    Tag,
-    TooManySubsets,
-    by_precedence,
-    contains,
-    expand_routes,
-    from_subset_rules,
-    to_subset_rules,
-)
+from mesh.policy.merging.subset import Subset, SubsetRule, Tag, expand_routes, selector_rules, subset_of
 from mesh.policy.merging.typed import CONFIG_TYPES
 from mesh.policy.metadata import kri, with_section
 from mesh.policy.precedence import sort_outbound
@@ -43,8 +33,6 @@ from mesh.proxies.host_addresses import at_ips
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.inputs.otel_backends import resolved
-
-log = logging.getLogger(__name__)
 
 KINDS = tuple(kind.name for kind in POLICY_KINDS)
 
@@ -283,16 +271,17 @@ def all_to_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]
 
 @derivation
 def service_rules(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[SubsetRule, ...]:
-    """The `to` rules of some policies of one kind for services known by tags; the first matching rule applies."""
+    """The `to` rules of some policies of one kind for services known by tags: one for each selector."""
     entries = expand_routes(ctx, _items(ctx, kind, mesh, names))
     # Labels select resources only. As tags they would stand for the service "", which is a gateway's listener.
-    return tuple(by_precedence(to_subset_rules(kind, [e for e in entries if not e.target.get("labels")])))
+    return tuple(selector_rules(kind, [entry for entry in entries if not entry.target.get("labels")]))
 
 
 @derivation
-def service_subsets(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[Subset, ...]:
-    """The services that have rules; as `to_keys`."""
-    return tuple(rule.subset for rule in service_rules(ctx, kind, mesh, names))
+def service_subsets(ctx: Context, kind: str, mesh: str, names: Names) -> Mapping[Subset, int]:
+    """The position of each selector among the `service_rules`; as `to_keys`."""
+    rules = service_rules(ctx, kind, mesh, names)
+    return {rule.subset: position for position, rule in enumerate(rules) if rule.config_index == 0}
 
 
 @derivation
@@ -305,11 +294,9 @@ def service_text(ctx: Context, kind: str, mesh: str, names: Names, position: int
 @derivation
 def service_config(ctx: Context, kind: str, mesh: str, names: Names, service: str) -> str:
     """As `to_config`, for a service known by tags."""
-    element = (Tag(SERVICE_TAG, service),)
-    for position, subset in enumerate(service_subsets(ctx, kind, mesh, names)):
-        if contains(subset, element):
-            return service_text(ctx, kind, mesh, names, position)
-    return ""
+    positions = service_subsets(ctx, kind, mesh, names)
+    position = positions.get((Tag(SERVICE_TAG, service),), positions.get(()))
+    return "" if position is None else service_text(ctx, kind, mesh, names, position)
 
 
 def service_configs(
@@ -367,10 +354,12 @@ def caller_rules(ctx: Context, kind: str, mesh: str, names: Names) -> str:
     return text_of({"rules": found}) if any("match" in rule for rule in found) else ""
 
 
-def _ordered(rules: InboundRules) -> list[dict[str, Any]]:
+def _ordered(rules: InboundRules, sni: str | None = None) -> list[dict[str, Any]]:
+    """sni: leave out the rules for other server names."""
     found = [
         {"kri": rule.origins[-1].meta.kri, "match": match, "conf": rule.config}
         for match, rule in rules.matched()
+        if sni is None or (asked := match.get("sni")) is None or asked.get("value") == sni
     ]
     catch_all = rules.catch_all()
     if catch_all is not None:
@@ -387,24 +376,20 @@ def configs_by_caller(ctx: Context, kind: str, mesh: str, names: Names) -> KindC
 
 @derivation
 def fault_rules(ctx: Context, mesh: str, names: Names) -> str:
-    """The faults of one inbound as JSON: {"rules": as `caller_rules`, "from": by tags}."""
-    items = _items(ctx, "MeshFaultInjection", mesh, names)
-    found = _ordered(from_rules(ctx, "MeshFaultInjection", mesh, names))
-    try:
-        by_tags = by_precedence(from_subset_rules("MeshFaultInjection", list(from_entries(items))))
-    except TooManySubsets as error:  # a failure would also keep new permissions from the listener
-        log.error("mesh %s: these faults are not injected: %s", mesh, error)
-        by_tags = []
-    return text_of({"rules": found, "from": [_subset(rule) for rule in by_tags]})
-
-
-def _subset(rule: SubsetRule) -> dict[str, Any]:
-    return {"tags": tags_of(rule.subset), "conf": rule.config}
-
-
-def tags_of(subset: Subset) -> list[dict[str, Any]]:
-    """The tags of a rule as plain JSON."""
-    return [{"key": tag.key, "value": tag.value, "not": tag.negated} for tag in subset]
+    """The faults of one inbound as JSON: "rules" as in `caller_rules`, and those by tags as pairs of a subset and its
+    faults. These are "disjoint" if a client matches at most one, otherwise "ordered": the first match applies."""
+    found = {"rules": _ordered(from_rules(ctx, "MeshFaultInjection", mesh, names))}
+    entries = list(from_entries(_items(ctx, "MeshFaultInjection", mesh, names)))
+    selectors = [subset_of(entry.target) for entry in entries]
+    faults = {at: entry.config["http"] for at, entry in enumerate(entries) if "http" in entry.config}
+    small = small_alternatives(selectors)
+    if small is None or not are_disjoint(small):
+        last = {selectors[at]: at for at in faults}
+        return text_of(
+            found | {"ordered": [(selectors[at], faults[at]) for at in sorted(last.values())[::-1]]}
+        )
+    deciding = ((subset, max(faults.keys() & positions, default=None)) for subset, positions in small)
+    return text_of(found | {"disjoint": [(subset, faults[at]) for subset, at in deciding if at is not None]})
 
 
 def inbound_rules_by_client(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]]) -> KindConfigs:
@@ -440,11 +425,9 @@ def sni_rules(ctx: Context, kind: str, mesh: str, names: Names, sni: str) -> str
     """As `caller_rules`, for traffic with a certain server name (SNI); also if the config does not depend on the
     client."""
     found = []
-    for rule in _ordered(from_rules(ctx, kind, mesh, names)):
+    for rule in _ordered(from_rules(ctx, kind, mesh, names), sni):
         match = dict(rule.pop("match", {}))
-        asked = match.pop("sni", None)
-        if asked is not None and asked.get("value") != sni:
-            continue
+        match.pop("sni", None)
         found.append(rule | {"match": match} if match else rule)
         if not match:
             break

@@ -16,6 +16,7 @@ from mesh.policy.metadata import Meta
 from mesh.resource import ORIGIN, ZONE
 from xds.engine import Context, derivation
 from xds.envoy.identity import tls
+from xds.envoy.identity.permissions import ALLOW_ALL, DENY_ALL
 from xds.envoy.identity.spiffe import security_of, trust_bundle
 from xds.envoy.inputs import policy_config
 from xds.envoy.inputs.client import Client
@@ -38,9 +39,6 @@ from xds.envoy.resources import external_service
 from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
 from xds.envoy.resources.zone_proxy import passed_cluster
 from xds.types import CLUSTER, ENDPOINT, SECRET, Encoded
-
-_OPEN = '{"from":[{"tags":[],"conf":{"action":"Allow"}}]}'
-_CLOSED = '{"from":[]}'
 
 Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]
 
@@ -137,7 +135,7 @@ def external_exits(ctx: Context, mesh: str, zone: str, client: Client, security:
     resource = ctx.get("Mesh", "", mesh)
     routing = resource.spec.routing if resource is not None else None
     closed = routing is not None and routing.default_forbid_mesh_external_service_access
-    found = list(_external(ctx, mesh, zone, client, security, _CLOSED if closed else _OPEN))
+    found = list(_external(ctx, mesh, zone, client, security, DENY_ALL if closed else ALLOW_ALL))
     return tuple(chain for chain, _ in found), tuple(item for _, items in found for item in items)
 
 

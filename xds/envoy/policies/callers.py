@@ -12,14 +12,19 @@ on it:
 from __future__ import annotations
 
 import json
+from bisect import bisect_left, insort
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
 
 from mesh.policy.merging.typed import CONFIG_TYPES
+from mesh.work import spend
 from xds.envoy.draft import Draft, named
+from xds.envoy.identity.permissions import matches_id
 from xds.envoy.inputs.policy_config import KindConfigs
+from xds.envoy.limits import CONDITIONS_PER_EXPRESSION
 from xds.envoy.messages import hcm
 from xds.envoy.policies.permission import predicate
 
@@ -30,6 +35,7 @@ LUA_FILTER = "envoy.filters.http.lua"
 CEL = "envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter"
 CEL_FILTER = "envoy.access_loggers.extension_filters.cel"
 NAMESPACE = "kuma.callers"
+_ANY_ID = {"type": "Prefix", "value": ""}
 
 Json = Mapping[str, Any]
 
@@ -55,31 +61,31 @@ def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
     """The rules of a kind in order; none if its config does not depend on the client."""
     text = dict(texts).get(kind, "")
     found: list[Rule] = []
-    earlier: list[Json] = []
-    for rule in (msgspec.json.decode(text) if text else {}).get("rules") or ():
+    # The earlier matches as sorted (SPIFFE ID, position), by their server name ("": any), and all of them under None.
+    earlier: dict[str | None, list[tuple[str, int]]] = defaultdict(list)
+    for position, rule in enumerate((msgspec.json.decode(text) if text else {}).get("rules") or ()):
         match = rule.get("match")
-        taken = tuple(other for other in earlier if match is None or _overlap(other, match))
-        found.append(Rule(str(len(found)), rule["kri"], match, taken, rule["conf"]))
-        if match is not None:
-            earlier.append(match)
+        spiffe = (match or {}).get("spiffeID") or _ANY_ID
+        sni = ((match or {}).get("sni") or {}).get("value", "")
+        lists = (earlier[""], earlier[sni]) if sni else (earlier[None],)
+        taken = sorted(at for each in lists for at in _covered(spiffe, each))
+        spend(len(taken))
+        found.append(
+            Rule(
+                str(position), rule["kri"], match, tuple(found[at].match or {} for at in taken), rule["conf"]
+            )
+        )
+        for name in () if match is None else (None, sni):
+            insort(earlier[name], (spiffe["value"], position))
     return found
 
 
-def _overlap(one: Json, other: Json) -> bool:
-    """Whether a client can match both."""
-    first, second = one.get("spiffeID"), other.get("spiffeID")
-    asked = {name["value"] for match in (one, other) if (name := match.get("sni"))}
-    return len(asked) < 2 and (first is None or second is None or _ids_overlap(first, second))
-
-
-def _ids_overlap(one: Json, other: Json) -> bool:
-    return _covers(one, other) or _covers(other, one)
-
-
-def _covers(one: Json, other: Json) -> bool:
-    if one["type"] == "Prefix":
-        return bool(other["value"].startswith(one["value"]))
-    return one == other
+def _covered(spiffe: Json, earlier: Sequence[tuple[str, int]]) -> Iterator[int]:
+    """The positions of the matches whose clients a `spiffeID` covers. Earlier ones are never wider (`match_rank`)."""
+    at = bisect_left(earlier, (spiffe["value"],))
+    while at < len(earlier) and matches_id(spiffe, earlier[at][0]):
+        yield earlier[at][1]
+        at += 1
 
 
 # --- filters -------------------------------------------------------------------------------------
@@ -184,9 +190,12 @@ def connections_of(rule: Rule) -> Draft | None:
     """The filter of an access log for the connections of a rule, with certificates; None if it applies to all."""
     parts = [] if rule.match is None else [_expression(rule.match)]
     parts += [f"!({_expression(match)})" for match in rule.earlier]
-    if not parts:
-        return None
-    return {"extension_filter": named(CEL_FILTER, CEL, {"expression": " && ".join(parts)})}
+    size = CONDITIONS_PER_EXPRESSION
+    filters = [
+        {"extension_filter": named(CEL_FILTER, CEL, {"expression": " && ".join(parts[at : at + size])})}
+        for at in range(0, len(parts), size)
+    ]
+    return {"and_filter": {"filters": filters}} if len(filters) > 1 else next(iter(filters), None)
 
 
 def _expression(match: Json) -> str:

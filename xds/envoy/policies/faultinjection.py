@@ -1,17 +1,19 @@
 """MeshFaultInjection: each injected fault is a separate filter before the router.
 
 Faults can be limited to certain clients: by identity (`rules`), see callers.py; by tags (`from`), with a filter
-condition on a header in which clients send their tags.
+condition on a header in which clients send their tags. Many or overlapping selectors share filters, which choose the
+fault of the first selector that matches (ADR 67).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
 
+from mesh.policy.merging.subset import Subset
 from xds.envoy.draft import Draft, duration, named
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.policy_config import raw_config
@@ -26,6 +28,10 @@ from xds.envoy.policies import callers
 KIND = "MeshFaultInjection"
 FAULT = "envoy.extensions.filters.http.fault.v3.HTTPFault"
 FAULT_FILTER = "envoy.filters.http.fault"
+COMPOSITE = "envoy.extensions.filters.http.composite.v3.Composite"
+COMPOSITE_FILTER = "envoy.filters.http.composite"
+EXECUTE = "envoy.extensions.filters.http.composite.v3.ExecuteFilterAction"
+HEADER_INPUT = "envoy.type.matcher.v3.HttpRequestHeaderMatchInput"
 TAGS_HEADER = "x-kuma-tags"
 # Envoy refuses a listener with a fault that ends requests with an informational status, so such faults are omitted.
 STATUS_MIN = 200
@@ -35,17 +41,25 @@ _LIMIT = re.compile(r"(\d*)\s?([kMG])bps")
 Json = Mapping[str, Any]
 
 
+class _ByTags(msgspec.Struct):
+    """See `policy_config.fault_rules`."""
+
+    disjoint: Sequence[tuple[Subset, list[Json] | None]] = ()
+    ordered: Sequence[tuple[Subset, list[Json] | None]] = ()
+
+
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Add the faults of an inbound to its HTTP connection managers."""
     text = dict(inbound.rules).get(KIND, "")
-    found: Json = msgspec.json.decode(text) if text else {}
+    found = msgspec.json.decode(text, type=_ByTags) if text else _ByTags()
     rules = callers.rules_of(KIND, inbound.rules)
     for manager in hcm.managers(draft):
         _insert(manager, rules, inbound.callers_mesh)
-        for rule in found.get("from") or ():
-            for fault in rule["conf"].get("http") or ():
-                fields = _fault(fault) | _by_tags(rule["tags"])
-                hcm.insert_http_filter(manager, named(FAULT_FILTER, FAULT, fields))
+        for tags, faults in found.disjoint:
+            for fault in faults or ():
+                hcm.insert_http_filter(manager, named(FAULT_FILTER, FAULT, _fault(fault) | _by_tags(tags)))
+        for each in _first_match([(tags, faults or ()) for tags, faults in found.ordered]):
+            hcm.insert_http_filter(manager, each)
 
 
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
@@ -98,19 +112,47 @@ def kilobits(limit: str) -> int:
 # --- by tags -------------------------------------------------------------------------------------
 
 
-def _by_tags(tags: Sequence[Json]) -> Draft:
-    """Header conditions for requests of clients with these tags: one for each required tag, and one for each excluded
+def _by_tags(tags: Subset) -> Draft:
+    """Header conditions for requests of clients with these tags: one for the required tags, and one for each excluded
     tag."""
-    wanted = {tag["key"]: tag["value"] for tag in tags if not tag.get("not")}
+    wanted = tuple(tag for tag in tags if not tag.negated)
     headers = [_tagged(wanted)] if wanted else []
-    unwanted = (tag for tag in tags if tag.get("not"))
-    headers += [_tagged({tag["key"]: tag["value"]}) | {"invert_match": True} for tag in unwanted]
+    headers += [_tagged((tag,)) | {"invert_match": True} for tag in tags if tag.negated]
     return {"headers": headers} if headers else {}
 
 
-def _tagged(tags: Mapping[str, str]) -> Draft:
-    patterns = (f"&{key}={_value_pattern(tags[key])}.*" for key in sorted(tags))
-    return {"name": TAGS_HEADER, "string_match": {"safe_regex": {"regex": ".*" + "".join(patterns)}}}
+def _first_match(rules: Sequence[tuple[Subset, Sequence[Json]]]) -> Iterator[Draft]:
+    """Filters of which the nth injects the nth fault of the first rule that matches a client."""
+    end = next((at + 1 for at, (tags, _) in enumerate(rules) if not tags), len(rules))
+    for number in range(max((len(faults) for _, faults in rules[:end]), default=0)):
+        end = 1 + max(at for at in range(end) if number < len(rules[at][1]))
+        tree: Draft = {}
+        for tags, faults in rules[:end]:
+            action = named("skip", callers.SKIP)
+            if number < len(faults):
+                fault = named(FAULT_FILTER, FAULT, _fault(faults[number]))
+                action = named("inject", EXECUTE, {"typed_config": fault})
+            if tags:
+                matcher = {"predicate": _predicate(tags), "on_match": {"action": action}}
+                tree.setdefault("matcher_list", {"matchers": []})["matchers"].append(matcher)
+            else:
+                tree["on_no_match"] = {"action": action}
+        fields = {"extension_config": named(COMPOSITE_FILTER, COMPOSITE), "xds_matcher": tree}
+        yield named(COMPOSITE_FILTER, callers.WITH_MATCHER, fields)
+
+
+def _predicate(tags: Subset) -> Draft:
+    header = named("envoy.matching.inputs.request_headers", HEADER_INPUT, {"header_name": TAGS_HEADER})
+    value = {"safe_regex": {"google_re2": {}, "regex": _pattern(tags)}}
+    return {"single_predicate": {"input": header, "value_match": value}}
+
+
+def _tagged(tags: Subset) -> Draft:
+    return {"name": TAGS_HEADER, "string_match": {"safe_regex": {"regex": _pattern(tags)}}}
+
+
+def _pattern(tags: Subset) -> str:
+    return ".*" + "".join(f"&{tag.key}={_value_pattern(tag.value)}.*" for tag in tags)
 
 
 def _value_pattern(value: str) -> str:

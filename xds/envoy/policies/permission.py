@@ -8,15 +8,19 @@ of the mesh's own CA), `rules` by identity; there, denials take precedence over 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 import msgspec
 
+from mesh.policy.merging.last_match import Clients
+from mesh.policy.merging.subset import Subset, Tag
 from mesh.resource import SERVICE_TAG
-from xds.envoy.draft import Draft, named, stat_name
-from xds.envoy.identity.permissions import KIND, matches_id
+from xds.envoy.draft import Draft, message, named, stat_name
+from xds.envoy.identity.permissions import KIND, ByTags, Permissions, matches_id
 from xds.envoy.identity.tls import Security
+from xds.envoy.limits import PERMISSIONS_KEPT
 from xds.envoy.messages import hcm
 from xds.envoy.model.inbound import Inbound
 from xds.envoy.model.zone_proxy import Chain, ZoneListener
@@ -25,6 +29,8 @@ NETWORK_RBAC = "envoy.extensions.filters.network.rbac.v3.RBAC"
 NETWORK_FILTER = "envoy.filters.network.rbac"
 HTTP_RBAC = "envoy.extensions.filters.http.rbac.v3.RBAC"
 HTTP_FILTER = "envoy.filters.http.rbac"
+RULES = "envoy.config.rbac.v3.RBAC"
+MATCHER = "xds.type.matcher.v3.Matcher"
 ACTION = "envoy.config.rbac.v3.Action"
 URI_SAN = "envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput"
 SERVER_NAME = "envoy.extensions.matching.common_inputs.network.v3.ServerNameInput"
@@ -59,41 +65,57 @@ def edit_zone_chain(draft: Draft, chain: Chain, value: ZoneListener) -> None:
     _guard_chain(draft, guards(chain.permissions, value.mesh, chain.security), value.name)
 
 
-def guards(text: str, mesh: str, security: Security) -> list[Draft]:
+def guards(text: str, mesh: str, security: Security) -> Sequence[Draft]:
     """The fields of the RBAC filters, all of which must admit a client. text: see identity/permissions.py."""
-    found: Json = msgspec.json.decode(text) if text else {}
+    return _guards(text, mesh, bool(security.spiffe), security.has_mesh_ca, security.trusts_spiffe_ids)
+
+
+@lru_cache(maxsize=PERMISSIONS_KEPT)
+def _guards(text: str, mesh: str, has_id: bool, has_mesh_ca: bool, trusts_ids: bool) -> Sequence[Draft]:
+    """The values are finished messages: each TCP inbound has a filter of its own, but all share these."""
+    found = _decoded(text)
     filters = []
-    if "rules" in found or (not found and security.spiffe):
-        filters.append(by_identity(found.get("rules") or (), mesh if security.has_mesh_ca else ""))
-    if "from" in found or not filters:
-        needs_tags = bool(found.get("deniesByTags")) and security.trusts_spiffe_ids
-        filters.append(by_tags(found.get("from") or (), mesh, needs_tags=needs_tags))
-    return filters
+    if found.rules is not None or (not text and has_id):
+        fields = by_identity(found.rules or (), mesh if has_mesh_ca else "")
+        filters.append({name: message(MATCHER, draft) for name, draft in fields.items()})
+    if found.by_tags is not None or not filters:
+        decided = found.by_tags or ByTags()
+        fields = by_tags(decided, mesh, needs_tags=decided.denies and trusts_ids)
+        filters.append({name: message(RULES, draft) for name, draft in fields.items()})
+    return tuple(filters)
+
+
+@lru_cache(maxsize=PERMISSIONS_KEPT)
+def _decoded(text: str) -> Permissions:
+    return msgspec.json.decode(text, type=Permissions) if text else Permissions()
 
 
 def allows(text: str, mesh: str, security: Security | None, uris: Sequence[str], sni: str) -> bool:
     """The decision of the filters of `guards` for a client with these URIs in its certificate, and this server name."""
-    found: Json = msgspec.json.decode(text) if text else {}
-    if "rules" in found:
-        configs = [rule["conf"] for rule in found["rules"]]
+    found = _decoded(text)
+    if found.rules is not None:
+        configs = [rule["conf"] for rule in found.rules]
         denied = any(_matches(match, uris, sni) for config in configs for match in config.get("deny") or ())
         if denied or not any(_matches(match, uris, sni) for config in configs for match in _allowed(config)):
             return False
-        if "from" not in found:
-            return True
-
-    def has(tags: Sequence[Json]) -> bool:
-        return all((_uri(tag, mesh) in uris) != bool(tag.get("not")) for tag in tags)
-
-    needs_tags = found.get("deniesByTags") and security is not None and security.trusts_spiffe_ids
+    if found.by_tags is None:
+        return found.rules is not None
+    own = set(uris)
+    needs_tags = found.by_tags.denies and security is not None and security.trusts_spiffe_ids
     is_unknown = needs_tags and not any(uri.startswith(TAG_SCHEME) for uri in uris)
-    return any(
-        has(rule["tags"])
-        and not any(map(has, rule.get("unless", ())))
-        and not (is_unknown and _excludes(rule))
-        for rule in found.get("from") or ()
-        if rule["conf"].get("action", "Deny") != "Deny"
-    )
+
+    def has(tags: Subset) -> bool:
+        for tag in tags:  # noqa: SIM110 - a plan runs this for each caller and element; all() takes twice as long
+            if (_uri(tag, mesh) in own) == tag.negated:
+                return False
+        return True
+
+    def is_among(clients: Clients) -> bool:
+        if not has(clients.tags) or any(map(has, clients.unless)) or (is_unknown and _excludes(clients)):
+            return False
+        return not clients.any_of or any(map(is_among, clients.any_of))
+
+    return any(map(is_among, found.by_tags.allowed))
 
 
 def _matches(match: Json, uris: Sequence[str], sni: str) -> bool:
@@ -106,58 +128,51 @@ def _matches(match: Json, uris: Sequence[str], sni: str) -> bool:
 # --- by tags -------------------------------------------------------------------------------------
 
 
-def by_tags(rules: Iterable[Json], mesh: str, *, needs_tags: bool) -> Draft:
+def by_tags(decided: ByTags, mesh: str, *, needs_tags: bool) -> Draft:
     """RBAC for `from`. needs_tags: a certificate without tags does not prove that its client lacks one."""
-    allowed: list[Draft] = []
-    shadow_denied: list[Draft] = []
-    for rule in rules:
-        action = rule["conf"].get("action", "Deny")
-        principal = _principal(rule["tags"], mesh, _exclusions(rule, mesh, needs_tags=needs_tags))
-        if action != "Deny":
-            allowed.append(principal)
-        if action == "AllowWithShadowDeny":
-            shadow_denied.append(principal)
-    fields: Draft = {"rules": _policies(allowed)}
-    if shadow_denied:
-        fields["shadow_rules"] = {"action": "DENY"} | _policies(shadow_denied)
+    fields: Draft = {"rules": _policies(decided.allowed, mesh, needs_tags)}
+    if decided.shadow_denied:
+        fields["shadow_rules"] = {"action": "DENY"} | _policies(decided.shadow_denied, mesh, needs_tags)
     return fields
 
 
-def _policies(principals: list[Draft]) -> Draft:
+def _policies(conditions: Sequence[Clients], mesh: str, needs_tags: bool) -> Draft:
+    principals = [_principal(clients, mesh, needs_tags) for clients in conditions]
     if not principals:
         return {}
     return {"policies": {KIND: {"permissions": [{"any": True}], "principals": principals}}}
 
 
-def _excludes(rule: Json) -> bool:
-    """Whether a rule is only for clients that lack a tag."""
-    return bool(rule.get("unless")) or any(tag.get("not") for tag in rule["tags"])
-
-
-def _exclusions(rule: Json, mesh: str, *, needs_tags: bool) -> list[Draft]:
-    found: list[Draft] = [{"not_id": _principal(tags, mesh)} for tags in rule.get("unless", ())]
-    if needs_tags and _excludes(rule):
+def _principal(clients: Clients, mesh: str, needs_tags: bool) -> Draft:
+    found = [_tag_principal(tag, mesh) for tag in clients.tags]
+    if clients.any_of:
+        found.append({"or_ids": {"ids": [_principal(each, mesh, needs_tags) for each in clients.any_of]}})
+    found += [{"not_id": _all_of([_tag_principal(tag, mesh) for tag in tags])} for tags in clients.unless]
+    if needs_tags and _excludes(clients):
         found.append({"authenticated": {"principal_name": {"prefix": TAG_SCHEME}}})
-    return found
+    return _all_of(found)
 
 
-def _principal(tags: Sequence[Json], mesh: str, more: Sequence[Draft] = ()) -> Draft:
-    found = [*(_tag_principal(tag, mesh) for tag in tags), *more]
-    if not found:
+def _excludes(clients: Clients) -> bool:
+    """Whether a condition is only for clients that lack a tag."""
+    return bool(clients.unless) or any(tag.negated for tag in clients.tags)
+
+
+def _all_of(principals: list[Draft]) -> Draft:
+    if not principals:
         return {"any": True}
-    return found[0] if len(found) == 1 else {"and_ids": {"ids": found}}
+    return principals[0] if len(principals) == 1 else {"and_ids": {"ids": principals}}
 
 
-def _uri(tag: Json, mesh: str) -> str:
+def _uri(tag: Tag, mesh: str) -> str:
     """The identity for a tag in certificates: spiffe://<mesh>/<service> for the service, kuma://<tag>/<value> for
     others."""
-    key, value = tag["key"], tag["value"]
-    return f"spiffe://{mesh}/{value}" if key == SERVICE_TAG else f"{TAG_SCHEME}{key}/{value}"
+    return f"spiffe://{mesh}/{tag.value}" if tag.key == SERVICE_TAG else f"{TAG_SCHEME}{tag.key}/{tag.value}"
 
 
-def _tag_principal(tag: Json, mesh: str) -> Draft:
+def _tag_principal(tag: Tag, mesh: str) -> Draft:
     principal: Draft = {"authenticated": {"principal_name": {"exact": _uri(tag, mesh)}}}
-    return {"not_id": principal} if tag.get("not") else principal
+    return {"not_id": principal} if tag.negated else principal
 
 
 # --- by identity ---------------------------------------------------------------------------------

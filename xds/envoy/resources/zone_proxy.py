@@ -18,7 +18,7 @@ from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import ADS, Draft, named, seconds, serialized, wrapped
 from xds.envoy.identity import tls
-from xds.envoy.identity.permissions import permission_rules
+from xds.envoy.identity.permissions import permissions_by_sni
 from xds.envoy.inputs import policy_config
 from xds.envoy.inputs.client import Client
 from xds.envoy.inputs.dataplanes import DataplaneFacts, ListenerFacts
@@ -172,12 +172,12 @@ def _egress(
     if security is None:
         return chains, items
     names = matched.of_inbound(listener.address, listener.port)
-    permissions = permission_rules(ctx, facts.mesh, dict(names).get("MeshTrafficPermission", ()), client.zone)
+    by_sni = permissions_by_sni(ctx, facts.mesh, dict(names).get("MeshTrafficPermission", ()), client.zone)
     for target, port, name in _ports(ctx, facts.mesh, "MeshExternalService"):
         sni = tls.sni_of(security, target, port)
         policies = policy_config.sni_configs(ctx, facts.mesh, names, sni)
         rules = policy_config.sni_rules_by_client(ctx, facts.mesh, names, sni)
-        service = target.display_name
+        service, permissions = target.display_name, by_sni.get(sni, by_sni[""])
         chains.append(
             Chain(sni, name, port.protocol, security.for_all_clients(), policies, permissions, rules, service)
         )

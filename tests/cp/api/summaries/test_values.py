@@ -43,3 +43,18 @@ async def test_a_value_is_the_one_that_envoy_gets(api: Api, mode: str, winner: s
         ("all", 1, []),
         ("one", 2, ["db"]),
     ]
+
+
+async def test_too_many_combinations_are_a_clear_error(api: Api) -> None:
+    clients = [
+        {"targetRef": {"kind": "MeshSubset", "tags": {f"key{n}": "x"}}, "default": {"action": "Allow"}}
+        for n in range(200)
+    ]
+    wide = {"type": "MeshTrafficPermission", "mesh": "default", "name": "wide", "spec": {"from": clients}}
+    mesh = MESH | {"skipCreatingInitialPolicies": ["*"]}
+    await api.call("POST", "/transactions", [mesh, proxy("web", web="Ready"), wide])
+    for path in ("_rules", "rules"):
+        response = await api.get(f"{WEB}/{path}")
+        assert response.status == 422
+        assert "MeshTrafficPermission wide overlap too much" in response.json["detail"]
+    assert len((await api.get(f"{WEB}/_values")).json["sections"]) == 200

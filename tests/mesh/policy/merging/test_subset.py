@@ -10,17 +10,15 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from mesh.policy.limits import SUBSET_TAGS_MAX
 from mesh.policy.merging.inbound import from_entries
 from mesh.policy.merging.merge import merge_configs
 from mesh.policy.merging.outbound import outbound_entries
 from mesh.policy.merging.subset import (
     MATCHES_TAG,
+    Steps,
     SubsetRule,
     Tag,
     TooManySubsets,
-    by_precedence,
-    contains,
     expand_routes,
     from_subset_rules,
     overlap,
@@ -54,8 +52,8 @@ def _entries(resource: Resource) -> list[Entry]:
 
 
 def _first(rules: list[SubsetRule], tags: Mapping[str, str]) -> Any:
-    """What the first rule says that a client with these tags is in."""
-    for rule in by_precedence(rules):
+    """The config of the rule with the most elements among those that a client with these tags is in."""
+    for rule in sorted(rules, key=lambda rule: -len(rule.rule.entries)):
         if all((tags.get(tag.key) == tag.value) != tag.negated for tag in rule.subset):
             return rule.config
     return None
@@ -85,30 +83,30 @@ def test_each_client_gets_what_the_selectors_that_contain_it_say_together(
 
 
 def test_unrelated_selectors_are_not_combined() -> None:
-    services = [({"kuma.io/service": f"s{n}"}, "Allow") for n in range(200)]
-    rules = from_subset_rules("MeshTrafficPermission", _entries(_permission(({}, "Deny"), *services)))
-    assert len(rules) == 400
+    services = [({"kuma.io/service": f"s{n}"}, "Allow") for n in range(2000)]
+    steps = Steps()
+    rules = from_subset_rules("MeshTrafficPermission", _entries(_permission(({}, "Deny"), *services)), steps)
+    assert len(rules) == 4000
+    assert steps.spent < 13 * 2000
 
 
-def test_too_many_overlapping_selectors_are_refused_by_name() -> None:
-    selectors = [({f"t{n}": "x"}, "Allow") for n in range(SUBSET_TAGS_MAX + 1)]
-    with pytest.raises(TooManySubsets, match=r"MeshTrafficPermission p: .* overlap in 13 tags.* 12"):
+def test_repeated_selectors_are_one_group() -> None:
+    (rule,) = from_subset_rules(
+        "MeshTrafficPermission", _entries(_permission(*[({"a": "x"}, "Allow")] * 2000))
+    )
+    assert len(rule.rule.entries) == 2000
+
+
+@pytest.mark.parametrize(("keys", "values"), [(14, 1), (2000, 1), (6, 10)])
+def test_the_work_for_overlapping_selectors_is_limited(keys: int, values: int) -> None:
+    selectors = [({f"t{key}": str(value)}, "Allow") for key in range(keys) for value in range(values)]
+    with pytest.raises(TooManySubsets, match="more than 250,000 steps"):
         from_subset_rules("MeshTrafficPermission", _entries(_permission(*selectors)))
 
 
 def test_no_element_makes_no_rule() -> None:
     assert from_subset_rules("MeshTrafficPermission", []) == []
     assert to_subset_rules("MeshTimeout", []) == []
-
-
-def test_containment_of_negations() -> None:
-    a, not_a, not_b = Tag("k", "a"), Tag("k", "a", True), Tag("k", "b", True)
-    assert contains((), (a,))
-    assert contains((a,), (a, Tag("other", "x")))
-    assert contains((not_b,), (a,))
-    assert not contains((not_a,), (a,))
-    assert not contains((a,), (not_b,))
-    assert not contains((a,), ())
 
 
 def test_subsets_overlap_unless_they_disagree_on_a_value() -> None:

@@ -43,7 +43,9 @@ def old(service: str, **tags: str) -> list[str]:
     ]
 
 
-def admits(sidecar: Sidecar, uris: Sequence[str]) -> bool:
+def admits(sidecar: Sidecar, uris: Sequence[str], field: str = "rules") -> bool:
+    """field: "shadowRules" asks whether the client is counted as denied."""
+
     def text(matcher: Json, value: str) -> bool:
         if "safeRegex" in matcher:
             return re.fullmatch(matcher["safeRegex"]["regex"], value) is not None
@@ -53,6 +55,8 @@ def admits(sidecar: Sidecar, uris: Sequence[str]) -> bool:
         ((kind, inner),) = found.items()
         if kind == "andIds":
             return all(map(holds, inner["ids"]))
+        if kind == "orIds":
+            return any(map(holds, inner["ids"]))
         if kind == "orMatcher":
             return any(map(holds, inner["predicate"]))
         if kind == "singlePredicate":
@@ -63,7 +67,9 @@ def admits(sidecar: Sidecar, uris: Sequence[str]) -> bool:
 
     def passes(rbac: Json) -> bool:
         if "rules" in rbac:
-            return any(map(holds, rbac["rules"].get("policies", {}).get(KIND, {}).get("principals", ())))
+            return any(
+                map(holds, rbac.get(field, {}).get("policies", {}).get(KIND, {}).get("principals", ()))
+            )
         matchers = rbac["matcher"].get("matcherList", {}).get("matchers", ())
         actions = (each["onMatch"]["action"]["typedConfig"] for each in matchers if holds(each["predicate"]))
         return next(actions, {"action": "DENY"}).get("action") != "DENY"

@@ -163,12 +163,11 @@ def test_collectors_of_some_callers_have_clusters() -> None:
     ("first", "second", "both"),
     [
         (WEB, ANY, True),
-        (ANY, WEB, True),
         (WEB, API, False),
         (WEB, ASKED, True),
         (ASKED, {"sni": {"type": "Exact", "value": "b.test"}}, False),
         (ANY, {"spiffeID": {"type": "Prefix", "value": "spiffe://other/"}}, False),
-        (ANY, {"spiffeID": {"type": "Prefix", "value": "spiffe://default/a"}}, True),
+        ({"spiffeID": {"type": "Prefix", "value": "spiffe://default/a"}}, ANY, True),
     ],
 )
 def test_only_rules_that_share_callers_exclude_each_other(first: Any, second: Any, both: bool) -> None:
