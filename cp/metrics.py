@@ -7,7 +7,7 @@ replica can use several.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import orjson
@@ -26,6 +26,10 @@ from raftstore.port import Status
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 # From a read from memory (below a millisecond) to a write that waits for an election.
 _SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+_SILENCE = (
+    ("proxies_silent", "Proxies that lost their stream without a goodbye; no mesh: zone proxies."),
+    ("proxy_removals_held", "Silent proxies that are kept because they are many, or the last."),
+)
 
 
 class Metrics:
@@ -81,6 +85,7 @@ class Metrics:
         self.unreadable_records = Gauge(
             "view_unreadable_records", "Records of the log that no replica can read.", registry=self.registry
         )
+        self._silence = [Gauge(*each, ["mesh"], registry=self.registry) for each in _SILENCE]
         self.feed_reconnects = Counter(
             "feed_reconnects", "Reconnects of this worker to the feed of events.", registry=self.registry
         )
@@ -131,6 +136,13 @@ class Metrics:
     def gauge(self, name: str, text: str, read: Callable[[], float]) -> None:
         """Add a gauge whose value is read when the metrics are."""
         Gauge(name, text, registry=self.registry).set_function(read)
+
+    def observe_silence(self, counts: Mapping[str, tuple[int, int]]) -> None:
+        """Update the numbers of (silent, held) proxies by mesh. Meshes without any disappear."""
+        for position, gauge in enumerate(self._silence):
+            gauge.clear()
+            for mesh, numbers in counts.items():
+                gauge.labels(mesh).set(numbers[position])
 
     def observe_links(self, links: Iterable[LinkStatus]) -> None:
         """Update the metrics of all links between zones and Global. Those of removed zones disappear."""

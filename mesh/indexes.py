@@ -54,6 +54,27 @@ def _by_service_shard(dataplane: Resource) -> Iterable[Parts]:
         yield mesh, SERVICE_SHARDS[zlib.crc32(service.encode()) % len(SERVICE_SHARDS)]
 
 
+def _by_outbound_tag(dataplane: Resource) -> Iterable[Parts]:
+    """The tags by which outbounds select a subset of a service."""
+    networking = dataplane.spec.networking
+    for outbound in networking.outbound if networking is not None else ():
+        if outbound.tags and len(outbound.tags) > 1:
+            yield from ((dataplane.mesh, *pair) for pair in outbound.tags.items() if pair[0] != SERVICE_TAG)
+
+
+def inbound_addresses(dataplane: Resource) -> Iterable[Parts]:
+    """(mesh, address, port) at which other proxies reach each inbound, as declared."""
+    networking = dataplane.spec.networking
+    for inbound in networking.inbound if networking is not None else ():
+        address = networking.advertised_address or inbound.address or networking.address
+        yield dataplane.mesh, address, str(inbound.port)
+
+
+def _silent(insight: Resource) -> Iterable[Parts]:
+    if getattr(insight.spec, "is_silent", False):
+        yield insight.kind, insight.mesh, insight.name
+
+
 def _by_label(resource: Resource) -> Iterable[Parts]:
     # Selectors by display name also find resources that users wrote, which lack that label.
     for label, value in {DISPLAY_NAME: resource.name, **resource.labels}.items():
@@ -173,6 +194,9 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("dataplane_by_tag", ("mesh", "tag", "value"), _DATAPLANE, _by_tag),
             Index("dataplane_by_service", ("mesh", "service"), _DATAPLANE, _by_service),
             Index("dataplane_by_service_shard", ("mesh", "shard"), _DATAPLANE, _by_service_shard),
+            Index("dataplane_by_outbound_tag", ("mesh", "tag", "value"), _DATAPLANE, _by_outbound_tag),
+            Index("dataplane_by_address", ("mesh", "address", "port"), _DATAPLANE, inbound_addresses),
+            Index("silent_insight", ("kind", "mesh", "name"), _INSIGHTS, _silent),
             Index("by_label", ("kind", "mesh", "label", "value"), _LABELLED, _by_label),
             Index("by_display_name", ("kind", "mesh", "name"), _NAMED, _by_display_name),
             Index("policy_by_target", ("mesh", "key", "value"), _POLICIES, _by_target),

@@ -177,6 +177,12 @@ def encode_assignment(
     return encode(ENDPOINT, cluster_name, body)
 
 
+def renamed_assignment(assignment: Encoded, cluster_name: str) -> Encoded:
+    """An assignment of `encode_assignment` under another name."""
+    rest = assignment.body.removeprefix(field(1, assignment.name.encode()))
+    return encode_assignment(cluster_name, (), rest)
+
+
 @lru_cache(maxsize=4096)
 def empty_assignment(cluster_name: str) -> Encoded:
     """A service without endpoints. Sent in place of a removal, which Envoy acknowledges and ignores."""

@@ -17,6 +17,10 @@ RUNTIME = _PREFIX + "envoy.service.runtime.v3.Runtime"
 # removals go in reverse (make before break).
 SEND_ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, ROUTE)
 
+CHECKED = "#checked"
+"""Ends the name of an assignment in which silent endpoints get traffic: only a cluster with health checks may use it.
+It takes the place of the assignment without this suffix (xds/envoy/inputs/localities.py)."""
+
 
 class Encoded(NamedTuple):
     """One Envoy resource, encoded once and shared by every stream that subscribes to it.

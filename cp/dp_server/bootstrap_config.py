@@ -18,6 +18,8 @@ from typing import Any
 
 import yaml
 
+from dp.envoy.reconnection import reconnecting_soon
+
 TYPE = "type.googleapis.com/envoy."
 DELTA_FEATURE = "feature-delta-grpc"
 NAMING_FEATURE = "feature-unified-resource-naming"
@@ -138,7 +140,7 @@ def build(p: Parameters) -> dict[str, Any]:
     overload = _overload(p)
     if overload["resourceMonitors"]:
         config["overloadManager"] = overload
-    return config
+    return reconnecting_soon(config)
 
 
 def socket_path(workdir: str, kind: str, name: str, mesh: str) -> str:

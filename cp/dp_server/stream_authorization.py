@@ -17,6 +17,7 @@ import orjson
 from cp.auth.proxy_binding import binding_of, check_new, check_own, check_stored
 from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone, check_zone_proxy
 from cp.auth.renewal import lifetime_s
+from cp.auth.revocations import name_in
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import (
     TOKEN_CHARS_MAX,
@@ -115,6 +116,8 @@ class TokenAdmission:
             overruled=is_overruled,
             renewed_for=lifetime_s(claims) if self._renews(node, token_in(headers)) else 0,
             admits_zone="cp" in (claims.get("Scope") or ()),
+            name=name_in(claims),
+            issued=claims["iat"] if isinstance(claims.get("iat"), int | float) else None,
         )
         if is_overruled:
             log.warning(

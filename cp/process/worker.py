@@ -236,7 +236,7 @@ class Worker:
                 "host names", partial(look_up_hosts, config.raft.node_id, store, live, lookup)
             )
             self.background.keep("join tokens", partial(prune_enrollments, store, live, live.clock.now))
-            self.background.keep("clean-up", partial(remove_departed, config, store, live))
+            self.background.keep("clean-up", partial(remove_departed, config, store, live, self.metrics))
             zone_side = ZoneSide(config, store, live, resources, self.context.instance)
             self.background.keep("link with Global", zone_side.run)
             self._stops.append(zone_side.stop)

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -47,6 +47,9 @@ REASON_CHARS_MAX = 1_000
 SUBSCRIPTIONS_KEPT = 2  # Kuma's metrics.dataplane.subscriptionLimit
 # Written with the Dataplane, in one transaction: its version is that of the insight.
 THIS_VERSION = 0
+# Envoy under our runner detects a failed replica within 8 s by its pings, and pauses for up to 4 s between attempts.
+# A proxy that needs longer is silent until it is back, which costs its callers nothing.
+RECONNECT_S = 10.0
 
 
 def insight_key(proxy: ResourceKey) -> ResourceKey:
@@ -62,10 +65,24 @@ def proxy_key(insight: ResourceKey) -> ResourceKey:
 # --- slots ---------------------------------------------------------------------------------
 
 
-def subscription_id(node_id: str, worker: int, unique: str, process: str = "") -> str:
-    """The id of a stream that this worker serves. unique: distinguishes the streams of the slot; process: the
-    processes that had the slot one after the other."""
-    return f"{node_id}/{worker}/{process}-{unique}" if process else f"{node_id}/{worker}/{unique}"
+class Slot(NamedTuple):
+    """Worker `number` of a replica with `workers` workers."""
+
+    node_id: str
+    number: int = 0
+    workers: int = 1
+
+    def has_served(self, subscription: DiscoverySubscription) -> bool:
+        """Whether this slot is responsible for a stream. Worker 0 also is for those of removed workers."""
+        node_id, number = slot_of(subscription)
+        return node_id == self.node_id and (
+            number == self.number or (self.number == 0 and number >= self.workers)
+        )
+
+
+def subscription_id(node_id: str, worker: int, unique: str) -> str:
+    """The id of a stream that this worker serves. unique: distinguishes the streams of the slot."""
+    return f"{node_id}/{worker}/{unique}"
 
 
 def slot_of(subscription: DiscoverySubscription) -> tuple[str, int]:
@@ -73,13 +90,6 @@ def slot_of(subscription: DiscoverySubscription) -> tuple[str, int]:
     node_id, _, rest = subscription.id.partition("/")
     worker, separator, _ = rest.partition("/")
     return (node_id, int(worker)) if separator and worker.isdecimal() else ("", 0)
-
-
-def process_of(subscription: DiscoverySubscription) -> str:
-    """Identifies the process that served a stream, among all slots; "" if the id has another form."""
-    slot, _, rest = subscription.id.rpartition("/")
-    process, separator, _ = rest.partition("-")
-    return f"{slot}/{process}" if separator else ""
 
 
 # --- start and end of streams --------------------------------------------------------------
@@ -100,12 +110,10 @@ def connected(insight: Insight, stream: DiscoverySubscription, now: str) -> Insi
     """The insight with `stream` as its newest; the oldest subscriptions are dropped.
 
     Other streams that are still open in the insight are closed: their control plane may have failed, and a
-    proxy has only one stream. Those of other processes are marked as interrupted: nobody saw their end.
+    proxy has only one stream.
     """
     ended: list[DiscoverySubscription] = [
-        each
-        if each.disconnect_time
-        else replace(each, disconnect_time=now, interrupted=process_of(each) != process_of(stream))
+        each if each.disconnect_time else replace(each, disconnect_time=now)
         for each in insight.subscriptions
         if each.id != stream.id
     ]
@@ -117,14 +125,17 @@ def disconnected(
     now: str,
     status: DiscoverySubscriptionStatus | None = None,
     *,
-    interrupted: bool = False,
+    silent: bool = False,
 ) -> Insight:
     """The insight after the end of its newest stream.
 
-    status: the final status of the stream, if known. interrupted: whether the proxy may still be running.
+    status: the final status of the stream, if known. silent: whether the proxy had time to reconnect.
     """
     last = insight.subscriptions[-1]
-    last = replace(last, disconnect_time=now, status=status or last.status, interrupted=interrupted)
+    ended = last.disconnect_time or now
+    last = replace(
+        last, disconnect_time=ended, status=status or last.status, silent=silent, interrupted=silent
+    )
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 
@@ -142,10 +153,9 @@ def newest_replaced(insight: Resource, stream: DiscoverySubscription) -> tuple[W
     return Put(key, encode_value(Resource(*insight.key, spec=spec))), VersionIs(key, insight.version)
 
 
-def has_acknowledged(subscription: DiscoverySubscription) -> bool:
-    """Whether the proxy has accepted any configuration on a stream, according to the log."""
-    total = subscription.status.total if subscription.status is not None else None
-    return total is not None and bool(total.responses_acknowledged)
+def reconnect_s(proxies: int, admitted_per_s: float) -> float:
+    """The seconds in which so many proxies reconnect after their replica has failed. admitted_per_s: 0 for no limit."""
+    return RECONNECT_S + (proxies / admitted_per_s if admitted_per_s else 0.0)
 
 
 # --- ownership of a Dataplane --------------------------------------------------------------

@@ -1,6 +1,6 @@
 """Registers proxies when they connect, and records their streams in the log.
 
-A proxy that sends its Dataplane is registered when its stream begins, and removed some time after the stream has ended,
+A proxy that sends its Dataplane is registered when its stream begins, and removed some time after it has left,
 unless it reconnects, to this replica or another. Cores without I/O decide what must be in the log
 (cp/proxy_lifecycle/served_proxies.py, cp/proxy_lifecycle/departures.py), and it is written repeatedly until it is
 there: docs/adr/0004.
@@ -23,9 +23,8 @@ from cp.background_tasks import BackgroundTasks
 from cp.proxy_lifecycle.connections import Connections
 from cp.proxy_lifecycle.listening import Listening
 from cp.proxy_lifecycle.node_identity import NodeIdentity, proxy_of
-from cp.proxy_lifecycle.presence import stream_status, subscription_id
+from cp.proxy_lifecycle.presence import Slot, stream_status, subscription_id
 from cp.proxy_lifecycle.served_proxies import ADMISSION_S, DataplaneWrite, Registration, Report, ServedProxies
-from cp.proxy_lifecycle.stale_streams import StaleStreams
 from cp.proxy_lifecycle.token_budget import TokenBudget
 from cp.reconciliation.driver import ReconcilerDriver
 from cp.settings.schema import Config
@@ -83,14 +82,12 @@ class Registrar:
         self._budget = TokenBudget(config.dp_server.limits.proxies_per_token)
         self._instance = instance
         self._number = number
-        self._process = secrets.token_hex(4)
         self._loop = asyncio.get_running_loop()
-        self._stale = StaleStreams(config.raft.node_id, number, config.workers)
-        self._served = ServedProxies(self._plan, self._stale, wall_time, request_id)
+        slot = Slot(config.raft.node_id, number, config.workers)
+        self._served = ServedProxies(self._plan, slot, wall_time, request_id)
         self._reconciling = ReconcilerDriver(self._served.reconciler, store, live)
         self._by_node: dict[int, Registration] = {}  # by identity: each stream has a NodeInfo of its own
         self._stopping = False
-        self._review()
         self._unsubscribe = live.subscribe(self._follow)
         self._tasks = BackgroundTasks()
         self._tasks.start("waiting for a quorum", self._start_stale_streams())
@@ -98,12 +95,8 @@ class Registrar:
     async def _start_stale_streams(self) -> None:
         """Start the time in which the proxies of this worker's former process can reconnect."""
         await self._live.become_current()
-        self._stale.start(self._loop.time())
-        self._review()
-
-    def _review(self) -> None:
-        """Treat every resource as changed."""
-        self._served.changed(self._live.view, self._live.view.keys(), None)
+        rate = self._config.xds_server.streams.admission_per_second
+        self._served.start(self._live.view, rate, self._loop.time())
         self._reconciling.wake()
 
     async def stop(self) -> None:
@@ -145,7 +138,7 @@ class Registrar:
         if self._stopping:
             raise StreamRefused("UNAVAILABLE", STOPPING)
         stream = DiscoverySubscription(
-            id=subscription_id(self._config.raft.node_id, self._number, secrets.token_hex(8), self._process),
+            id=subscription_id(self._config.raft.node_id, self._number, secrets.token_hex(8)),
             control_plane_instance_id=self._instance,
             connect_time=wall_time(),
             version=proxy.version,

@@ -13,11 +13,13 @@ whose newest subscription is open exactly as long as a stream is. What has to be
 This module does not remove proxies whose streams have ended (cp/proxy_lifecycle/departures.py); it only records the
 end. So if a proxy moves or reconnects, the worker that serves it now is responsible for its records.
 
-It also closes the streams that an earlier process of this slot left open (cp/proxy_lifecycle/stale_streams.py).
+It also closes the *stale* streams, which an earlier process of this slot left open, once their proxies had time to
+reconnect. Those proxies are silent from then on.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -31,6 +33,7 @@ from cp.proxy_lifecycle.node_identity import NodeIdentity
 from cp.proxy_lifecycle.presence import (
     PROXIES,
     THIS_VERSION,
+    Slot,
     belongs_to_proxy,
     certified,
     connected,
@@ -39,19 +42,19 @@ from cp.proxy_lifecycle.presence import (
     is_open,
     newest,
     proxy_key,
+    reconnect_s,
     registered_version,
     reported,
     same_status,
-    slot_of,
     version_kept,
 )
-from cp.proxy_lifecycle.stale_streams import StaleStreams
 from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.reconciler import Missing, Reconciler
 from mesh.documents.codec import encode_value
 from mesh.kinds.observability.insights import DiscoverySubscription, DiscoverySubscriptionStatus, MtlsInsight
 from mesh.naming import kri_of
 from mesh.proxies.identity import identity_for, is_in_use
+from mesh.proxies.serving import said_goodbye
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -120,17 +123,29 @@ class ServedProxies:
     def __init__(
         self,
         plan_dataplane: PlanDataplane,
-        stale: StaleStreams,
+        slot: Slot,
         wall_time: Callable[[], str],
         request_id: Callable[[], str],
     ) -> None:
         self.reconciler = Reconciler(self, request_id)
         self._plan_dataplane = plan_dataplane
-        self._stale = stale
+        self._slot = slot
+        self._stale_at = math.inf
         self._wall_time = wall_time
         self._streams: dict[ResourceKey, _Streams] = {}
 
     # --- events ---------------------------------------------------------------------------
+
+    def start(self, view: View, admitted_per_s: float, now: float) -> None:
+        """Start the time in which the proxies of stale streams can reconnect: from now on there is a quorum."""
+        insights = (insight for kind in PROXIES for insight in view.list(kind))
+        stale = [proxy_key(each.key) for each in insights if self._is_open_here(newest(each))]
+        self._stale_at = now + reconnect_s(len(stale), admitted_per_s)
+        for key in stale:
+            self.reconciler.enqueue(key)
+
+    def _is_open_here(self, last: DiscoverySubscription | None) -> bool:
+        return last is not None and is_open(last) and self._slot.has_served(last)
 
     def begin(self, registration: Registration) -> None:
         """Register a stream that waits for admission."""
@@ -178,7 +193,7 @@ class ServedProxies:
             if last is not None and last.id in streams.open:
                 streams.open[last.id].recorded = True
             self.reconciler.enqueue(proxy)
-        elif self._stale.found(proxy, insight):
+        elif self._is_open_here(last):
             self.reconciler.enqueue(proxy)
 
     # --- admission ------------------------------------------------------------------------
@@ -242,7 +257,6 @@ class ServedProxies:
         missing = self._absent(key, insight, view, now)
         if missing is None:
             self._streams.pop(key, None)
-            self._stale.forget(key)
         return missing
 
     def _present(
@@ -280,7 +294,7 @@ class ServedProxies:
         """Whether the newest stream in the log is open, on this worker or another one."""
         if last is None or not is_open(last):
             return False
-        return last.id in streams.open or not self._stale.is_ours(slot_of(last))
+        return last.id in streams.open or not self._slot.has_served(last)
 
     def _connected(self, spec: Any, registration: Registration) -> Any:
         """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
@@ -298,17 +312,13 @@ class ServedProxies:
         if insight is None or last is None or not is_open(last) or view.get(*key) is None:
             return None
         streams = self._streams.get(key)
-        status, interrupted = None, False
         if streams is not None and last.id in streams.ended:
-            status = streams.ended[last.id]
-        elif self._stale.is_ours(slot_of(last)):
-            verdict = self._stale.judge(last, now)
-            if not isinstance(verdict, bool):
-                return verdict
-            interrupted = verdict
-        else:
+            return closing(key, insight, self._wall_time(), streams.ended[last.id])
+        if not self._slot.has_served(last):
             return None
-        return closing(key, insight, self._wall_time(), status, interrupted=interrupted)
+        if now < self._stale_at:
+            return self._stale_at
+        return closing(key, insight, self._wall_time(), is_late=True)
 
 
 def closing(
@@ -317,12 +327,16 @@ def closing(
     now: str,
     status: DiscoverySubscriptionStatus | None = None,
     *,
-    interrupted: bool = False,
+    is_late: bool = False,
 ) -> Missing:
-    """The write that records the end of a proxy's newest stream."""
+    """The write that records the end of a proxy's newest stream.
+
+    is_late: the proxy had time to reconnect, so it is silent, unless it said goodbye.
+    """
+    silent = is_late and not said_goodbye(insight)
     spec = replace(insight.spec, registered_version=registered_version(insight))
-    write = Put(Key(*insight.key), _encoded(key, disconnected(spec, now, status, interrupted=interrupted)))
-    cause = "proxies interrupted" if interrupted else "proxies disconnected"
+    write = Put(Key(*insight.key), _encoded(key, disconnected(spec, now, status, silent=silent)))
+    cause = "proxies fell silent" if silent else "proxies disconnected"
     return Missing((write,), (_unchanged(key, insight), Exists(Key(*key))), ACTOR, cause)
 
 

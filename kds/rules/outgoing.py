@@ -27,6 +27,7 @@ from mesh.kinds.base import Kds
 from mesh.kinds.zone import Zone
 from mesh.naming import copy_name, hashed_name
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
+from mesh.proxies.silence import SILENT, STANDBY
 from mesh.reader import Reader
 from mesh.redaction import redacted
 from mesh.registry import KINDS
@@ -136,7 +137,7 @@ class ToZone:
             return False
         if self.receiver.is_kuma and resource.kind in LABELLED_KINDS and not is_serving(resource):
             return False  # Kuma does not know the label
-        return _is_enabled(reader, resource.zone)
+        return _is_enabled(reader, resource.zone) and not _is_spared(resource, self.receiver)
 
     def _makes_trust(self, trust: Resource, reader: Reader) -> bool:
         """Whether the zone makes, or has made, a MeshTrust with the name of this one's copy. Kuma cannot store the copy
@@ -167,6 +168,7 @@ class ToGlobal:
             Kds.ZONE_TO_GLOBAL not in kind.kds
             or resource.labels.get(SYNC) == "disabled"
             or resource.origin == "global"
+            or _is_spared(resource, self.receiver)
         ):
             return None
         if self.receiver.kinds is not None and resource.kind not in self.receiver.kinds:
@@ -181,6 +183,11 @@ class ToGlobal:
             insight = KINDS[key.kind].has_insight
             if insight and _parts_at(before, key) != _parts_at(after, key):
                 yield ResourceKey(insight, key.mesh, key.name)
+
+
+def _is_spared(resource: Resource, receiver: Receiver) -> bool:
+    """Whether it is a silent ingress that Kuma would use, as it does not know the label, although there are others."""
+    return receiver.is_kuma and resource.kind == "ZoneIngress" and resource.labels.get(SILENT) == STANDBY
 
 
 # --- copies ---------------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from mesh.health.topology import Topology
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM, is_unreachable
+from mesh.proxies.silence import silent_proxies
 from mesh.reader import Reader
 
 Severity = Literal["error", "warning"]
@@ -29,6 +30,7 @@ _REPLACE = (
     "replace its token file with a new token of raftmesh generate, or it cannot connect again after the expiry; "
     "restart it if it was started under an earlier release; the new token is shown from its next connection on"
 )
+_HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies fell silent at once"}
 CODES: dict[str, tuple[Severity, str]] = {
     "set-aside": ("error", "simplify or split it and apply it again, or delete it"),
     "derivation-failed": ("error", "correct or delete it; if it is valid, report the error as a bug"),
@@ -84,6 +86,11 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "
         "configuration, or not at all, if no control plane answers",
+    ),
+    "removal-held": (
+        "warning",
+        "restore its connection to the control plane; if it is gone, delete it, or all silent ones with "
+        "raftmesh delete TYPE --silent",
     ),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
@@ -145,6 +152,16 @@ def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -
         is_suspect = key.mesh in meshes and proxy.status != "offline" and not proxy.certificate_expires
         if is_suspect and (gap := gap_of(reader, topology.sources[key][0], on_global=on_global)):
             yield trouble("no-identity", (*key, proxy.zone), f"has no identity: {gap.reason}")
+
+
+def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Trouble]:
+    """The silent proxies of a zone that are kept beyond the retention time."""
+    for mesh in sorted({key.mesh for key, proxy in topology.proxies.items() if proxy.status == "offline"}):
+        for key, _, hold in silent_proxies(reader, mesh, zone):
+            if hold is not None:
+                yield trouble(
+                    "removal-held", (*key, zone), f"is silent, and its removal is held: {_HOLDS[hold]}"
+                )
 
 
 def unenforced_policies(reader: Reader) -> Iterator[Trouble]:

@@ -16,6 +16,7 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     """The entry `credential` of an insight's metadata.
 
     id: the token's claim `jti`. expires: Unix seconds. binding: as it applies here; None for the token of a zone.
+    name, issued: the Dataplane or zone that it was issued for, and when, by which it can be revoked too.
     registered_bytes: the size of the resource that the proxy registered, if the token has no name.
     ignored: labels and tags that were left out of it, as `name=value`; at most IGNORED_MAX.
     overruled: the proxy sent another resource than the one that an operator wrote.
@@ -31,6 +32,8 @@ class Credential(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"
     overruled: bool = False
     renewed_for: int = 0
     admits_zone: bool = False
+    name: str = ""
+    issued: float | None = None
 
 
 def credential_in(insight: Resource | None) -> Credential:

@@ -15,6 +15,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from cp.dp_server.bootstrap import Bootstrap, Settings
+from dp.envoy.reconnection import reconnecting_soon
 from mesh.documents.codec import decode
 from mesh.resource import Resource
 from tests.conformance.policy_cases import suite_folder
@@ -143,5 +144,6 @@ async def test_every_bootstrap_equals_its_golden() -> None:
     for path in sorted(suite_folder(SUITE).glob("*.golden.yaml")):
         with score.case(path.name):
             golden = yaml.safe_load(path.read_text())
-            score.check(path.name, await answer(golden, ca(golden)), golden)
+            # The only difference: shorter pauses between attempts (docs/compatibility.md).
+            score.check(path.name, await answer(golden, ca(golden)), reconnecting_soon(golden))
     score.finish()

@@ -23,7 +23,7 @@ from cp.proxy_lifecycle.registration import Registrar
 from cp.proxy_lifecycle.removal import remove_departed
 from cp.proxy_lifecycle.served_proxies import Report
 from cp.reconciliation.provisioning import ACTOR
-from cp.settings.schema import Config, Raft, Universal
+from cp.settings.schema import Config, Raft, SilentProxies, Universal
 from cp.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
@@ -41,6 +41,8 @@ from xds.types import CLUSTER, Snapshot
 
 OPERATOR = "operator"
 LATENCY_S = 0.002
+# Silent proxies are deleted about as soon as those that said goodbye, so that deletions meet other events.
+FORGETTING = SilentProxies(retention=5.0, hold_removals=False)
 Fault = Literal["refused", "answer lost", "late", "lost"]
 
 
@@ -224,13 +226,15 @@ class Errors(logging.Handler):
 class World:
     """`size` replicas over one log; and an observer, who is told of every event."""
 
-    def __init__(self, size: int = 1, delay_s: float = 10.0) -> None:
+    def __init__(self, size: int = 1, delay_s: float = 10.0, silent: SilentProxies = FORGETTING) -> None:
         self.log = MemoryStore(clock_ms=lambda: int(1.8e12 + asyncio.get_running_loop().time() * 1000))
         base = Config()
         universal = Universal(dataplane_cleanup_age=72 * 3600.0, zone_resource_cleanup_age=72 * 3600.0)
         self.config = replace(
             base,
-            xds_server=replace(base.xds_server, dataplane_deregistration_delay=delay_s),
+            xds_server=replace(
+                base.xds_server, dataplane_deregistration_delay=delay_s, silent_proxies=silent
+            ),
             runtime=replace(base.runtime, universal=universal),
         )
         self.live = LiveView(self.log)

@@ -1,4 +1,4 @@
-"""Envoy returns to a control plane before its Dataplane is removed."""
+"""Envoy returns to a control plane before it is taken for silent."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from dp.envoy.reconnection import reconnecting_soon
 def test_two_attempts_fit_into_the_deregistration_delay_and_another_policy_stays() -> None:
     services = [{"envoyGrpc": {"clusterName": "ads"}}, {"envoyGrpc": {"retryPolicy": {}}}, {"googleGrpc": {}}]
     changed = reconnecting_soon({"dynamicResources": {"adsConfig": {"grpcServices": services}}})
-    first, *others = changed["dynamicResources"]["adsConfig"]["grpcServices"]
+    first, other, google = changed["dynamicResources"]["adsConfig"]["grpcServices"]
     pause_s = float(first["envoyGrpc"]["retryPolicy"]["retryBackOff"]["maxInterval"].removesuffix("s"))
     assert 2 * pause_s < Config().xds_server.dataplane_deregistration_delay
-    assert others == services[1:]
+    assert other == services[1]
+    assert google["googleGrpc"]["channelArgs"]["args"] == {
+        "grpc.max_reconnect_backoff_ms": {"intValue": "4000"}
+    }

@@ -26,10 +26,13 @@ PROXIES = 150
 
 @pytest.fixture
 async def quick(mesh: LocalMesh, api: Api) -> LocalMesh:
-    """Three replicas that let proxies in without tokens, and take them away a second after they left."""
+    """Three replicas that let proxies in without tokens, and delete them a second after they fell silent."""
     for replica in mesh.replicas:
         config = yaml.safe_load(replica.config_path.read_text())
-        config["xdsServer"] = {"dataplaneDeregistrationDelay": "1s"}
+        config["xdsServer"] = {
+            "dataplaneDeregistrationDelay": "1s",
+            "silentProxies": {"retention": "1s", "holdRemovals": False},
+        }
         config["dpServer"]["authn"] = {"dpProxy": {"type": "none"}}
         replica.config_path.write_text(yaml.safe_dump(config))
         await replica.process.start()
@@ -91,7 +94,7 @@ async def test_proxies_that_are_cut_at_once_leave_nothing_behind(quick: LocalMes
 
 async def test_a_proxy_that_dies_with_its_replica_is_taken_away(quick: LocalMesh, api: Api) -> None:
     victim, *survivors = quick.replicas
-    who = node("p", **{"dataplane.admin.socket": "/nowhere"})  # what our runner's proxies say
+    who = node("p")
     async with channel(quick, victim) as lost:
         connection = Connection(FakeEnvoy(who.id, who.metadata), lost, {})
         await connection.until(lambda envoy: bool(envoy.resources.get(CLUSTER)))

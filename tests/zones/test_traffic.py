@@ -14,9 +14,10 @@ from aiohttp import web
 
 from cp.up.scenario import until
 from dp.ports import free_ports
+from mesh.proxies.silence import SILENT
 from tests.policies.conftest import show_logs
 from tests.policies.harness import DEADLINE_S, HOST, MESH, Seen
-from tests.zones.harness import OWN, ZONES, TwoZones, Zone
+from tests.zones.harness import OWN, TwoZones, Zone
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 
@@ -189,7 +190,7 @@ async def test_an_external_service_that_only_another_zone_may_reach(zones: TwoZo
 
 
 async def test_an_ingress_that_dies_gets_no_traffic(zones: TwoZones) -> None:
-    """Its record leaves the zones soon, and until then other ingresses answer what it does not."""
+    """Other zones soon know that it is silent, and until then other ingresses answer what it does not."""
     west, east = zones.zones["west"], zones.zones["east"]
     (port,) = free_ports(1)
     networking = {"port": port, "advertisedAddress": HOST, "advertisedPort": port}
@@ -198,15 +199,16 @@ async def test_an_ingress_that_dies_gets_no_traffic(zones: TwoZones) -> None:
     async def is_used() -> bool:
         return await second.stat("cluster.*backend.*upstream_cx_total") > 0
 
-    async def is_forgotten() -> bool:
-        return len(west.worker.live.view.list("ZoneIngress")) == len(ZONES)
+    async def is_silent() -> bool:
+        return any(SILENT in each.labels for each in west.worker.live.view.list("ZoneIngress"))
 
     async with west.load(west.ports.elsewhere) as found:
         await until("the second ingress has traffic", is_used, DEADLINE_S)
         await east.kill("second")
-        await until("the other zone forgets the ingress", is_forgotten, DEADLINE_S)
+        await until("the other zone knows that the ingress is silent", is_silent, DEADLINE_S)
     assert found.keys() == {"east"}, found
     del east.proxies["second"]
+    await east.call("DELETE", "/zoneingresses/second")
 
 
 async def test_a_mesh_may_have_an_ingress_of_its_own(zones: TwoZones) -> None:

@@ -25,11 +25,11 @@ from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from xds.encode import empty_assignment
+from xds.encode import empty_assignment, renamed_assignment
 from xds.limits import UNACKNOWLEDGED_MAX, UNACKNOWLEDGED_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.rejections import Rejections, rejected_names
-from xds.types import CLUSTER, ENDPOINT, SECRET, Encoded
+from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Encoded
 
 # In `has`: the client rejected a response with it, and may have the version before or that one.
 UNKNOWN = "?"
@@ -253,10 +253,30 @@ class Subscription:
         while True:
             content = ResponseContent([], [])
             for name in sorted(self.suspects[0] if self.suspects else self.dirty):
-                self._add_name(content, name, resources.get(name), removals, blocked)
+                resource = resources.get(name)
+                if resource is None and (successor := self._successor(name, resources)) is not None:
+                    self._add_replaced(content, name, successor, blocked)
+                else:
+                    self._add_name(content, name, resource, removals, blocked)
             if content or not self.suspects:
                 return content
             self.suspects.pop(0)
+
+    def _successor(self, name: str, resources: Mapping[str, Encoded]) -> Encoded | None:
+        """The assignment that has taken the place of a subscribed one, because health checks began or ended."""
+        if self.type_url != ENDPOINT or not self.wants(name):
+            return None
+        return resources.get(name.removesuffix(CHECKED) if name.endswith(CHECKED) else name + CHECKED)
+
+    def _add_replaced(
+        self, content: ResponseContent, name: str, successor: Encoded, blocked: Blocked
+    ) -> None:
+        """The former version of a cluster serves until the new one is warm, so it keeps the endpoints that it has.
+        If it is still waiting for them, it gets those of its successor."""
+        if name in self.forced:
+            self._add_upsert(content, name, renamed_assignment(successor, name), blocked)
+        else:
+            self.dirty.discard(name)
 
     def _add_name(
         self,

@@ -34,6 +34,7 @@ from mesh.health.troubles import (
     Trouble,
     by_urgency,
     failed_resources,
+    held_removals,
     missing_identities,
     trouble,
     troubles_of,
@@ -123,6 +124,7 @@ class _Handlers:
 
     def _troubles(self, view: View, topology: Topology, time_ms: int) -> list[Trouble]:
         now_s, config = time_ms / 1000, self._context.config
+        holds = bool(self._zone) and config.xds_server.silent_proxies.hold_removals
         # Certificates are renewed without a quorum too, but that cannot be recorded.
         unrecorded = (
             ("certificate-expired", "certificate-expiring") if self._context.live.stale_reason else ()
@@ -131,6 +133,7 @@ class _Handlers:
             [
                 *failed_resources(view),
                 *(each for each in troubles_of(topology, now_s) if each.code not in unrecorded),
+                *(held_removals(view, topology, self._zone) if holds else ()),
                 *missing_identities(view, topology, on_global=config.mode == "global"),
                 *unenforced_policies(view),
                 *(

@@ -12,6 +12,7 @@ lint -f policies/ --strict  # in CI: fail on errors and warnings
 get dataplanes  # the proxies of the mesh "default"
 get meshtimeout slow -o yaml --at 2026-05-04T10:00:00Z  # a resource as it was
 delete meshtimeout slow --reason "not needed"  # delete it, and record why
+delete dataplanes --silent  # delete all that lost their stream without a goodbye
 export --profile all -a > all.yaml  # everything, with secrets
 history meshtimeout slow  # who changed it, when and why
 history --all -o jsonl --since 42 --follow  # the audit log, as a stream

@@ -11,7 +11,7 @@ import sys
 from typing import Any
 
 from cp.cli.client import Client
-from cp.cli.common import add_connection_flags, client_of, guarded, kind_of, path_of, render
+from cp.cli.common import add_connection_flags, all_items, client_of, guarded, kind_of, path_of, render
 from cp.cli.errors import CommandError, Unreachable
 from cp.cli.resources.batches import batches
 from cp.cli.resources.documents import add_document_flags, resources_of
@@ -20,7 +20,9 @@ from cp.cli.resources.preconditions import add_if_match, add_if_none_match, cond
 from cp.cli.resources.prune import add_prune_flags, pruned
 from cp.http.headers import REASON_HEADER
 from cp.limits import REASON_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
-from mesh.documents.codec import to_document
+from mesh.documents.codec import decode, to_document
+from mesh.kinds.base import Kind
+from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
@@ -43,7 +45,12 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
 
     parser = commands.add_parser("delete", help="delete a resource")
     parser.add_argument("type", metavar="TYPE", help="a kind, such as meshtimeout")
-    parser.add_argument("name", metavar="NAME", help="the name of the resource")
+    parser.add_argument("name", metavar="NAME", nargs="?", help="the name of the resource")
+    parser.add_argument(
+        "--silent",
+        action="store_true",
+        help="in place of NAME: all proxies of this type that are silent, also those whose removal is held",
+    )
     parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
     add_if_match(parser)
     add_reason_flag(parser)
@@ -139,6 +146,10 @@ def reason_headers(reason: str) -> dict[str, str]:
 
 def handle_delete(args: argparse.Namespace) -> int:
     kind = kind_of(args.type)
+    if args.silent:
+        return _delete_silent(kind, args)
+    if args.name is None:
+        raise CommandError("NAME: is required, unless --silent is given")
     headers = reason_headers(args.reason)
     if args.if_match:
         headers["If-Match"] = f'"{version_of(args.if_match, "--if-match")}"'
@@ -147,4 +158,23 @@ def handle_delete(args: argparse.Namespace) -> int:
     if answer.status == 404:
         raise CommandError(f'there is no {kind.name} with name "{args.name}"')
     print(f'deleted {kind.name} "{args.name}"')
+    return 0
+
+
+def _delete_silent(kind: Kind, args: argparse.Namespace) -> int:
+    """Delete the proxies whose insights say that they are silent."""
+    if kind.name not in INSIGHT_OF_KIND:
+        raise CommandError(f"--silent: applies only to {', '.join(INSIGHT_OF_KIND)}")
+    if args.name is not None or args.if_match:
+        raise CommandError("--silent: cannot be combined with NAME or --if-match")
+    client, mesh = client_of(args), args.mesh if kind.scope == "mesh" else ""
+    stored = {each["name"] for each in all_items(client, path_of(kind, mesh))}
+    insights = map(decode, all_items(client, path_of(KINDS[INSIGHT_OF_KIND[kind.name]], mesh)))
+    names = [each.name for each in insights if each.spec.is_silent and each.name in stored]
+    operations = [{"op": "delete", "type": kind.name, "mesh": mesh, "name": name} for name in names]
+    for batch in batches(operations) if operations else ():
+        for result in transact(client, batch, args.reason):
+            print(f'deleted {kind.name} "{result["name"]}"')
+    if not names:
+        print(f"no {kind.name} is silent")
     return 0

@@ -35,6 +35,7 @@ from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
+from mesh.proxies.silence import LAST_RESORT, silence_labels
 from mesh.resource import DISPLAY_NAME, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.types import Absent, Delete, Guard, Key, Put, VersionIs, Write
@@ -284,11 +285,18 @@ class Generators:
         is_local = self._is_local(stored)
         if key.kind == "MeshService" and is_local and not self._is_ours(stored):
             made = replace(made, spec=observed(made.spec, found.proxies))
+        if key.kind == "MeshService" and is_local:
+            made = replace(made, labels=silence_labels(made, LAST_RESORT if found.proxies.silent else ""))
         return replace(made, status=status_of(stored, found, address, local=is_local))
 
     def _ingress(self, stored: Resource) -> Resource:
-        found = self._of(stored.mesh).engine.get(ingresses.services_behind, stored.name)
-        if found is None or self._is_of_backup(stored.name):
+        if self._is_of_backup(stored.name):
+            return stored
+        engine = self._of(stored.mesh).engine
+        silence = engine.get(ingresses.silence_of, stored.name)
+        stored = replace(stored, labels=silence_labels(stored, silence))
+        found = engine.get(ingresses.services_behind, stored.name)
+        if found is None:
             return stored
         for mesh in found.apart:
             self._look_at_parts(mesh)
@@ -370,7 +378,7 @@ def _pause_s(stored: Resource | None, wanted: Resource) -> float:
 def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
     kind, mesh, name = key
     if kind == "ZoneIngress":
-        return ingresses.services_behind.query(name), is_served.query(*key)
+        return ingresses.services_behind.query(name), ingresses.silence_of.query(name), is_served.query(*key)
     if kind == "MeshZoneAddress":
         return (is_served.query(*key),)
     if kind == "ZoneServices":
@@ -390,6 +398,6 @@ def _key_of(query: Query) -> ResourceKey:
         return ResourceKey("Workload", *args)
     if query.derivation is ingresses.services_of_part:
         return ResourceKey("ZoneServices", *args)
-    if query.derivation is ingresses.services_behind:
+    if query.derivation in (ingresses.services_behind, ingresses.silence_of):
         return ResourceKey("ZoneIngress", "", *args)
     return ResourceKey(*args)

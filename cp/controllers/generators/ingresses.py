@@ -18,7 +18,8 @@ from typing import NamedTuple
 
 from mesh.features import Feature
 from mesh.kinds.proxies.zoneproxy import OFFERS_BYTES_MAX, AvailableService, fitting_offers, offers_bytes
-from mesh.proxies.serving import takes_traffic
+from mesh.proxies.serving import said_goodbye, takes_traffic
+from mesh.proxies.silence import LAST_RESORT, STANDBY, is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.engine import Context, DerivationFailed, derivation
 from xds.envoy.inputs.dataplanes import closed_ports
@@ -61,10 +62,20 @@ class _OfMesh(NamedTuple):
 @derivation
 def services_behind(ctx: Context, ingress: str) -> Offers | None:
     """The services behind an ingress of the local zone: each set of tags with its number of instances.
+    Silent ones are not counted, so 0 means that the zone is a last resort for these tags.
 
     None if its proxy has ended: the record must not change then, because it is removed after a time without changes.
     """
     return None if _has_ended(ctx, ingress) else all_services(ctx)
+
+
+@derivation
+def silence_of(ctx: Context, ingress: str) -> str:
+    """The value of the label by which other zones know that an ingress of the local zone is silent; "" if it is not."""
+    if not is_silent(ctx, "ZoneIngress", "", ingress):
+        return ""
+    others = (each for each in ctx.list("ZoneIngressInsight", "") if not said_goodbye(each))
+    return LAST_RESORT if all(each.spec.is_silent for each in others) else STANDBY
 
 
 @derivation
@@ -168,7 +179,9 @@ def _merged(
 def _of_service(ctx: Context, mesh: str, service: str) -> tuple[AvailableService, ...]:
     found: Counter[tuple[tuple[str, str], ...]] = Counter()
     for key in ctx.lookup("dataplane_by_service", mesh, service):
-        found.update(_of_dataplane(ctx, mesh, key.name, service))
+        instances = int(not is_silent(ctx, *key))
+        for tags in _of_dataplane(ctx, mesh, key.name, service):
+            found[tags] += instances
     return tuple(
         AvailableService(tags=dict(tags), instances=found[tags], mesh=mesh) for tags in sorted(found)
     )

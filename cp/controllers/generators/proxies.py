@@ -8,6 +8,7 @@ from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
 from mesh.proxies.serving import takes_traffic
+from mesh.proxies.silence import is_silent
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
@@ -29,12 +30,13 @@ class Count(NamedTuple):
 
 class Behind(NamedTuple):
     """available: at least one proxy has a ready inbound for each port. services, spiffe_ids: how they identify
-    themselves to clients."""
+    themselves to clients. silent: it is available only because of silent proxies."""
 
     counts: Count = Count()
     available: bool = False
     services: tuple[str, ...] = ()
     spiffe_ids: tuple[str, ...] = ()
+    silent: bool = False
 
 
 @derivation
@@ -48,6 +50,7 @@ def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = (
         any(each.available for each in found),
         tuple(sorted({name for each in found for name in each.services})),
         tuple(sorted({name for each in found for name in each.spiffe_ids})),
+        {each.silent for each in found if each.available} == {True},
     )
 
 
@@ -74,6 +77,7 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
         ready,
         tuple(services),
         spiffe_ids,
+        ready and is_silent(ctx, *dataplane.key),
     )
 
 

@@ -2,7 +2,8 @@
 label `kuma.io/workload`.
 
 All Dataplanes of a service should agree on its ports; if they differ, the first by name
-decides. A MeshService that a user created is not changed. One that selects a workload goes on doing so until it is
+decides, and while that is silent, also the first that is not. A MeshService that a user created is not changed.
+One that selects a workload goes on doing so until it is
 deleted, or all Dataplanes of that workload name it in their tags: tags of other proxies do not displace its owner.
 """
 
@@ -16,6 +17,7 @@ from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.services.meshservice import Identity, MeshService, Port, Selector
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.serving import takes_traffic
+from mesh.proxies.silence import is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
@@ -32,6 +34,7 @@ class Offer:
     ports: tuple[Port, ...]
     ready: bool
     spiffe_ids: tuple[str, ...] = ()
+    silent: bool = False
 
 
 @derivation
@@ -54,9 +57,17 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
     return MeshService(
         state="Available" if any(each.ready for each in offers) else "Unavailable",
         selector=selector,
-        ports=offers[0].ports,
+        ports=_ports_of(offers),
         identities=(*(Identity(type="SpiffeID", value=value) for value in spiffe_ids), *identities) or None,
     )
+
+
+def _ports_of(offers: list[Offer]) -> tuple[Port, ...]:
+    """The ports of a service. A silent proxy keeps its ports, but does not keep out those of its successor."""
+    first = offers[0].ports
+    heard = next((each.ports for each in offers if not each.silent), ())
+    taken = {key for port in first for key in (port.port, port.name)}
+    return (*first, *(port for port in heard if taken.isdisjoint((port.port, port.name))))
 
 
 def _belongs_to_workload(ctx: Context, mesh: str, service: str) -> bool:
@@ -96,7 +107,8 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
         return None
     spiffe_ids = spiffe_ids_of(ctx, mesh, name, dataplane.zone)
     closed = closed_ports(ctx, *dataplane.key)
-    return Offer(tuple(ports.values()), any(takes_traffic(each, closed) for each in inbounds), spiffe_ids)
+    ready = any(takes_traffic(each, closed) for each in inbounds)
+    return Offer(tuple(ports.values()), ready, spiffe_ids, is_silent(ctx, *dataplane.key))
 
 
 def _inbounds(dataplane: Resource, service: str) -> list[Inbound]:

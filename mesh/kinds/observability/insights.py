@@ -84,7 +84,8 @@ class Version(Model):
 class DiscoverySubscription(Model):
     """One connection of a proxy to one instance of the control plane.
 
-    interrupted: the connection ended with its control plane, and it is unknown whether the proxy ended as well.
+    silent: the proxy did not reconnect in time, and it is unknown whether it still runs (mesh/proxies/silence.py).
+    interrupted: set with it, so that a replica of release 0.1.0 does not delete the proxy either.
     state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
     configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
     that runner cannot write its cache.
@@ -97,6 +98,7 @@ class DiscoverySubscription(Model):
     status: DiscoverySubscriptionStatus | None = None
     version: Version | None = None
     generation: UInt32 = 0
+    silent: bool = False
     interrupted: bool = False
     state: Literal["starting", "draining", "goodbye"] | None = None
     refused_ports: tuple[UInt32, ...] = ()
@@ -136,6 +138,11 @@ class DataplaneInsight(Model):
         """Whether the proxy is known to take no traffic at a port."""
         return any(s.state or port in s.refused_ports for s in self.subscriptions[-1:])
 
+    @property
+    def is_silent(self) -> bool:
+        """Whether the newest subscription is marked as silent."""
+        return bool(self.subscriptions) and self.subscriptions[-1].silent
+
 
 class ZoneProxyInsight(Model):
     """The connections of one zone proxy; registered_version as in DataplaneInsight."""
@@ -147,6 +154,11 @@ class ZoneProxyInsight(Model):
     @property
     def is_online(self) -> bool:
         return any(s.connect_time and not s.disconnect_time for s in self.subscriptions)
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the newest subscription is marked as silent."""
+        return bool(self.subscriptions) and self.subscriptions[-1].silent
 
 
 # --- meshes and services -----------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import itertools
 from dataclasses import replace
 
@@ -9,36 +10,26 @@ import pytest
 from msgspec import structs
 
 from chaos.stored_resources import resource
-from cp.proxy_lifecycle.departures import (
-    ORPHAN_S,
-    OTHERS_S,
-    PING_DETECTION_S,
-    STALE_S_MAX,
-    TCP_DETECTION_S,
-    Delays,
-    Departures,
-)
-from cp.proxy_lifecycle.presence import connected, disconnected
-from cp.proxy_lifecycle.stale_streams import RETURN_S
+from cp.proxy_lifecycle.departures import ORPHAN_S, OTHERS_S, RECHECK_S, Delays, Departures
+from cp.proxy_lifecycle.presence import RECONNECT_S, connected, disconnected
 from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.reconciler import Attempt
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.insights import (
     DataplaneInsight,
-    DiscoveryServiceStats,
     DiscoverySubscription,
-    DiscoverySubscriptionStatus,
 )
 from mesh.resource import Resource
 from mesh.view import View
-from raftstore.types import Delete, Outcome, Put
+from raftstore.types import Delete, Put
 from tests.cp.proxyworld import document
 
 HOUR_S = 3600.0
 DAY_MS = 86_400_000
 NOON_MS = 1_800_000_000_000
-DELAYS = Delays(deregistration_s=10.0, dataplane_age_s=72 * HOUR_S, zone_proxy_age_s=HOUR_S)
-ACCEPTED = DiscoverySubscriptionStatus(total=DiscoveryServiceStats(responses_acknowledged="3"))
+DELAYS = Delays(
+    deregistration_s=10.0, retention_s=HOUR_S, dataplane_age_s=72 * HOUR_S, zone_proxy_age_s=HOUR_S
+)
 
 
 def proxy(version: int = 5, name: str = "web", at_ms: int = NOON_MS) -> Resource:
@@ -51,13 +42,16 @@ def insight(
     node_id: str = "cp-0",
     ended_ms: int | None = None,
     registered: int | None = None,
-    status: DiscoverySubscriptionStatus | None = ACCEPTED,
+    goodbye: bool = True,
+    silent: bool = False,
     modified_ms: int = NOON_MS,
 ) -> Resource:
-    stream = DiscoverySubscription(id=f"{node_id}/0/a", status=status)
+    stream = DiscoverySubscription(
+        id=f"{node_id}/0/a", connect_time="then", state="goodbye" if goodbye and not silent else None
+    )
     spec = connected(DataplaneInsight(registered_version=registered), stream, "")
     if ended_ms is not None:
-        spec = disconnected(spec, rfc3339(ended_ms))
+        spec = disconnected(spec, rfc3339(ended_ms), silent=silent)
     return Resource("DataplaneInsight", "default", "web", spec=spec, version=version, modified_ms=modified_ms)
 
 
@@ -70,7 +64,7 @@ class Rig:
         self.view = View.of(resources, 10)
         numbers = itertools.count()
         self.core = Departures("cp-0", zone, delays, lambda: "now", lambda: str(next(numbers)))
-        self.core.start(self.view, wall_ms, 0.0)
+        self.core.start(self.view, wall_ms)
 
     def next(self, now: float = 0.0, until: float = 1000 * HOUR_S) -> tuple[float, Attempt | None]:
         """The first thing that it does from `now` on, and when; None: nothing."""
@@ -93,7 +87,7 @@ def deleted(attempt: Attempt | None) -> set[str]:
 
 
 @pytest.mark.parametrize(("node_id", "later_s"), [("cp-0", 0.0), ("cp-1", OTHERS_S)])
-def test_what_a_proxy_registered_goes_after_the_delay(node_id: str, later_s: float) -> None:
+def test_what_a_proxy_registered_goes_after_its_goodbye_and_the_delay(node_id: str, later_s: float) -> None:
     rig = Rig(proxy(), insight(node_id=node_id, registered=5, ended_ms=NOON_MS))
     at, attempt = rig.next()
     assert at == DELAYS.deregistration_s + later_s
@@ -150,103 +144,95 @@ def test_nothing_of_another_zone_is_touched() -> None:
     assert rig.next()[1] is None
 
 
-def test_the_stream_of_a_replica_that_died_is_closed_when_its_proxy_had_time_to_come_back() -> None:
-    rig = Rig(proxy(), insight(node_id="cp-1", registered=5))
-    rig.core.members({"cp-0": True, "cp-1": True, "cp-2": True}, 0.0, leads=True)
-    assert rig.next()[1] is None
-    rig.core.members({"cp-0": True, "cp-1": False, "cp-2": True}, 100.0, leads=True)
-    at, attempt = rig.next(100.0)
-    assert at == 100.0 + TCP_DETECTION_S
+# --- silence -------------------------------------------------------------------------------
+
+
+def is_marked_silent(attempt: Attempt | None) -> bool:
     assert attempt is not None
     (write,) = attempt.txn.writes
-    assert isinstance(write, Put)
-    assert b"interrupted" not in write.value
+    return isinstance(write, Put) and b'"silent":true' in write.value
 
 
-@pytest.mark.parametrize("delay_s", [10.0, 120.0])
-def test_a_machine_that_died_is_gone_within_the_delay(delay_s: float) -> None:
-    """Its proxy, which was connected to its replica, had a part of the delay to connect to another one."""
-    rig = Rig(
-        proxy(), insight(node_id="cp-1", registered=5), delays=replace(DELAYS, deregistration_s=delay_s)
-    )
-    rig.core.members({"cp-0": True, "cp-1": True, "cp-2": True}, 0.0, leads=True)
-    assert rig.next()[1] is None
-    rig.core.members({"cp-0": True, "cp-1": False, "cp-2": True}, 100.0, leads=True)
-    closed_at, closing = rig.next(100.0)
-    assert closing is not None
-    closed = insight(node_id="cp-1", registered=5, version=11, ended_ms=NOON_MS)
-    rig.view = View.of([proxy(), closed], 11)
-    rig.core.reconciler.decided(closing, Outcome(11), closed_at)
-    at, attempt = rig.next(closed_at)
-    assert at == max(100.0 + delay_s, closed_at + OTHERS_S)
+@pytest.mark.parametrize("registered", [None, 5])
+def test_a_proxy_that_left_without_a_goodbye_is_marked_not_deleted(registered: int | None) -> None:
+    at, attempt = Rig(proxy(), insight(registered=registered, ended_ms=NOON_MS, goodbye=False)).next()
+    assert at == DELAYS.deregistration_s / 2
+    assert is_marked_silent(attempt)
+
+
+@pytest.mark.parametrize("goodbye", [False, True])
+@pytest.mark.parametrize("was_reached", [False, True])
+def test_the_leader_closes_the_streams_of_a_lost_replica(was_reached: bool, goodbye: bool) -> None:
+    rig = Rig(proxy(), insight(node_id="cp-1", registered=5, goodbye=goodbye))
+    rig.core.members({"cp-0": True, "cp-1": was_reached}, 100.0, leads=True)
+    rig.core.members({"cp-0": True, "cp-1": False}, 105.0, leads=True)
+    at, attempt = rig.next(105.0)
+    assert at == (105.0 if was_reached else 100.0) + RECONNECT_S
+    assert is_marked_silent(attempt) != goodbye
+
+
+def test_only_a_leader_judges_other_replicas() -> None:
+    rig = Rig(proxy(), insight(node_id="cp-1", registered=5, goodbye=False))
+    rig.core.members({"cp-0": True, "cp-1": True}, 0.0, leads=False)
+    rig.core.members({"cp-0": True, "cp-1": False}, 1.0, leads=False)
+    assert rig.next(1.0)[1] is None
+
+
+def silent_among(peers: int, silent: int = 1, registered: int | None = 5, delays: Delays = DELAYS) -> Rig:
+    """A leader with so many connected and silent instances of one service."""
+    resources = []
+    for number in range(peers + silent):
+        state = insight(goodbye=False)
+        if number >= peers:
+            state = insight(registered=registered, ended_ms=NOON_MS, silent=True)
+        resources += [proxy(name=f"web-{number}"), replace(state, name=f"web-{number}")]
+    rig = Rig(*resources, delays=delays)
+    rig.core.members({"cp-0": True}, 0.0, leads=True)
+    return rig
+
+
+@pytest.mark.parametrize(("registered", "kept_s"), [(5, HOUR_S), (None, 72 * HOUR_S)])
+def test_a_silent_proxy_with_a_stand_in_is_deleted_much_later(registered: int | None, kept_s: float) -> None:
+    at, attempt = silent_among(1, registered=registered).next()
+    assert at == kept_s
     assert deleted(attempt) == {"Dataplane", "DataplaneInsight"}
 
 
-@pytest.mark.parametrize("is_back", [False, True])
-def test_a_replica_that_fails_soon_after_an_outage_takes_no_proxy_along(is_back: bool) -> None:
-    """Envoy was still waiting for its next attempt; it was deleted, and requests to its service failed."""
-    metadata = {"dataplane.admin.socket": "admin.sock"}
-    stale = insight(node_id="cp-1", registered=5)
-    stale = replace(stale, spec=structs.replace(stale.spec, metadata=metadata))
-    rig = Rig(proxy(), stale)
-    if is_back:
-        rig.view = View.of([proxy(), replace(stale, version=11)], 11)
-    rig.core.members({"cp-0": True, "cp-1": True}, 0.0, leads=True)
-    assert rig.next()[1] is None
-    rig.core.members({"cp-0": True, "cp-1": False}, 3.0, leads=True)
-    assert rig.next(3.0)[0] == (3.0 + PING_DETECTION_S if is_back else RETURN_S)
+@pytest.mark.parametrize("registered", [None, 5])
+def test_the_last_instance_outlives_the_clean_up_age(registered: int | None) -> None:
+    rig = silent_among(0, registered=registered)
+    assert rig.next(until=80 * HOUR_S)[1] is None
+    assert rig.core.silent(rig.view, 81 * HOUR_S) == {"default": {proxy(name="web-0").key: "last"}}
 
 
-def test_who_never_saw_the_replica_alive_spares_its_proxies() -> None:
-    """After an outage of all, a proxy that is missing may live."""
-    rig = Rig(proxy(), insight(node_id="cp-1", registered=5))
-    rig.core.members({"cp-0": True, "cp-1": False, "cp-2": True}, 0.0, leads=True)
-    at, attempt = rig.next()
-    assert at == RETURN_S
-    assert attempt is not None
-    (write,) = attempt.txn.writes
-    assert isinstance(write, Put)
-    assert b"interrupted" in write.value
+def test_many_silent_proxies_are_held_until_the_clean_up_age() -> None:
+    assert silent_among(1, 9).next()[0] == DELAYS.dataplane_age_s
 
 
-@pytest.mark.parametrize(("returned", "is_gone"), [(1, False), (2, True)])
-def test_after_a_restore_the_proxy_that_does_not_return_is_gone(returned: int, is_gone: bool) -> None:
-    """Three proxies had streams to a replica that does not exist any more."""
-    names = ("a", "b", "c")
-    proxies = [proxy(name=name) for name in names]
-    before = [replace(insight(node_id="cp-9", registered=5), name=name) for name in names]
-    rig = Rig(*proxies, *before)
-    rig.core.members({"cp-0": True}, 0.0, leads=True)
-    assert rig.next(until=1.0)[1] is None
-    back = [
-        replace(insight(node_id="cp-0", registered=5, version=11), name=name) for name in names[:returned]
-    ]
-    rig.view = View.of([*proxies, *back, *before[returned:]], 11)
-    rig.core.changed([each.key for each in back])
-    at, attempt = rig.next(1.0)
-    assert at == RETURN_S and attempt is not None
-    assert len(attempt.txn.writes) == 3 - returned
-    assert all(
-        (b"interrupted" in write.value) != is_gone for write in attempt.txn.writes if isinstance(write, Put)
-    )
+def test_holds_can_be_switched_off() -> None:
+    assert silent_among(0, 3, delays=replace(DELAYS, holds=False)).next()[0] == DELAYS.retention_s
 
 
-@pytest.mark.parametrize(("at", "is_known"), [(STALE_S_MAX - 1.0, False), (STALE_S_MAX, True)])
-def test_who_saw_a_stream_for_long_knows_that_its_replica_lived(at: float, is_known: bool) -> None:
-    rig = Rig(proxy(), insight(node_id="cp-1", registered=5))
-    assert rig.next(until=at)[1] is None
-    ended = insight(node_id="cp-1", registered=5, version=11, ended_ms=NOON_MS)
-    last = structs.replace(ended.spec.subscriptions[-1], interrupted=True)
-    ended = replace(ended, spec=structs.replace(ended.spec, subscriptions=(last,)))
-    rig.view = View.of([proxy(), ended], 11)
-    rig.core.changed([ended.key])
-    delay_s = DELAYS.deregistration_s + OTHERS_S if is_known else DELAYS.dataplane_age_s + OTHERS_S
-    assert rig.next(at)[0] == at + delay_s
+def test_a_new_leader_lets_proxies_return_before_it_deletes_any() -> None:
+    rig = silent_among(1)
+    rig.core.members({"cp-0": True}, 1.0, leads=False)
+    now, attempt = rig.next(until=2 * HOUR_S)
+    assert attempt is None
+    rig.core.members({"cp-0": True}, now - 1, leads=True)
+    assert rig.next(now)[0] == now - 1 + RECHECK_S
 
 
-@pytest.mark.parametrize("leads", [False, True])
-def test_only_a_leader_judges_other_replicas(leads: bool) -> None:
-    rig = Rig(proxy(), insight(node_id="cp-1", registered=5))
-    rig.core.members({"cp-0": True, "cp-1": True}, 0.0, leads=leads)
-    rig.core.members({"cp-0": True, "cp-1": False}, 1.0, leads=leads)
-    assert (rig.next(1.0)[1] is not None) == leads
+@pytest.mark.parametrize(
+    ("entry", "is_revoked"), [("t-1", True), ("name:web:101", True), ("name:web:99", False), ("t-2", False)]
+)
+def test_a_silent_proxy_whose_token_is_revoked_is_no_last_resort(entry: str, is_revoked: bool) -> None:
+    state = insight(registered=5, ended_ms=NOON_MS, silent=True)
+    token = {"credential": {"id": "t-1", "name": "web", "issued": 100}}
+    resources = proxy(), replace(state, spec=structs.replace(state.spec, metadata=token))
+    rig = Rig(*resources)
+    assert rig.next(until=0.0)[1] is None
+    name, data = "dataplane-token-revocations-default", base64.b64encode(entry.encode()).decode()
+    secret = resource({"type": "Secret", "mesh": "default", "name": name, "data": data})
+    rig.view = View.of([*resources, secret], 11)
+    rig.core.changed([secret.key])
+    assert (rig.next(20.0, until=20.0)[1] is not None) == is_revoked

@@ -12,7 +12,9 @@ import pytest
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplanes, sign
 from cp.dp_server.stream_authorization import TokenAdmission
+from cp.proxy_lifecycle.presence import RECONNECT_S
 from cp.proxy_lifecycle.registration import Registrar
+from cp.settings.schema import SilentProxies
 from mesh.documents.codec import to_document
 from raftstore.types import Op
 from tests.cp.proxyworld import OPERATOR, Client, EmptySource, World, document, node
@@ -287,17 +289,61 @@ def test_what_a_proxy_registered_with_an_earlier_release_goes_with_it() -> None:
 def test_proxies_have_time_to_come_back_from_when_there_is_a_quorum() -> None:
     async def story() -> None:
         async with World(delay_s=DELAY_S) as world:
-            await served(world)  # it has not accepted anything yet
+            await served(world)
             await world.replicas[0].kill()
             await world.restart(0)
             world.replicas[0].link.is_cut = True
             await asyncio.sleep(300.0)
             world.replicas[0].link.is_cut = False
-            await asyncio.sleep(20.0)
+            await asyncio.sleep(RECONNECT_S - 1)
             world.connect()
             await asyncio.sleep(300.0)
             assert world.is_online()
-            deletions = [event for event in world.events if event.op is Op.DELETE]
-            assert not deletions
+            assert not [event for event in world.events if event.cause == "proxies fell silent"]
 
     run(story())
+
+
+def silent_names(world: World) -> set[str]:
+    return {each.name for each in world.live.view.list("DataplaneInsight") if each.spec.is_silent}
+
+
+def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_silent_and_then_deleted() -> None:
+    async def story() -> None:
+        async with World(silent=SilentProxies()) as world:
+            names = [f"web-{number}" for number in range(5)]
+            for name in names:
+                world.connect(name)
+            await asyncio.sleep(1.0)
+            await world.replicas[0].kill()
+            await world.restart(0)
+            for name in names[1:]:
+                world.connect(name)
+            await asyncio.sleep(RECONNECT_S + 1)
+            assert silent_names(world) == {"web-0"}
+            await asyncio.sleep(SilentProxies().retention)
+            world.check()
+
+    run(story())
+
+
+def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptureFixture) -> None:
+    async def story() -> None:
+        async with World(silent=SilentProxies(retention=60.0)) as world:
+            names = {f"web-{number}" for number in range(5)}
+            clients = [world.connect(name) for name in names]
+            await asyncio.sleep(1.0)
+            for client in clients:
+                client.cut()
+            await asyncio.sleep(300.0)
+            assert silent_names(world) == names
+            world.connect("web-0")
+            await asyncio.sleep(300.0)
+            assert silent_names(world) == names - {"web-0"}
+            for name in names - {"web-0", "web-4"}:
+                world.connect(name)
+            await asyncio.sleep(70.0)
+            assert {event.key.name for event in world.events if event.op is Op.DELETE} == {"web-4"}
+
+    run(story())
+    assert "mesh 'default': the removal of 5 silent proxies is held" in caplog.text

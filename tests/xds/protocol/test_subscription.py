@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from xds.encode import empty_assignment, encode
+from xds.encode import LocalityEndpoints, empty_assignment, encode, encode_assignment, socket_endpoint_frame
 from xds.protocol.rejections import rejected_names
 from xds.protocol.subscription import ResponseContent, Subscription
-from xds.types import CLUSTER, ENDPOINT, Encoded
+from xds.types import CHECKED, CLUSTER, ENDPOINT, Encoded
 
 
 def resource(name: str, content: bytes = b"") -> Encoded:
@@ -118,3 +118,17 @@ def test_names_are_forgotten_when_they_are_no_longer_wanted() -> None:
     subscription.resume(["a"])
     subscription.unsubscribe(["a"])
     assert (subscription.has, subscription.names, subscription.dirty) == ({}, set(), set())
+
+
+@pytest.mark.parametrize(("old", "new"), [("a", "a" + CHECKED), ("a" + CHECKED, "a")])
+def test_an_assignment_that_was_replaced_for_health_checks_is_neither_emptied_nor_withheld(
+    old: str, new: str
+) -> None:
+    localities = [LocalityEndpoints((socket_endpoint_frame("10.0.0.1", 80),))]
+    resources = {new: encode_assignment(new, localities)}
+    subscription = started(ENDPOINT, **{old: "earlier"})
+    subscription.names.add(old)
+    subscription.dirty.add(old)
+    assert not subscription.next_content(resources, removals=True)
+    subscription.follow([old])
+    assert subscription.next_content(resources, removals=True).upserts == [encode_assignment(old, localities)]

@@ -16,6 +16,7 @@ from mesh.kinds.mesh import EXTERNAL_TYPES, external_roots
 from mesh.kinds.security.transition import rotating_roots
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
+from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, ZONE_TAG
 from xds.encode import socket_endpoint_frame
@@ -91,7 +92,8 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
         if not address or listener.port in closed_ports(ctx, *key):
             continue
         frame = socket_endpoint_frame(address, listener.port, endpoint_rest((), ()))
-        found.append(Endpoint(tagged_zone, frame, pairs(tags), address, listener.port))
+        silent = is_silent(ctx, *key)
+        found.append(Endpoint(tagged_zone, frame, pairs(tags), address, listener.port, silent))
     return tuple(found)
 
 

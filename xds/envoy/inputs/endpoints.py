@@ -11,6 +11,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
 
+from mesh.indexes import inbound_addresses
+from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
 from mesh.work import spend
@@ -52,13 +55,17 @@ class Selector:
 
 
 class Endpoint(NamedTuple):
-    """One endpoint: its address, and its frame in an assignment. tags: for load balancing by locality."""
+    """One endpoint: its address, and its frame in an assignment. tags: for load balancing by locality.
+
+    silent: the control plane does not know whether it still runs (mesh/proxies/silence.py).
+    """
 
     zone: str
     frame: bytes
     tags: Pairs
     address: str = ""
     port: int = 0
+    silent: bool = False
 
 
 @derivation
@@ -68,15 +75,35 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
     if facts is None or not _has_labels(selector.labels, facts.labels):
         return ()
     labels = tuple((key, value) for key, value in facts.labels if key != DISPLAY_NAME)
+    silent = is_silent(ctx, "Dataplane", mesh, name)
+    taken = _taken_ports(ctx, mesh, name) if silent else ()
     found = []
     spend(len(facts.inbounds))
     for inbound in facts.inbounds:
-        if selector.takes(inbound) and inbound.port not in closed_ports(ctx, "Dataplane", mesh, name):
+        if inbound.port in taken or not selector.takes(inbound):
+            continue
+        if inbound.port not in closed_ports(ctx, "Dataplane", mesh, name):
             tags = tuple(pair for pair in inbound.tags if pair[0] != SERVICE_TAG)
             address, port = inbound.advertised, inbound.port
             frame = socket_endpoint_frame(address, port, endpoint_rest(tags, labels, selector.weight))
-            found.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port))
+            found.append(Endpoint(dict(tags).get(ZONE_TAG, ""), frame, tags, address, port, silent))
     return tuple(found)
+
+
+def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
+    """The ports of a silent proxy at whose address another proxy has registered since, in a mesh without mTLS.
+
+    With mTLS, callers verify who answers; there, the claim of an address must not displace another service.
+    """
+    silent = ctx.get("Dataplane", mesh, name)
+    if silent is None or has_mesh_ca(ctx, mesh) or has_issuing_identity(ctx, mesh):
+        return set()
+    return {
+        int(parts[-1])
+        for parts in inbound_addresses(silent)
+        for key in ctx.lookup("dataplane_by_address", *parts)
+        if (other := ctx.get(*key)) is not None and other.version > silent.version
+    }
 
 
 def _has_labels(wanted: Pairs, labels: Pairs) -> bool:
@@ -98,7 +125,7 @@ def endpoint_rest(tags: Pairs, labels: Pairs, weight: int = 1) -> bytes:
 
 
 def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
-    """The endpoints, each address once, with the sum of its weights.
+    """The endpoints, each address once, with the sum of its weights. A silent one gives way to one that is not.
 
     Envoy 1.40 uses the first of several endpoints of an EDS assignment with equal addresses, and ignores the others
     with their weights (findings/envoy-drops-repeated-endpoints-of-eds.sh).
@@ -107,7 +134,11 @@ def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:
     repeated: dict[tuple[str, int], list[bytes]] = {}
     for endpoint in endpoints:
         address = endpoint.address, endpoint.port
-        if found.setdefault(address, endpoint) is not endpoint:
+        first = found.setdefault(address, endpoint)
+        if first.silent and not endpoint.silent:
+            found[address] = endpoint
+            repeated.pop(address, None)
+        elif first is not endpoint and first.silent == endpoint.silent:
             repeated.setdefault(address, [found[address].frame]).append(endpoint.frame)
     for address, frames in repeated.items():
         found[address] = found[address]._replace(frame=merged_frame(frames))

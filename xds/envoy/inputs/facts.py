@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from mesh.naming import Kri, identifier_of, short_name
 from mesh.proxies import mtls_rollout
+from mesh.proxies.silence import silence_labels
 from mesh.resource import Resource
 from xds.engine import Context, derivation
 from xds.envoy.inputs.client import Client
@@ -164,7 +165,7 @@ def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | 
         zone=identifier.zone,
         namespace=identifier.namespace,
         kri=str(identifier),
-        labels=pairs(resource.labels),
+        labels=pairs(silence_labels(resource, "")),
         ports=tuple(_ports(resource)),
         vips=_vips(resource),
         hostnames=_hostnames(resource),

@@ -4,12 +4,18 @@ In the client's zone, endpoints that share a tag with the client (the same node,
 traffic, by weight. Other zones follow in the order of the failover rules: rule *i* has priority *i* + 1, and a zone
 without a rule gets no traffic. Envoy uses the next priority if too few endpoints of one are healthy; the
 overprovisioning factor of the assignment determines how few.
+
+Silent endpoints (ADR 65) come after all others, and so get no traffic. If they are more than half of the first
+priority, the others may not be enough: then they keep their places, and the assignment gets the suffix CHECKED. Its
+cluster has health checks, by which each client finds out which of them still run.
 """
 
 from __future__ import annotations
 
+import math
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import msgspec
@@ -19,11 +25,13 @@ from xds.envoy.draft import serialized, wrapped
 from xds.envoy.inputs.endpoints import Endpoint, merge_addresses
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.percent import number
-from xds.types import Encoded
+from xds.types import CHECKED, Encoded
 
 ASSIGNMENT = "envoy.config.endpoint.v3.ClusterLoadAssignment"
 FAILOVER_PERCENTAGE = 50
 OTHERS_WEIGHT = 1
+# Envoy's default, in percent; and a limit at which its product with a number of endpoints still has 32 bits.
+OVERPROVISIONING, OVERPROVISIONING_MAX = 140, 100_000
 
 Json = Mapping[str, Any]
 
@@ -34,7 +42,7 @@ class ClientLocality:
 
     awareness: JSON of `localityAwareness`, "" without a policy. zone_first: without a policy, use other zones only if
     the client's zone is unavailable. cross_zone: whether the client has a certificate, without which it cannot reach
-    other zones. tags: of the client.
+    other zones. tags: of the client. ejects: whether it has outlier detection, and so may fail over at any time.
     """
 
     zone: str = ""
@@ -42,14 +50,56 @@ class ClientLocality:
     zone_first: bool = False
     cross_zone: bool = False
     tags: Pairs = ()
+    ejects: bool = False
 
 
 def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality) -> Encoded:
-    """The assignment of a cluster for clients at `place`."""
+    """The assignment of a cluster for clients at `place`. Its name is that of the cluster, with or without CHECKED."""
     endpoints = merge_addresses(endpoints)
     config: Json = msgspec.json.decode(place.awareness) if place.awareness else {}
-    if config.get("disabled") or not (place.awareness or place.zone_first):
-        return encode_assignment(cluster, by_zone(endpoints))
+    is_flat = config.get("disabled") or not (place.awareness or place.zone_first)
+    factor = None if is_flat else _overprovisioning(config)
+
+    def placed(some: Iterable[Endpoint]) -> list[LocalityEndpoints]:
+        return by_zone(some) if is_flat else _by_priority(some, place, config)
+
+    localities = placed(each for each in endpoints if not each.silent)
+    silent = placed(each for each in endpoints if each.silent)
+    if not silent:
+        return encode_assignment(cluster, localities, _policy(factor))
+    heard, total = _sizes(localities), _sizes([*localities, *silent])
+    if not _needs_checks(heard, total, place):
+        last = max(heard) + 1
+        return encode_assignment(cluster, [*localities, *_at_priority(last, silent)], _policy(factor))
+    # Silent endpoints that fail their checks must not cause a failover or panic mode, as they would not if deleted.
+    ratio = max(count / max(heard[priority], 1) for priority, count in total.items())
+    factor = min(math.ceil((factor or OVERPROVISIONING) * ratio), OVERPROVISIONING_MAX)
+    return encode_assignment(cluster + CHECKED, placed(endpoints), _policy(factor))
+
+
+def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:
+    """Whether silent endpoints may get traffic. heard, total: the endpoints of each priority without and with them."""
+    first = min(total)
+    return place.ejects or 2 * heard[first] < total[first]
+
+
+def _sizes(localities: Iterable[LocalityEndpoints]) -> Counter[int]:
+    """The number of endpoints of each priority."""
+    sizes: Counter[int] = Counter()
+    for locality in localities:
+        sizes[locality.priority] += len(locality.endpoints)
+    return sizes
+
+
+def _at_priority(priority: int, localities: Iterable[LocalityEndpoints]) -> list[LocalityEndpoints]:
+    """The localities at one priority. They stay distinct: a zone has only one priority in the first place."""
+    return [replace(locality, priority=priority) for locality in localities]
+
+
+def _by_priority(
+    endpoints: Iterable[Endpoint], place: ClientLocality, config: Json
+) -> list[LocalityEndpoints]:
+    """The endpoints that may get traffic, grouped by priority, zone and affinity."""
     groups: dict[tuple[int, str, str], list[Endpoint]] = {}
     weights: dict[str, int] = {}
     by_weight = bool((config.get("localZone") or {}).get("affinityTags"))
@@ -62,7 +112,7 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
             sub_zone, weight = _affinity(endpoint, place, config)
             weights[sub_zone] = weight
         groups.setdefault((priority, endpoint.zone, sub_zone), []).append(endpoint)
-    localities = [
+    return [
         LocalityEndpoints(
             tuple(endpoint.frame for endpoint in groups[priority, zone, sub_zone]),
             zone=zone,
@@ -74,7 +124,6 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
         )
         for priority, zone, sub_zone in sorted(groups)
     ]
-    return encode_assignment(cluster, localities, _policy(config))
 
 
 def by_zone(endpoints: Iterable[Endpoint]) -> list[LocalityEndpoints]:
@@ -124,13 +173,19 @@ def _leads_to(target: Json, zone: str) -> bool:
             return False
 
 
-def _policy(config: Json) -> bytes:
+def _overprovisioning(config: Json) -> int | None:
     """The overprovisioning factor: Envoy fails over if less than 100/factor of the endpoints are healthy."""
     if not _says_where(config):
-        return b""
+        return None
     given = ((config.get("crossZone") or {}).get("failoverThreshold") or {}).get("percentage")
     threshold = number(FAILOVER_PERCENTAGE if given is None else given) or FAILOVER_PERCENTAGE
-    factor = int(100 * 100 / threshold)
+    return int(100 * 100 / threshold)
+
+
+def _policy(factor: int | None) -> bytes:
+    """The fields of an assignment after its endpoints."""
+    if factor is None:
+        return b""
     return serialized(ASSIGNMENT, {"policy": {"overprovisioning_factor": wrapped(factor)}})
 
 

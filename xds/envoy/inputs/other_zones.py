@@ -12,15 +12,17 @@ import itertools
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
+from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.local_addresses import is_local
 from mesh.proxies.serving import is_serving
+from mesh.proxies.silence import SILENT, is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.encode import socket_endpoint_frame
 from xds.engine import Context, derivation
-from xds.envoy.inputs.dataplanes import closed_ports
+from xds.envoy.inputs.dataplanes import closed_ports, dataplane_facts
 from xds.envoy.inputs.endpoints import (
     Endpoint,
     Selector,
@@ -30,6 +32,8 @@ from xds.envoy.inputs.endpoints import (
     service_endpoints,
 )
 from xds.envoy.inputs.facts import Pairs, destination, mesh_facts, protocol_of
+
+T = TypeVar("T")
 
 # Envoy adds the weights of a locality up in 32 bits.
 WEIGHT_FACTOR_MAX = 5040
@@ -111,6 +115,35 @@ def ingresses(
 
 
 @derivation
+def _silent_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
+    """The (address, port) pairs of a zone's ZoneIngresses behind which all are silent."""
+    stored = ((each[:2], ctx.get("ZoneIngress", "", each[2])) for each in ingresses(ctx, zone))
+    return _all_silent((at, SILENT in each.labels) for at, each in stored if each and is_serving(each))
+
+
+@derivation
+def silent_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, int]]:
+    """The (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are silent."""
+    found = []
+    for resource in ctx.list("ZoneEgress", ""):
+        networking = resource.spec.networking
+        if (resource.spec.zone or resource.zone) in ("", zone) and networking is not None:
+            address = ip_of(ctx, networking.address) or networking.address
+            found.append(((address, networking.port), is_silent(ctx, *resource.key)))
+    for key in ctx.lookup("by_label", "Dataplane", mesh, ZONE_EGRESS_LISTENER, "enabled"):
+        facts = dataplane_facts(ctx, mesh, key.name)
+        for listener in facts.listeners if facts is not None else ():
+            found.append(((listener.address, listener.port), is_silent(ctx, *key)))
+    return _all_silent(found)
+
+
+def _all_silent(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
+    """The places at which everything is silent. proxies: (place, whether it is silent)."""
+    found = set(proxies)
+    return frozenset(at for at, _ in found if (at, False) not in found)
+
+
+@derivation
 def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
     """All zones with a ZoneIngress except `own`."""
     found = {resource.spec.zone or resource.zone for resource in ctx.list("ZoneIngress", "")}
@@ -118,25 +151,34 @@ def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
 
 
 class RemoteEndpoint(NamedTuple):
-    """An address that forwards to endpoints of another zone. tags: of those endpoints; weight: their number."""
+    """An address that forwards to endpoints of another zone. tags: of those endpoints; weight: their number.
+
+    silent: the proxy at this address is, or all those endpoints are.
+    """
 
     zone: str
     address: str
     port: int
     tags: Pairs
     weight: int = 1
+    silent: bool = False
 
     def endpoint(self) -> Endpoint:
         frame = socket_endpoint_frame(self.address, self.port, endpoint_rest(self.tags, (), self.weight))
-        return Endpoint(self.zone, frame, self.tags, self.address, self.port)
+        return Endpoint(self.zone, frame, self.tags, self.address, self.port, self.silent)
 
 
 @derivation
 def ingress_endpoints(ctx: Context, mesh: str, zone: str) -> tuple[Endpoint, ...]:
     """The endpoints through which a mesh in another zone is reached."""
+    return tuple(remote.endpoint() for remote in _at_ingresses(ctx, mesh, zone))
+
+
+def _at_ingresses(ctx: Context, mesh: str, zone: str, *, silent: bool = False) -> Iterator[RemoteEndpoint]:
+    """The ingresses of a mesh in another zone. silent: whether the endpoints behind them are."""
     tags = ((ZONE_TAG, zone),)
-    found = (RemoteEndpoint(zone, address, port, tags) for address, port in zone_ingresses(ctx, mesh, zone))
-    return tuple(remote.endpoint() for remote in found)
+    for at in zone_ingresses(ctx, mesh, zone):
+        yield RemoteEndpoint(zone, *at, tags, silent=silent or at in _silent_ingresses(ctx, zone))
 
 
 @derivation
@@ -177,13 +219,16 @@ def _through_egresses(
     if not egresses:
         return remote
     weights: dict[tuple[str, Pairs], int] = {}
+    remote = list(remote)
+    silent = _all_silent(((each.zone, each.tags), each.silent) for each in remote)
+    silent_exits = silent_egresses(ctx, mesh, zone)
     for found in remote:
         group = (found.zone, found.tags)
         weights[group] = max(weights.get(group, 0), found.weight)
     return [
-        RemoteEndpoint(remote_zone, address, port, tags, weight)
+        RemoteEndpoint(remote_zone, *at, tags, weight, (remote_zone, tags) in silent or at in silent_exits)
         for (remote_zone, tags), weight in weights.items()
-        for address, port in egresses
+        for at in egresses
     ]
 
 
@@ -208,7 +253,17 @@ def endpoints_for_zone(
     if cross_zone and zone:
         remote = _through_egresses(ctx, mesh, zone, _remote(ctx, kind, mesh, name, port, zone))
         found.extend(each.endpoint() for each in remote)
-    return tuple({(e.zone, e.address, e.port): e for e in found}.values())
+    return _distinct(found)
+
+
+def _distinct(endpoints: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
+    """Each address of a zone once: its last endpoint, unless only that one is silent."""
+    found: dict[tuple[str, str, int], Endpoint] = {}
+    for each in endpoints:
+        at = each.zone, each.address, each.port
+        if not each.silent or found.get(at, each).silent:
+            found[at] = each
+    return tuple(found.values())
 
 
 def _is_local(ctx: Context, mesh: str, name: str, zone: str) -> bool:
@@ -222,7 +277,7 @@ def remote_endpoints(
 ) -> tuple[Endpoint, ...]:
     """The zone ingresses through which an egress reaches a destination in other zones."""
     found = (remote.endpoint() for remote in _remote(ctx, kind, mesh, name, port, zone))
-    return tuple({(e.zone, e.address, e.port): e for e in found}.values())
+    return _distinct(found)
 
 
 def _members(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:
@@ -232,9 +287,21 @@ def _members(ctx: Context, kind: str, mesh: str, name: str) -> tuple[str, ...]:
 
 
 def _remote(ctx: Context, kind: str, mesh: str, name: str, port: int, zone: str) -> Iterator[RemoteEndpoint]:
+    members = _remote_members(ctx, kind, mesh, name, port, zone) if kind == "MeshMultiZoneService" else ()
+    silent = _all_silent(
+        (other, _is_silent_service(ctx, mesh, each))
+        for other, each in members
+        if _is_available(ctx, mesh, each)
+    )
     for other in serving_zones(ctx, kind, mesh, name, port, zone):
-        for address, ingress_port in zone_ingresses(ctx, mesh, other):
-            yield RemoteEndpoint(other, address, ingress_port, ((ZONE_TAG, other),))
+        yield from _at_ingresses(ctx, mesh, other, silent=other in silent)
+
+
+@derivation
+def _is_silent_service(ctx: Context, mesh: str, name: str) -> bool:
+    """Whether only silent proxies serve a MeshService, as its own zone says."""
+    resource = ctx.get("MeshService", mesh, name)
+    return resource is not None and SILENT in resource.labels
 
 
 @derivation
@@ -330,7 +397,8 @@ def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[
             continue
         seen.add((zone, address, port, offered))
         rest = tuple(pair for pair in offered if pair[0] != SERVICE_TAG)
-        yield RemoteEndpoint(zone, address, port, rest, max(instances, 1))
+        silent = not instances or (address, port) in _silent_ingresses(ctx, zone)
+        yield RemoteEndpoint(zone, address, port, rest, max(instances, 1), silent)
 
 
 _Offer = tuple[str, str, int, Pairs, int]

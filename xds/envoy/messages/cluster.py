@@ -19,12 +19,15 @@ from xds.envoy.draft import (
 )
 from xds.envoy.identity.tls import UpstreamTls, upstream_socket
 from xds.envoy.inputs.facts import Pairs
+from xds.types import CHECKED
 
 CLUSTER = "envoy.config.cluster.v3.Cluster"
 HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 CONNECT_TIMEOUT_S = 5
 GRPC_IDLE_NS = 7200 * 1_000_000_000
 """After how long an unused connection to a gRPC application is closed."""
+# A client finds a silent endpoint dead within the timeout, and one that dies later within two checks: 8 s.
+CHECK_INTERVAL_S, CHECK_TIMEOUT_S, CHECKS_FAILED, IDLE_CHECK_INTERVAL_S = 2, 2, 2, 15
 LOOPBACKS = ("127.0.0.1", "::1")
 
 
@@ -50,6 +53,25 @@ def eds(name: str, tls: UpstreamTls | None, *, http2: bool | None = True) -> Dra
     if http2 is not None:
         set_http_version(draft, http2=http2)
     return draft
+
+
+def set_checked(draft: Draft) -> None:
+    """Make a cluster use the assignment in which silent endpoints get traffic, and check which of them answer.
+
+    The check opens a connection, with the cluster's TLS handshake. A check of a MeshHealthCheck takes its place.
+    """
+    draft["eds_cluster_config"] = {"eds_config": ADS, "service_name": draft["name"] + CHECKED}
+    draft["ignore_health_on_host_removal"] = True
+    connecting = {
+        "timeout": seconds(CHECK_TIMEOUT_S),
+        "unhealthy_threshold": wrapped(CHECKS_FAILED),
+        "healthy_threshold": wrapped(1),
+        "no_traffic_interval": seconds(IDLE_CHECK_INTERVAL_S),
+        "tcp_health_check": {},
+    }
+    (check,) = draft.setdefault("health_checks", [connecting])
+    if "interval" not in check or check["interval"].get("seconds", 0) >= CHECK_INTERVAL_S:
+        check["interval"] = seconds(CHECK_INTERVAL_S)
 
 
 def set_sni_by_zone(draft: Draft, names: Pairs) -> None:

@@ -21,7 +21,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     http2: None if it does not carry requests. configs: of the kinds that configure clusters. tls_config: MeshTLS of
     the client, which determines versions and ciphers for both directions. client_tags: tags of the client that health
     checks contain. remote: whether other zones may have endpoints. latency: whether it is measured.
-    log_dirs: in which health checks may write logs.
+    log_dirs: in which health checks may write logs. checked: whether silent endpoints get traffic.
     """
 
     name: str
@@ -35,6 +35,7 @@ class Backend(msgspec.Struct, frozen=True, cache_hash=True):
     remote: bool = False
     latency: bool = False
     log_dirs: tuple[str, ...] = ()
+    checked: bool = False
 
 
 class Outbound(msgspec.Struct, frozen=True, cache_hash=True):

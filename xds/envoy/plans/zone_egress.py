@@ -37,8 +37,8 @@ from xds.envoy.plans.zone_ingress import asked_tags, own_items
 from xds.envoy.policies import BACKEND_KINDS
 from xds.envoy.resources import external_service
 from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
-from xds.envoy.resources.zone_proxy import passed_cluster
-from xds.types import CLUSTER, ENDPOINT, SECRET, Encoded
+from xds.envoy.resources.zone_proxy import passed_items
+from xds.types import SECRET, Encoded
 
 Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]
 
@@ -84,7 +84,7 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool) -> Exits:
         name = f"{mesh}:{tagged_cluster_name(dict(tags))}"
         chains.append(Chain(naming.sni_of_tags(dict(tags), mesh), name))
         query = remote_service_assignment.query(name, mesh, tags, zone)
-        items[name] = (Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query))
+        items[name] = passed_items(ctx, name, query)
     # Hashed server names have no zone. The oldest service keeps its name, so that no zone takes it from another.
     for kind, stored in sorted(destinations(ctx, mesh), key=lambda each: _created_ms(ctx, mesh, *each)):
         facts = destination(ctx, kind, mesh, stored) if kind != "MeshExternalService" else None
@@ -95,7 +95,7 @@ def remote_exits(ctx: Context, mesh: str, zone: str, unified: bool) -> Exits:
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
             chains += [Chain(sni, name) for sni in known]
             query = remote_assignment.query(name, kind, mesh, stored, port.number, zone)
-            items[name] = (Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query))
+            items[name] = passed_items(ctx, name, query)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 
 
@@ -162,7 +162,7 @@ def _external(
             sni = tls.sni_of(security, facts, port)
             if facts.zone not in ("", zone):  # only an egress of that zone may connect to it
                 query = entrance_assignment.query(name, mesh, facts.zone)
-                items = (Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query))
+                items = passed_items(ctx, name, query)
                 yield Chain(sni, name), items
                 continue
             value = External(

@@ -25,8 +25,8 @@ from xds.envoy.model.zone_proxy import Chain, ZoneListener
 from xds.envoy.plans.sidecar import ProxyPlan, admin_items
 from xds.envoy.resources import assignments
 from xds.envoy.resources.backends import Item, shared_cluster_name
-from xds.envoy.resources.zone_proxy import passed_cluster, zone_listener
-from xds.types import CLUSTER, ENDPOINT, LISTENER
+from xds.envoy.resources.zone_proxy import passed_items, zone_listener
+from xds.types import LISTENER
 
 
 @derivation
@@ -80,7 +80,7 @@ def mesh_chains(
         name = f"{mesh}:{tagged_cluster_name(dict(tags))}"
         chains.append(Chain(naming.sni_of_tags(dict(tags), mesh), name))
         query = assignments.service_assignment.query(name, mesh, tags, ClientLocality(zone))
-        items[name] = (Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query))
+        items[name] = passed_items(ctx, name, query)
     for kind, stored in destinations(ctx, mesh):
         facts = destination(ctx, kind, mesh, stored)
         if facts is None or not _is_reached_here(facts, zone):
@@ -90,7 +90,7 @@ def mesh_chains(
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
             chains += [Chain(sni, name) for sni in known]
             query = assignments.assignment.query(name, kind, mesh, stored, port.number, ClientLocality(zone))
-            items[name] = (Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query))
+            items[name] = passed_items(ctx, name, query)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 
 

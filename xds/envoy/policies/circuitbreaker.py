@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from xds.envoy.draft import Draft, duration, wrapped
-from xds.envoy.inputs.policy_config import config_of
+from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster
 from xds.envoy.model.external_service import External
 from xds.envoy.model.inbound import Inbound
@@ -29,6 +29,14 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
 def edit_inbound_cluster(draft: Draft, inbound: Inbound) -> None:
     """Set the limits and outlier detection of the application."""
     _edit(draft, config_of(KIND, inbound.configs))
+
+
+def detects_outliers(configs: KindConfigs) -> bool:
+    """Whether a client ejects the endpoints of a destination that fail."""
+    config = config_of(KIND, configs)
+    return (
+        config is not None and config.outlier_detection is not None and not config.outlier_detection.disabled
+    )
 
 
 def _edit(draft: Draft, config: Any) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from xds.engine import Context, derivation
+from xds.engine import Context, Query, derivation
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.localities import ClientLocality, locality_assignment
 from xds.envoy.inputs.other_zones import endpoints_for_zone, service_endpoints_for_zone
@@ -27,3 +27,9 @@ def service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs, place
     """The assignment of a service known by tags."""
     found = service_endpoints_for_zone(ctx, mesh, tags, place.zone, place.cross_zone)
     return locality_assignment(cluster, found, place)
+
+
+@derivation
+def name_of(ctx: Context, query: Query) -> str:
+    """The name of the assignment that a query derives. Its cluster depends on that, but not on the endpoints."""
+    return str(ctx.derive(query).name)

@@ -42,6 +42,7 @@ from xds.envoy.model.external_service import External
 from xds.envoy.model.outbound import Backend
 from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.policies import BACKEND_KINDS
+from xds.envoy.policies.circuitbreaker import detects_outliers
 from xds.envoy.policies.healthcheck import sends_requests
 from xds.envoy.resources import assignments
 from xds.envoy.resources.external_service import (
@@ -229,10 +230,15 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
     )
     place = replace(locality_of(profile, policies), zone_first=True)
     query = assignments.assignment.query(backend.name, kind, profile.mesh, name, port_number, place)
-    return (
-        Item(CLUSTER, backend.name, backend_cluster.query(backend)),
-        Item(ENDPOINT, backend.name, query),
-    )
+    return eds_items(ctx, backend, query)
+
+
+def eds_items(ctx: Context, backend: Backend, assignment: Query) -> tuple[Item, Item]:
+    """A cluster and its assignment."""
+    name = assignments.name_of(ctx, assignment)
+    if name != backend.name:
+        backend = msgspec.structs.replace(backend, checked=True)
+    return Item(CLUSTER, backend.name, backend_cluster.query(backend)), Item(ENDPOINT, name, assignment)
 
 
 def _http2(profile: Profile, protocol: str, *, external: bool = False) -> bool | None:
@@ -356,14 +362,8 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         remote=bool(other_zones(ctx, profile.zone)),
         latency=profile.latency and is_http(protocol),
     )
-    return (
-        Item(CLUSTER, name, backend_cluster.query(backend)),
-        Item(
-            ENDPOINT,
-            name,
-            assignments.service_assignment.query(name, profile.mesh, tags, locality_of(profile, policies)),
-        ),
-    )
+    query = assignments.service_assignment.query(name, profile.mesh, tags, locality_of(profile, policies))
+    return eds_items(ctx, backend, query)
 
 
 def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
@@ -371,15 +371,15 @@ def locality_of(profile: Profile, policies: KindConfigs) -> ClientLocality:
     config = policy_config.raw_config("MeshLoadBalancingStrategy", policies)
     awareness = (config or {}).get("localityAwareness")
     cross_zone = profile.security is not None
+    ejects = detects_outliers(policies)
     if awareness is None:
-        return ClientLocality(
-            profile.zone, zone_first=profile.zone_first or config is not None, cross_zone=cross_zone
-        )
+        zone_first = profile.zone_first or config is not None
+        return ClientLocality(profile.zone, zone_first=zone_first, cross_zone=cross_zone, ejects=ejects)
     near = (awareness.get("localZone") or {}).get("affinityTags") or ()
     wanted = {tag["key"] for tag in near}
     tags = tuple(pair for pair in profile.tags if pair[0] in wanted)
     return ClientLocality(
-        profile.zone, policy_config.text_of(awareness), profile.zone_first, cross_zone, tags
+        profile.zone, policy_config.text_of(awareness), profile.zone_first, cross_zone, tags, ejects
     )
 
 

@@ -25,9 +25,9 @@ from xds.envoy.messages import routes
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.model.outbound import Backend, Outbound
 from xds.envoy.policies import BACKEND_KINDS, LISTENER_KINDS
-from xds.envoy.resources.backends import Item, Profile
-from xds.envoy.resources.outbound import backend_cluster, outbound_listener, outbound_routes
-from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Encoded
+from xds.envoy.resources.backends import Item, Profile, eds_items
+from xds.envoy.resources.outbound import outbound_listener, outbound_routes
+from xds.types import LISTENER, ROUTE, SECRET, Encoded
 
 MESH_TAG = "kuma.io/mesh"
 
@@ -105,8 +105,7 @@ def _items(
     yield Item(LISTENER, outbound.name, outbound_listener.query(outbound))
     if outbound.dynamic_routes:
         yield Item(ROUTE, outbound.name, outbound_routes.query(outbound))
-    yield Item(CLUSTER, name, backend_cluster.query(backend))
-    yield Item(ENDPOINT, name, cross_mesh_assignment.query(name, target, profile.zone))
+    yield from eds_items(ctx, backend, cross_mesh_assignment.query(name, target, profile.zone))
     yield Item(SECRET, ca, authorities.query(ca, target.mesh))
 
 

@@ -25,7 +25,7 @@ from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, endpoint_rest
 from xds.envoy.inputs.facts import Pairs, destination
 from xds.envoy.inputs.identity_provider import certificate_secret
-from xds.envoy.inputs.other_zones import ingress_endpoints, open_egresses, zone_egresses
+from xds.envoy.inputs.other_zones import ingress_endpoints, open_egresses, silent_egresses, zone_egresses
 from xds.envoy.inputs.secret_material import secret_value, without_private_keys
 from xds.envoy.messages import cluster, latency
 from xds.envoy.model.external_service import External
@@ -85,9 +85,9 @@ def external_endpoints(ctx: Context, mesh: str, name: str, zone: str) -> tuple[E
     exits = open_egresses(ctx, "Dataplane", mesh, egresses(ctx, mesh, zone)) or zone_egresses(ctx, zone)
     if not exits and facts.zone not in ("", zone):
         return ingress_endpoints(ctx, mesh, facts.zone)
+    silent = silent_egresses(ctx, mesh, zone)
     return tuple(
-        Endpoint(place, socket_endpoint_frame(address, port, rest), facts.labels, address, port)
-        for address, port in exits
+        Endpoint(place, socket_endpoint_frame(*at, rest), facts.labels, *at, at in silent) for at in exits
     )
 
 

@@ -14,7 +14,7 @@ from itertools import groupby
 from mesh import naming
 from mesh.policy.metadata import with_section
 from xds.encode import encode
-from xds.engine import Context, derivation
+from xds.engine import Context, Query, derivation
 from xds.envoy import policies
 from xds.envoy.draft import ADS, Draft, named, seconds, serialized, wrapped
 from xds.envoy.identity import tls
@@ -81,10 +81,20 @@ def _filter(chain: Chain) -> Draft:
 
 
 @derivation
-def passed_cluster(ctx: Context, name: str) -> Encoded:
+def passed_cluster(ctx: Context, name: str, checked: bool) -> Encoded:
     """A cluster for proxies of the zone. The bytes are already encrypted."""
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
+    if checked:
+        cluster.set_checked(draft)
     return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+
+
+def passed_items(ctx: Context, name: str, assignment: Query) -> tuple[Item, Item]:
+    """A cluster to which a zone proxy forwards bytes, and its assignment."""
+    assigned = assignments.name_of(ctx, assignment)
+    return Item(CLUSTER, name, passed_cluster.query(name, assigned != name)), Item(
+        ENDPOINT, assigned, assignment
+    )
 
 
 # --- resources of a zone proxy --------------------------------------------------------------------
@@ -155,7 +165,7 @@ def _ingress(
         query = assignments.assignment.query(
             name, target.kind, target.mesh, target.name, port.number, ClientLocality(facts.zone)
         )
-        items += [Item(CLUSTER, name, passed_cluster.query(name)), Item(ENDPOINT, name, query)]
+        items += passed_items(ctx, name, query)
     return chains, items
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.stored_resources import transaction_of
 from cp.api.administration.checks import certificate_check, replica_checks
 from cp.cli.doctor.replicas import clock_check
 from raftstore.net.certificates import create_ca
@@ -119,6 +120,21 @@ WEB = {
         "outbound": [{"port": 10001, "backendRef": {"kind": "MeshService", "name": "backend", "port": 80}}],
     },
 }
+
+
+async def test_a_held_removal_is_reported_and_an_operator_ends_it(api: Api, cli: Cli) -> None:
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
+    for name in ("web-1", "web-2"):
+        await api.put(f"/meshes/default/dataplanes/{name}", WEB | {"name": name})
+    stream = {"connectTime": "2026-01-01T00:00:00Z", "disconnectTime": "2026-01-01T00:00:01Z", "silent": True}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web-1", "subscriptions": [stream]}
+    await api.store.submit(transaction_of(insight))
+    found = await checks(cli, api, status=1)
+    assert "web-1 is silent, and its removal is held: no connected proxy" in found["removal-held", "warning"]
+    assert (await cli("delete", "dataplanes", "--silent", api=api)).out == 'deleted Dataplane "web-1"\n'
+    assert (await cli("delete", "dataplanes", "--silent", api=api)).out == "no Dataplane is silent\n"
+    for wrong in (["dataplanes"], ["meshes", "--silent"], ["dataplanes", "web-2", "--silent"]):
+        assert (await cli("delete", *wrong, api=api)).status == 1
 
 
 async def test_a_proxy_that_does_not_run(api: Api, cli: Cli) -> None:

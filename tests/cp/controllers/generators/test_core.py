@@ -22,6 +22,7 @@ from mesh.admission.validation import validate
 from mesh.documents.codec import decode_value, encode_value, to_document
 from mesh.features import version_record
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
+from mesh.proxies.silence import LAST_RESORT, SILENT, STANDBY
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Absent, Delete, Key, Put, VersionIs
@@ -483,6 +484,42 @@ def test_an_ingress_whose_proxy_has_ended_does_not_change() -> None:
     assert services() == 0
     world.put(insight("i", True) | {"type": "ZoneIngressInsight"})
     assert services() == 1
+
+
+def silent(name: str, kind: str = "DataplaneInsight") -> Any:
+    found = insight(name, False) | {"type": kind}
+    found["subscriptions"][0]["silent"] = True
+    return found
+
+
+def test_a_service_of_silent_proxies_stays_available_and_other_zones_learn_that_it_is_a_last_resort() -> None:
+    ingresses = [
+        {"type": "ZoneIngress", "name": name, "networking": {"address": "10.0.0.1", "port": 1}}
+        for name in "ij"
+    ]
+    world = World(MESH | {"meshServices": {"mode": "Everywhere"}}, *ingresses, dataplane("web-1", 80))
+
+    def after(*documents: Any) -> tuple[Any, Any]:
+        world.put(*documents)
+        world.settle()
+        world.now += 1
+        world.settle()
+        return world.document("MeshService", "web"), world.view.get("ZoneIngress", "", "i")
+
+    before, _ = after()
+    service, ingress = after(silent("web-1"))
+    assert (service["spec"], service["status"]["vips"]) == (before["spec"], before["status"]["vips"])
+    assert service["labels"][SILENT] == LAST_RESORT
+    assert [(each.service, each.instances) for each in ingress.spec.available_services] == [("web", 0)]
+
+    service, _ = after(dataplane("web-2", 81))
+    assert SILENT not in service["labels"]
+    assert [port["port"] for port in service["spec"]["ports"]] == [80, 81]
+
+    online = insight("j", True) | {"type": "ZoneIngressInsight"}
+    assert after(silent("i", "ZoneIngressInsight"), online)[1].labels[SILENT] == STANDBY
+    assert after(silent("j", "ZoneIngressInsight"))[1].labels[SILENT] == LAST_RESORT
+    assert SILENT not in after(online | {"name": "i"})[1].labels
 
 
 def test_an_event_costs_what_it_touches() -> None:

@@ -1,0 +1,222 @@
+"""Proxies that lose touch with a running control plane, and proxies that really die (ADR 65)."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+from chaos.outages.clusters import Cluster
+from chaos.outages.promises import SilenceIsNotDeath
+from chaos.outages.proxies import Proxy
+from chaos.outages.rig import Rig
+from chaos.outages.traffic import TIMEOUT_S, Traffic
+from chaos.outages.trial import scenario
+from chaos.trials import Patches, until
+
+# For how long a dead instance may get requests: if its connections were closed; if it died with its replica; and if
+# only the replica's pings can tell.
+KILLED_S, WITH_REPLICA_S, UNANSWERED_S = 10.0, 15.0, 50.0
+# For how long requests are watched after that.
+SETTLED_S = 10.0
+DATAPLANES = "/meshes/default/dataplanes"
+
+
+def _deleting(original: Any) -> Any:
+    from cp.proxy_lifecycle.departures import _removal
+
+    return lambda self, proxy, insight, *rest: _removal(proxy.key, proxy, insight)
+
+
+def _unchecked(original: Any) -> Any:
+    def set_checked(draft: dict[str, Any]) -> None:
+        original(draft)
+        del draft["health_checks"]
+
+    return set_checked
+
+
+DELETES: Patches = {"cp.proxy_lifecycle.departures:Departures._expiry": _deleting}
+UNCHECKED: Patches = {"xds.envoy.messages.cluster:set_checked": _unchecked}
+KEEPS_STALE: Patches = {
+    "cp.proxy_lifecycle.served_proxies:ServedProxies.start": lambda original: lambda *_: None
+}
+
+
+async def _silent(cluster: Cluster) -> set[str]:
+    """The names of the Dataplanes that are silent."""
+    items = (await cluster.call("GET", "/meshes/default/dataplane-insights"))["items"]
+    return {each["name"] for each in items if each["subscriptions"][-1].get("silent")}
+
+
+async def _fall_silent(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy]) -> None:
+    """Wait until the control plane has given up on these proxies, one way or the other."""
+
+    async def given_up() -> bool:
+        await rig.watch(0.25)
+        heard = await cluster.names(DATAPLANES) - await _silent(cluster)
+        return heard.isdisjoint(each.name for each in proxies)
+
+    await until("the proxies are silent", given_up, 2 * UNANSWERED_S)
+
+
+async def _all_serve(rig: Rig, traffic: Traffic, instances: Sequence[Proxy], seconds: float = 8.0) -> None:
+    """Each instance must get requests in the second half of this time."""
+    middle = time.monotonic() + seconds / 2
+    await rig.watch(seconds)
+    idle = {each.name for each in instances} - {each.served_by for each in traffic.since(middle)}
+    rig.check(not idle, f"no requests for {', '.join(sorted(idle))}")
+
+
+async def _cost(rig: Rig, traffic: Traffic, death: Callable[[], Awaitable[object]], allowed_s: float) -> str:
+    """Cause a death, after which requests may fail for `allowed_s`. Returns for how long they did."""
+    began = time.monotonic()
+    traffic.excused.append((began - TIMEOUT_S, began + allowed_s))
+    await death()
+    await rig.watch(allowed_s + SETTLED_S)
+    failed = [each.sent_at - began for each in traffic.since(began) if not each.served_by]
+    return f"{len(failed)} failed, the last sent {max(failed, default=0.0):.1f} s after the death"
+
+
+async def _backends(rig: Rig, cluster: Cluster, *via: Any) -> list[Proxy]:
+    """One instance of "backend" for each control plane in `via`."""
+    starts = (rig.proxy(cluster, f"backend-{n + 1}", via=[each]) for n, each in enumerate(via))
+    return await asyncio.gather(*starts)
+
+
+@scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES}, quick=True)
+async def most_servers_fall_silent(rig: Rig) -> None:
+    """One of four instances has died. Then two more lose their load balancer: they keep their shares of the requests,
+    and the dead one gets none."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    balancer, (replica,) = await rig.load_balancer(cluster), cluster.replicas
+    web, (dead, *living) = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]),
+        _backends(rig, cluster, replica, replica, balancer, balancer),
+    )
+    await dead.kill()
+    await dead.die()
+    await _fall_silent(rig, cluster, [dead])
+    traffic = await rig.traffic(web, "backend", *living)
+    await balancer.close()
+    await _fall_silent(rig, cluster, living[1:])
+    await _all_serve(rig, traffic, living)
+    await balancer.open()
+    await _all_serve(rig, traffic, living)
+
+
+@scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES})
+async def load_balancer_away(rig: Rig) -> None:
+    """The load balancer before the control plane is away for 40 s. No Dataplane is deleted."""
+    cluster = await rig.cluster()
+    await rig.mesh(cluster)
+    balancer = await rig.load_balancer(cluster)
+    web, backends = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"], via=[balancer]),
+        _backends(rig, cluster, balancer, balancer),
+    )
+    traffic = await rig.traffic(web, "backend", *backends)
+    await balancer.close()
+    await rig.watch(40)
+    rig.check(len(await cluster.names(DATAPLANES)) == 3, "Dataplanes were deleted")
+    await balancer.open()
+    await _all_serve(rig, traffic, backends, 20)
+
+
+@scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES})
+async def servers_cut_from_control_plane(rig: Rig) -> None:
+    """All instances of a service are cut from the control plane, for longer than silent proxies are retained."""
+    cluster = await rig.cluster(size=1, settings={"xdsServer": {"silentProxies": {"retention": "5s"}}})
+    await rig.mesh(cluster)
+    web, backends = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 2)
+    )
+    traffic = await rig.traffic(web, "backend", *backends)
+    async with rig.cut(backends, cluster.replicas):
+        await _fall_silent(rig, cluster, backends)
+        await _all_serve(rig, traffic, backends, 20)
+        report = await cluster.raftmesh("doctor", check=False)
+        rig.check("removal is held" in report, f"doctor does not report the hold: {report}")
+    await _all_serve(rig, traffic, backends, 20)
+
+
+@scenario(SilenceIsNotDeath, broken={"stale-streams-stay": KEEPS_STALE})
+async def proxy_dies_during_restart(rig: Rig) -> str:
+    """One of three instances dies while the only replica restarts."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    web, backends = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 3)
+    )
+    traffic = await rig.traffic(web, "backend", *backends)
+    await cluster.kill()
+    traffic.excused.append((began := time.monotonic() - TIMEOUT_S, float("inf")))
+    await backends[0].kill()
+    await cluster.start()
+    traffic.excused[-1] = began, time.monotonic()
+    return "from the start of the replica: " + await _cost(
+        rig, traffic, lambda: asyncio.sleep(0), WITH_REPLICA_S
+    )
+
+
+@scenario(SilenceIsNotDeath)
+async def machines_die(rig: Rig) -> str:
+    """Of four instances, one is killed; then a machine with another one and its replica loses power."""
+    cluster = await rig.cluster()
+    await rig.mesh(cluster)
+    leader, (follower, _) = await cluster.leader(), await cluster.followers()
+    web, backends = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"], via=[leader]),
+        _backends(rig, cluster, leader, follower, leader, leader),
+    )
+    traffic = await rig.traffic(web, "backend", *backends)
+    killed = await _cost(rig, traffic, backends[0].kill, KILLED_S)
+    died = await _cost(
+        rig, traffic, lambda: asyncio.gather(follower.die(), backends[1].die()), WITH_REPLICA_S + 2
+    )
+    return f"kill -9: {killed}; loss of power: {died}"
+
+
+@scenario(SilenceIsNotDeath, broken={"silent-endpoints-unchecked": UNCHECKED})
+async def rack_dies(rig: Rig) -> str:
+    """Three of four instances lose power at once. Their removal is held, and they get no requests all the same."""
+    cluster = await rig.cluster(size=1, settings={"xdsServer": {"silentProxies": {"retention": "5s"}}})
+    await rig.mesh(cluster)
+    web, backends = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 4)
+    )
+    traffic = await rig.traffic(web, "backend", *backends)
+    cost = await _cost(
+        rig, traffic, lambda: asyncio.gather(*(each.die() for each in backends[1:])), UNANSWERED_S
+    )
+    await rig.watch(SETTLED_S)
+    return cost
+
+
+@scenario(SilenceIsNotDeath)
+async def zone_falls_silent(rig: Rig) -> str:
+    """The ingress and the only instance of a service in another zone lose their control plane, and stay in use. Then
+    the last instance there of a service that also runs in the caller's zone is killed."""
+    global_ = await rig.cluster("global", 1, {"mode": "global"})
+    await rig.mesh(global_)
+    east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
+    balancer = await rig.load_balancer(west)
+    web, near, far, stock, _ = await asyncio.gather(
+        rig.proxy(east, "web-1", calls=["backend", "stock"]),
+        rig.proxy(east, "backend-1"),
+        rig.proxy(west, "backend-2"),
+        rig.proxy(west, "stock-1", via=[balancer]),
+        rig.proxy(west, "ingress-1", via=[balancer]),
+    )
+    to_backend, to_stock = (
+        await rig.traffic(web, "backend", near, far),
+        await rig.traffic(web, "stock", stock),
+    )
+    await balancer.close()
+    await _fall_silent(rig, west, [stock])
+    await _all_serve(rig, to_stock, [stock], 16)
+    await balancer.open()
+    await _all_serve(rig, to_backend, [near, far], 16)
+    return await _cost(rig, to_backend, far.kill, KILLED_S)

@@ -1,0 +1,175 @@
+"""Silent proxies, and which of them must not be deleted (ADR 65).
+
+A proxy is *silent* if it has lost its stream without a goodbye, and did not reconnect in time. It may be dead, or only
+out of touch with the control plane. Its insight records this; other zones do not get insights, so they read the label
+SILENT instead.
+
+| hold | the proxy is kept | until |
+|---|---|---|
+| `last` | no connected proxy serves its service, or a subset or port of it that something selects | one does |
+| `many` | it fell silent together with more than a third of its service or mesh | enough are back or replaced |
+"""
+
+from __future__ import annotations
+
+import bisect
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Literal, NamedTuple
+
+from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.reader import Reader
+from mesh.resource import DISPLAY_NAME, SERVICE_TAG, WORKLOAD, Resource, ResourceKey
+
+SILENT = "raftmesh.io/silent"
+"""The control plane sets it on a silent ZoneIngress, and on a MeshService that only silent proxies serve."""
+LAST_RESORT, STANDBY = "last-resort", "standby"
+"""The values of SILENT. STANDBY: the zone has another ingress that is not silent."""
+
+# Proxies fell silent together if no more than this lies between one and the next: lost streams are detected within it.
+TOGETHER_MS = 60_000
+MANY_MIN = 2
+_ROUTING_KINDS = frozenset({"MeshService", "MeshGateway", "MeshHTTPRoute", "MeshTCPRoute"})
+
+Hold = Literal["last", "many"]
+Pair = tuple[str, str]
+
+
+class SilentProxy(NamedTuple):
+    """since_ms: Unix milliseconds by the leader's clock. hold: why it is not deleted, if there is a reason."""
+
+    key: ResourceKey
+    since_ms: int
+    hold: Hold | None
+
+
+def is_silent(reader: Reader, kind: str, mesh: str, name: str) -> bool:
+    """Whether a proxy is silent. A derivation that asks does not depend on other changes of the insight."""
+    return bool(reader.lookup("silent_insight", INSIGHT_OF_KIND[kind], mesh, name))
+
+
+def silence_labels(resource: Resource, value: str) -> dict[str, str]:
+    """The labels of a resource with this value of SILENT; "" for none."""
+    others = {key: each for key, each in resource.labels.items() if key != SILENT}
+    return {**others, SILENT: value} if value else others
+
+
+def silent_proxies(reader: Reader, mesh: str, zone: str) -> list[SilentProxy]:
+    """The silent proxies of a mesh in a zone, in the order in which they fell silent. mesh: "" for zone proxies."""
+    connected: list[Resource] = []
+    silent: list[tuple[int, Resource]] = []
+    for kind in ("Dataplane",) if mesh else ("ZoneIngress", "ZoneEgress"):
+        for insight in reader.list(INSIGHT_OF_KIND[kind], mesh):
+            proxy = reader.get(kind, mesh, insight.name)
+            if proxy is None or proxy.zone not in ("", zone):
+                continue
+            if insight.spec.is_silent:
+                silent.append((insight.modified_ms, proxy))
+            elif insight.spec.is_online and closed_ports_in(insight) == NONE_CLOSED:
+                connected.append(proxy)
+    silent.sort(key=lambda each: each[0])
+    many = set(_many(silent, connected))
+    by_group: dict[str, list[tuple[int, Resource]]] = defaultdict(list)
+    for since_ms, proxy in silent:
+        for group in _groups(proxy):
+            by_group[group].append((since_ms, proxy))
+    peers: dict[str, list[Resource]] = defaultdict(list)
+    for proxy in connected if silent else ():
+        for group in _groups(proxy):
+            peers[group].append(proxy)
+    last: set[ResourceKey] = set()
+    for group, members in by_group.items():
+        many.update(_many(members, peers[group]))
+        last.update(_last(reader, group, (proxy for _, proxy in members), peers[group]))
+    return [
+        SilentProxy(
+            proxy.key, since_ms, "last" if proxy.key in last else "many" if proxy.key in many else None
+        )
+        for since_ms, proxy in silent
+    ]
+
+
+def _groups(proxy: Resource) -> set[str]:
+    """The names under which callers know a proxy: its services, or what else it is to them."""
+    if proxy.kind != "Dataplane":
+        return {proxy.kind}
+    networking = proxy.spec.networking
+    roles = {listener.type or "" for listener in networking.listeners} if networking is not None else set()
+    return roles | {_group(proxy, tags.get(SERVICE_TAG)) for tags in proxy.spec.tag_sets}
+
+
+def _group(proxy: Resource, service: str | None) -> str:
+    return service or proxy.labels.get(WORKLOAD, "")
+
+
+# --- many at once --------------------------------------------------------------------------
+
+
+def _many(silent: Sequence[tuple[int, Resource]], connected: Sequence[Resource]) -> Iterator[ResourceKey]:
+    """The proxies that fell silent together with many others. A proxy that was created later replaces one of them."""
+    created_ms = sorted(proxy.created_ms for proxy in connected)
+    for began_ms, burst in _bursts(silent):
+        stayed = bisect.bisect_right(created_ms, began_ms)
+        missing = len(burst) - (len(connected) - stayed)
+        if missing >= MANY_MIN and 3 * missing > len(burst) + stayed:
+            yield from burst
+
+
+def _bursts(silent: Iterable[tuple[int, Resource]]) -> list[tuple[int, list[ResourceKey]]]:
+    """(begin, members) of the sets of proxies that ran at the same time, and fell silent together."""
+    bursts: list[tuple[int, list[ResourceKey]]] = []
+    latest_ms = 0
+    for since_ms, proxy in silent:
+        if not bursts or since_ms > latest_ms + TOGETHER_MS:
+            bursts.append((since_ms, []))
+        began_ms, members = bursts[-1]
+        if proxy.created_ms <= began_ms:
+            members.append(proxy.key)
+            latest_ms = since_ms
+    return bursts
+
+
+# --- the last endpoints --------------------------------------------------------------------
+
+
+def _last(
+    reader: Reader, group: str, silent: Iterable[Resource], connected: Sequence[Resource]
+) -> Iterator[ResourceKey]:
+    """The silent proxies of a group that serve something that no connected one does."""
+    is_served: dict[frozenset[Pair], bool] = {}
+    for proxy in silent:
+        for offer in _offers(proxy, group, only_ready=False):
+            needed = frozenset(pair for pair in offer if _is_selected(reader, proxy.mesh, group, pair))
+            if needed not in is_served:
+                others = (each for peer in connected for each in _offers(peer, group, only_ready=True))
+                is_served[needed] = any(needed <= each for each in others)
+            if not is_served[needed]:
+                yield proxy.key
+
+
+def _offers(proxy: Resource, group: str, *, only_ready: bool) -> Iterator[set[Pair]]:
+    """For each endpoint of a proxy in a group, all by which it can be selected: labels, tags, and ("", port)."""
+    networking = proxy.spec.networking if proxy.kind == "Dataplane" else None
+    if networking is None or any(listener.type == group for listener in networking.listeners):
+        yield set()
+        return
+    labels = {*proxy.labels.items(), (DISPLAY_NAME, proxy.name)}
+    if networking.gateway is not None:
+        yield labels | set((networking.gateway.tags or {}).items())
+    for inbound in networking.inbound:
+        counts = inbound.is_ready if only_ready else inbound.state != "Ignored"
+        if counts and _group(proxy, inbound.service) == group:
+            yield labels | set((inbound.tags or {}).items()) | {("", str(inbound.port))}
+
+
+def _is_selected(reader: Reader, mesh: str, group: str, pair: Pair) -> bool:
+    """Whether a service, route or outbound selects endpoints by this label, tag or port."""
+    if not pair[0]:
+        service = reader.get("MeshService", mesh, group)
+        ports = service.spec.ports if service is not None else ()
+        return any(str(port.target_port or port.port) == pair[1] for port in ports)
+    selecting = reader.lookup("by_selected", mesh, *pair)
+    return any(key.kind in _ROUTING_KINDS for key in selecting) or bool(
+        reader.lookup("dataplane_by_outbound_tag", mesh, *pair)
+    )
