@@ -100,7 +100,7 @@ async def test_a_replica_that_returns_without_a_quorum_takes_no_new_endpoints_fr
     await returning.process.start()
 
     async def serves_proxies() -> bool:
-        with contextlib.suppress(ApiError):
+        with contextlib.suppress(ApiError, OSError):
             return bool((await api.get(returning.api, "/cluster")).get("staleReason"))
         return False
 
