@@ -108,16 +108,14 @@ async def test_a_replica_that_returns_without_a_quorum_takes_no_new_endpoints_fr
     assert not await api.ready(returning.api)
     sent.clear()
     again = proxies.connect(envoy, returning)
-
-    async def waits() -> bool:
-        return bool(sent) or bool((await api.get(returning.api, "/cluster")).get("staleReason"))
-
-    await until("it says why proxies wait", waits)
+    with pytest.raises(ConnectionError, match="connect to another replica"):
+        await again.until(lambda envoy: bool(sent), 90)
     assert (sent, ports(envoy)) == ([], [NEW])
 
     newer = NEW + 1
     await second.process.start()
     await ready(api, [returning, second])
+    again = proxies.connect(envoy, returning)
     await api.put(
         second.api,
         f"/meshes/{MESH}/dataplanes/backend",

@@ -355,12 +355,10 @@ class Session(ABC):
         secrets, resources = self._subscriptions.get(SECRET), self._resources(SECRET)
         if secrets is None or secrets.in_flight:
             return []
-        for name in secrets.names:
-            found = resources.get(name)
-            if name.startswith(CA_SECRETS) and (
-                found is None or secrets.has.get(name, found.version) != found.version
-            ):
-                return []
+        differences = self.differences(SECRET) or {}
+        if any(name.startswith(CA_SECRETS) and change != "added" for name, change in differences.items()):
+            return []
+        self._drop_withheld()
         due = (
             resources[name] for name in sorted(secrets.dirty) if name in resources and name in secrets.names
         )
