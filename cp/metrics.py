@@ -26,6 +26,14 @@ from raftstore.port import Status
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 # From a read from memory (below a millisecond) to a write that waits for an election.
 _SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+_LINKS = (
+    ("zone_link_connected", "Whether the link between a zone and Global is connected."),
+    ("zone_link_lag_events", "Events that the other side of a link has not acknowledged."),
+    ("zone_link_lag_seconds", "Age of the oldest of these events."),
+    ("zone_link_deletions_held", "Deletions of a link that wait for an operator."),
+    ("zone_link_changes_held", "Differences that either side holds until an operator confirms."),
+    ("zone_link_resources_not_copied", "Resources that the other side cannot use."),
+)
 _SILENCE = (
     ("proxies_silent", "Proxies that lost their stream without a goodbye; no mesh: zone proxies."),
     ("proxy_removals_held", "Silent proxies that are kept because they are many, or the last."),
@@ -53,17 +61,7 @@ class Metrics:
         self.resources_count = Gauge(
             "resources_count", "Resources in the view, by kind.", ["resource_type"], registry=self.registry
         )
-        self._links = {
-            name: Gauge(name, text, ["zone"], registry=self.registry)
-            for name, text in (
-                ("zone_link_connected", "Whether the link between a zone and Global is connected."),
-                ("zone_link_lag_events", "Events that the other side of a link has not acknowledged."),
-                ("zone_link_lag_seconds", "Age of the oldest of these events."),
-                ("zone_link_deletions_held", "Deletions of a link that wait for an operator."),
-                ("zone_link_changes_held", "Differences that either side holds until an operator confirms."),
-                ("zone_link_resources_not_copied", "Resources that the other side cannot use."),
-            )
-        }
+        self._links = {name: Gauge(name, text, ["zone"], registry=self.registry) for name, text in _LINKS}
         self.view_index = self._gauge("view_index", "Log index of this worker's view.")
         self.leader = self._gauge("leader", "Whether this replica is the leader.")
         self.has_quorum = self._gauge("raft_has_quorum", "Whether this replica reaches a majority.")
