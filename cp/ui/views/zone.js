@@ -42,9 +42,15 @@ function linkFacts(link) {
 
 function notCopied({ zone, problems, held, heldByPeer }) {
   const waiting = ({ deleted, changed, kind }) =>
-    notice("warning", `${count(deleted + changed, "difference")} of ${kind} wait for you: see raftmesh zone status ${zone}`);
+    notice(
+      "warning",
+      `${count(deleted + changed, "difference")} of ${kind} wait for you: see raftmesh zone status ${zone}`,
+    );
   const resource = ({ kind, mesh, name }) => `${kind} ${mesh && `${mesh}/`}${name}`;
-  return [[...held, ...heldByPeer].map(waiting), table("problems", problems, { Resource: resource, Reason: (each) => each.reason })];
+  return [
+    [...held, ...heldByPeer].map(waiting),
+    table("problems", problems, { Resource: resource, Reason: (each) => each.reason }),
+  ];
 }
 
 /** What the zone told Global about itself. */
