@@ -140,10 +140,14 @@ class Observations:
 
     def voted_for_leader(self, node: str, term: int, leader: str) -> None:
         """A readmitted replica records a vote for the present leader, so that it elects no other one in this term.
-        It may have voted for another candidate before it lost its disk: that vote did not decide the election."""
+        It may have voted for another candidate before it lost its disk: that vote did not decide the election.
+        Its votes for itself in later terms, which it did not win, were only counted by the process that has ended."""
         if self.leaders.get(term) != leader:
             raise TwoVotes(f"{node} votes for {leader} at its readmission, which does not lead term {term}")
         self._votes[node, term] = leader
+        for later in range(term + 1, self.term + 1):
+            if self._votes.get((node, later)) == node and self.leaders.get(later) != node:
+                del self._votes[node, later]
 
     def term_lost(self, term: int) -> None:
         """The only voter elects itself without a message, and appends at once. If it crashes before the term is on its
