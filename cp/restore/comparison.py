@@ -18,7 +18,7 @@ from xds.proto import msg
 from xds.protocol.blocking import Blocked
 from xds.protocol.session import Session
 from xds.protocol.sotw import SOME
-from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Encoded, Snapshot
+from xds.types import CHECKED, CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Encoded, Snapshot
 
 # Changes are written to the log, and a proxy chooses the names of those that would be removed.
 CHANGES_MAX, NAME_CHARS_MAX = 8, 120
@@ -70,7 +70,7 @@ def _is_needed(type_url: str, name: str, snapshot: Snapshot) -> bool:
 
 
 def is_witnessed(assignment: Encoded | None, absent: Set[Address]) -> bool:
-    """Whether an assignment leads requests somewhere, and to none of the absent addresses."""
+    """Whether an assignment leads requests somewhere, and to none of the absent addresses unless they pass a check."""
     if assignment is None:
         return False
     message: Any = msg("envoy.config.endpoint.v3.ClusterLoadAssignment").FromString(assignment.body)
@@ -80,6 +80,8 @@ def is_witnessed(assignment: Encoded | None, absent: Set[Address]) -> bool:
         for each in locality.lb_endpoints
         if each.health_status in _IN_USE
     ]
+    if assignment.name.endswith(CHECKED):
+        return any((socket.address, socket.port_value) not in absent for _, socket in used)
     best = min((priority for priority, _ in used), default=None)
     return best is not None and not any(
         (socket.address, socket.port_value) in absent for priority, socket in used if priority == best

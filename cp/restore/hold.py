@@ -8,6 +8,7 @@
     waits (it has no configuration)  nothing                                  the running proxies agree with the log
 
 Endpoints are *witnessed* if proxies have had the time to reconnect, and requests would only go to those that did.
+It also counts as a difference of endpoints if a cluster begins or ceases to check silent ones (ADR 65).
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from mesh.kinds.observability.insights import HeldChanges
 from mesh.resource import ResourceKey
 from xds.protocol.clusters import endpoints_of
 from xds.protocol.session import Session
-from xds.types import CLUSTER, ENDPOINT, SECRET, Snapshot
+from xds.protocol.sotw import SOME
+from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Snapshot
 
 
 class Facts(NamedTuple):
@@ -57,15 +59,16 @@ class RunningProxy:
         """See xds.protocol.session.IsWithheld."""
         if self._endpoints is None:
             return (type_url, name) not in self._passed
-        return name in (
-            self._endpoints if type_url == ENDPOINT else self._clusters if type_url == CLUSTER else ()
-        )
+        if type_url == ENDPOINT:
+            return name.removesuffix(CHECKED) in self._endpoints
+        return type_url == CLUSTER and name in self._clusters
 
     def judge(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
         """What is still held; None if nothing is. certificates: the names of the proxy's own."""
-        found = differences(self._session, snapshot, certificates)
-        assignments = snapshot.get(ENDPOINT, {})
-        differing = {each.name for each in found if each.type_url == ENDPOINT}
+        everything = differences(self._session, snapshot, certificates)
+        found = [each for each in everything if each.change != "switched"]
+        assignments = {name.removesuffix(CHECKED): each for name, each in snapshot.get(ENDPOINT, {}).items()}
+        differing = {each.name.removesuffix(CHECKED) for each in found if each.type_url == ENDPOINT}
         doubtful = {
             name
             for name in differing
@@ -73,14 +76,19 @@ class RunningProxy:
                 facts.has_waited and is_witnessed(assignments.get(name), facts.witnesses.absent_addresses())
             )
         }
+        passed = {(SECRET, name) for name in certificates}
+        passed |= {(ENDPOINT, name + end) for name in differing - doubtful for end in ("", CHECKED)}
+        doubtful.intersection_update(assignments)
+        held: HeldChanges | None
         if self._endpoints is None and any(each.type_url != ENDPOINT for each in found):
             renews = not any(each.type_url == SECRET for each in found)
-            passed = [(SECRET, name) for name in certificates]
-            passed += [(ENDPOINT, name) for name in differing - doubtful]
-            self._passed = set(passed) if renews else set()
-            held: HeldChanges | None = described(DIFFERS, found, self._session, renews=renews)
+            self._passed = passed if renews else set()
+            held = described(DIFFERS, found, self._session, renews=renews)
+        elif self._endpoints is None and doubtful and Difference(CLUSTER, SOME, "switched") in everything:
+            # A state-of-the-world client would lose the clusters that a response leaves out, and we lack its version.
+            self._passed, held = passed, self._described(doubtful)
         else:
-            held = self._hold_endpoints(doubtful & assignments.keys(), snapshot)
+            held = self._hold_endpoints(doubtful, snapshot)
         return None if held is None or facts.confirms(held, self.key.mesh) else held
 
     def _hold_endpoints(self, doubtful: set[str], snapshot: Snapshot) -> HeldChanges | None:
@@ -89,9 +97,12 @@ class RunningProxy:
         if not names:
             return None
         # Envoy waits for the endpoints of a cluster that it is sent.
-        clusters = snapshot.get(CLUSTER, {})
-        self._clusters = {name for name, each in clusters.items() if endpoints_of(each.body) in names}
-        left = [Difference(ENDPOINT, name, "replaced") for name in sorted(names)]
+        used = ((name, endpoints_of(each.body) or "") for name, each in snapshot.get(CLUSTER, {}).items())
+        self._clusters = {name for name, assignment in used if self.is_withheld(ENDPOINT, assignment)}
+        return self._described(names)
+
+    def _described(self, assignments: Set[str]) -> HeldChanges:
+        left = [Difference(ENDPOINT, name, "replaced") for name in sorted(assignments)]
         return described(ENDPOINTS, left, self._session, renews=True)
 
 

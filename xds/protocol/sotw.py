@@ -21,8 +21,16 @@ from xds.limits import NAMES_PER_TYPE_MAX
 from xds.proto import msg, parse
 from xds.protocol.rejections import named_in
 from xds.protocol.session import EPOCH_CHARS_MAX, EPOCH_MARK, WILDCARD, WILDCARD_TYPES, ProtocolError, Session
-from xds.protocol.subscription import UNKNOWN, Change, InFlight, ResponseContent, Subscription
-from xds.types import CLUSTER, LISTENER, SECRET, Encoded
+from xds.protocol.subscription import (
+    UNKNOWN,
+    Change,
+    InFlight,
+    ResponseContent,
+    Subscription,
+    change_of,
+    without_variant,
+)
+from xds.types import CLUSTER, LISTENER, SECRET, VARIANT_MARK, Encoded
 
 # Types whose responses are complete: what they leave out is removed.
 COMPLETE_TYPES = frozenset((CLUSTER, LISTENER))
@@ -53,7 +61,8 @@ class SotwSession(Session):
         known = self._recognise(type_url, subscription.names, subscription.wildcard, presented)
         if type_url in COMPLETE_TYPES and not known:
             is_empty = not self._resources(type_url) and presented.startswith(state_version({}))
-            return {} if is_empty else {SOME: "replaced"}
+            state = presented.partition(EPOCH_MARK)[0]
+            return {} if is_empty else {SOME: change_of(state, state_version(self._resources(type_url)))}
         for name in subscription.names.union(known):
             if subscription.has.get(name, UNKNOWN) == UNKNOWN:
                 subscription.has[name] = known.get(name, UNKNOWN)
@@ -162,6 +171,12 @@ class SotwSession(Session):
 
 
 def state_version(resources: Mapping[str, Encoded]) -> str:
-    """The version of a whole state: equal names and versions, equal hash."""
-    lines = "\n".join(f"{name} {resource.version}" for name, resource in sorted(resources.items()))
-    return version_of(lines.encode())
+    """The version of a whole state: equal names and versions, equal hash.
+
+    Like that of one cluster, it begins with the version that the state has without the checks of silent endpoints.
+    """
+    text = "\n".join(f"{name} {resource.version}" for name, resource in sorted(resources.items()))
+    if not any(VARIANT_MARK in resource.version for resource in resources.values()):
+        return version_of(text.encode())
+    plain = "\n".join(f"{name} {without_variant(each.version)}" for name, each in sorted(resources.items()))
+    return version_of(plain.encode()) + VARIANT_MARK + version_of(text.encode())

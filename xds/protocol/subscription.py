@@ -29,12 +29,23 @@ from xds.encode import empty_assignment, renamed_assignment
 from xds.limits import UNACKNOWLEDGED_MAX, UNACKNOWLEDGED_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.rejections import Rejections, rejected_names
-from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Encoded
+from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, VARIANT_MARK, Encoded
 
 # In `has`: the client rejected a response with it, and may have the version before or that one.
 UNKNOWN = "?"
 _NONE: frozenset[str] = frozenset()
-Change = Literal["added", "replaced", "removed"]
+# "switched": a cluster is the same, except that the checks of silent endpoints begin or end.
+Change = Literal["added", "replaced", "switched", "removed"]
+
+
+def without_variant(version: str) -> str:
+    """The version that a cluster has without the checks of silent endpoints."""
+    return version.partition(VARIANT_MARK)[0]
+
+
+def change_of(before: str, after: str) -> Change:
+    """What happens to a resource that gets another version."""
+    return "switched" if without_variant(before) == without_variant(after) else "replaced"
 
 
 class ResponseContent(NamedTuple):
@@ -197,7 +208,7 @@ class Subscription:
         found: dict[str, Change] = {name: "removed" for name in self.has if name not in resources}
         for name, resource in resources.items():
             if self.wants(name) and self.has.get(name) != resource.version:
-                found[name] = "replaced" if name in self.has else "added"
+                found[name] = change_of(self.has[name], resource.version) if name in self.has else "added"
         return found
 
     def quiet(self) -> bool:

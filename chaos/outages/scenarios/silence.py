@@ -29,16 +29,8 @@ def _deleting(original: Any) -> Any:
     return lambda self, proxy, insight, *rest: _removal(proxy.key, proxy, insight)
 
 
-def _unchecked(original: Any) -> Any:
-    def set_checked(draft: dict[str, Any]) -> None:
-        original(draft)
-        del draft["health_checks"]
-
-    return set_checked
-
-
 DELETES: Patches = {"cp.proxy_lifecycle.departures:Departures._expiry": _deleting}
-UNCHECKED: Patches = {"xds.envoy.messages.cluster:set_checked": _unchecked}
+UNCHECKED: Patches = {"xds.envoy.messages.cluster:set_checks": lambda original: lambda message: None}
 KEEPS_STALE: Patches = {
     "cp.proxy_lifecycle.served_proxies:ServedProxies.start": lambda original: lambda *_: None
 }

@@ -15,6 +15,7 @@ from mesh.kinds.observability.insights import HeldChanges
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
+from tests.xds.envoy.inputs.test_silent_endpoints import silent
 from tests.xds.envoy.worlds import Json, dataplane, mesh, node, policy, view_of
 from xds.encode import encode
 from xds.envoy.inputs.identity_provider import authority_secret, certificate_secret
@@ -24,13 +25,18 @@ from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Send
 from xds.protocol.session import Session
 from xds.protocol.sotw import SotwSession
-from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Snapshot
+from xds.types import CHECKED, CLUSTER, ENDPOINT, LISTENER, SECRET, Snapshot
 
 WEB = ResourceKey("Dataplane", "default", "web")
 OUTBOUND = {"outbound": [{"port": 2000, "tags": {"kuma.io/service": "backend"}}]}
 BASE = [mesh(), dataplane("web", networking=OUTBOUND)]
 TIMEOUT = policy(
     "MeshTimeout", "later", to=[{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}]
+)
+PATCH = policy(
+    "MeshProxyPatch",
+    "patch",
+    default={"appendModifications": [{"cluster": {"operation": "Patch", "value": "connectTimeout: 9s"}}]},
 )
 
 
@@ -130,6 +136,30 @@ def test_a_dead_endpoint_of_the_backup_does_not_replace_a_live_one() -> None:
     assert proxy.meets(scaled) is None and proxy.has_endpoint(3)
 
 
+def gone(*numbers: int) -> list[Any]:
+    return [each for number in numbers for each in (backend(number), silent(f"backend-{number}"))]
+
+
+@pytest.mark.parametrize("patches", [[], [PATCH]])
+@pytest.mark.parametrize("is_early", [False, True])
+def test_the_checks_of_the_silent_instances_of_a_backup_need_no_operator(
+    is_early: bool, patches: list[Json]
+) -> None:
+    base = [*BASE, *patches]
+    proxy = Reconnected([*base, backend(3)])
+    if is_early:  # before they have fallen silent
+        assert proxy.meets([*base, backend(1), backend(2)], has_waited=False)
+    held = proxy.meets([*base, *gone(1, 2)])
+    assert held is not None and held.reason == "endpoints" and not proxy.envoy.received
+    assert proxy.meets([*base, *gone(1, 2), backend(3), insight("backend-3")]) is None
+    assert b"10.0.0.3" in proxy.envoy.resources[ENDPOINT]["backend" + CHECKED]
+
+
+def test_checks_hide_no_other_difference() -> None:
+    held = Reconnected([*BASE, backend(1), TIMEOUT]).meets([*BASE, *gone(1)])
+    assert held is not None and "cluster 'backend' would be replaced" in held.changes
+
+
 def test_a_held_proxy_learns_of_new_instances() -> None:
     proxy = Reconnected([*BASE, backend(1), TIMEOUT])
     assert proxy.meets([*BASE, backend(2), insight("backend-2")])
@@ -145,12 +175,13 @@ def with_secrets(ca: bytes, certificate: bytes) -> Snapshot:
     }
 
 
-def sotw_stream(snapshot: Snapshot | None, versions: dict[str, str]) -> Session:
+def sotw_stream(snapshot: Snapshot | None, versions: dict[str, str], endpoints: str = "") -> Session:
     session = SotwSession()
     session.set_epoch("old")
     if snapshot is not None:
         session.note(snapshot, ())
-    for type_url, names in ((CLUSTER, []), (LISTENER, []), (SECRET, ["mesh_ca:secret:default", "own"])):
+    wanted = (SECRET, ["mesh_ca:secret:default", "own"]) if not endpoints else (ENDPOINT, [endpoints])
+    for type_url, names in ((CLUSTER, []), (LISTENER, []), wanted):
         fields: dict[str, Any] = {"resource_names": names, "version_info": versions.get(type_url, "")}
         request = msg("envoy.service.discovery.v3.DiscoveryRequest")(
             type_url=type_url, node={"id": "a.b"}, **fields
@@ -175,6 +206,23 @@ def test_a_state_of_the_world_client_is_held_for_its_ca_but_not_for_its_certific
     else:
         assert held is not None and "the trusted CA" in held.changes[0]
         assert hold.is_withheld(SECRET, "own"), "nobody would trust a certificate of the retired CA"
+
+
+def test_a_state_of_the_world_client_keeps_all_clusters_until_the_checked_one_is_witnessed() -> None:
+    def met(*documents: Any) -> HeldChanges | None:
+        found = derived([*BASE, *documents])
+        snapshot = {each: found[each] for each in (CLUSTER, ENDPOINT)}
+        session.note(snapshot, ())
+        return hold.judge(snapshot, (), facts([*BASE, *documents]))
+
+    versions, before = dict[str, str](), derived([*BASE, backend(3)])
+    sotw_stream({each: before[each] for each in (CLUSTER, ENDPOINT)}, versions, "backend")
+    session = sotw_stream(None, versions, "backend")
+    hold = RunningProxy(WEB, session)
+    held = met(*gone(1, 2))
+    assert held is not None and held.reason == "endpoints"
+    assert all(hold.is_withheld(CLUSTER, name) for name in before[CLUSTER])
+    assert met(*gone(1, 2), backend(3), insight("backend-3")) is None
 
 
 def waits(name: str, *documents: Json) -> bool:

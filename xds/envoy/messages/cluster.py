@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from mesh.resource import ZONE_TAG
+from xds import types
+from xds.encode import encode, with_version
 from xds.envoy.draft import (
     ADS,
     Draft,
@@ -19,7 +21,8 @@ from xds.envoy.draft import (
 )
 from xds.envoy.identity.tls import UpstreamTls, upstream_socket
 from xds.envoy.inputs.facts import Pairs
-from xds.types import CHECKED
+from xds.proto import msg, parse
+from xds.types import CHECKED, VARIANT_MARK, Encoded
 
 CLUSTER = "envoy.config.cluster.v3.Cluster"
 HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
@@ -55,23 +58,35 @@ def eds(name: str, tls: UpstreamTls | None, *, http2: bool | None = True) -> Dra
     return draft
 
 
-def set_checked(draft: Draft) -> None:
-    """Make a cluster use the assignment in which silent endpoints get traffic, and check which of them answer.
+def with_checks(plain: Encoded) -> Encoded:
+    """The cluster with the assignment in which silent endpoints get traffic, and a check of which of them answer.
 
-    The check opens a connection, with the cluster's TLS handshake. A check of a MeshHealthCheck takes its place.
+    Its version begins with that of `plain`. A cluster that a patch has given other endpoints stays as it is.
     """
-    draft["eds_cluster_config"] = {"eds_config": ADS, "service_name": draft["name"] + CHECKED}
-    draft["ignore_health_on_host_removal"] = True
-    connecting = {
-        "timeout": seconds(CHECK_TIMEOUT_S),
-        "unhealthy_threshold": wrapped(CHECKS_FAILED),
-        "healthy_threshold": wrapped(1),
-        "no_traffic_interval": seconds(IDLE_CHECK_INTERVAL_S),
-        "tcp_health_check": {},
-    }
-    (check,) = draft.setdefault("health_checks", [connecting])
-    if "interval" not in check or check["interval"].get("seconds", 0) >= CHECK_INTERVAL_S:
-        check["interval"] = seconds(CHECK_INTERVAL_S)
+    message: Any = parse(msg(CLUSTER), plain.body)
+    source = message.eds_cluster_config
+    if not source.eds_config.HasField("ads") or source.service_name not in ("", plain.name):
+        return plain
+    source.service_name = plain.name + CHECKED
+    set_checks(message)
+    checked = encode(types.CLUSTER, plain.name, message)
+    return with_version(types.CLUSTER, checked, plain.version + VARIANT_MARK + checked.version)
+
+
+def set_checks(message: Any) -> None:
+    """The check opens a connection, with the cluster's TLS handshake. That of a policy or patch takes its place."""
+    message.ignore_health_on_host_removal = True
+    if not message.health_checks:
+        message.health_checks.add(
+            timeout=seconds(CHECK_TIMEOUT_S),
+            unhealthy_threshold=wrapped(CHECKS_FAILED),
+            healthy_threshold=wrapped(1),
+            no_traffic_interval=seconds(IDLE_CHECK_INTERVAL_S),
+            tcp_health_check={},
+        )
+    check = message.health_checks[0]
+    if not check.HasField("interval") or check.interval.seconds >= CHECK_INTERVAL_S:
+        check.interval.seconds, check.interval.nanos = CHECK_INTERVAL_S, 0
 
 
 def set_sni_by_zone(draft: Draft, names: Pairs) -> None:

@@ -18,6 +18,7 @@ from xds import proto
 from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
 from xds.envoy.inputs.policy_config import KindConfigs, raw_config, text_of
+from xds.envoy.messages.cluster import with_checks
 from xds.envoy.observability import admin, metrics, telemetry
 from xds.envoy.policies import proxypatch
 from xds.envoy.resources import direct_access, dns, external_service, inbound, outbound, transparent_proxy
@@ -111,14 +112,22 @@ def patched_group(ctx: Context, group: Query, patch: str) -> tuple[Item, ...]:
 
 @derivation
 def patched_resource(ctx: Context, query: Query, type_url: str, origin: str, patch: str) -> Encoded | None:
-    """A resource after the patch; None if the patch removes it."""
+    """A resource after the patch; None if the patch removes it.
+
+    The checks of silent endpoints are added afterwards: a patch is written for the cluster without them.
+    """
+    value: Any = query.args[0] if query.derivation is outbound.backend_cluster else None
+    is_checked = value is not None and value.checked
+    if is_checked:
+        query = outbound.backend_cluster.query(msgspec.structs.replace(value, checked=False))
     plain: Encoded | None = ctx.derive(query)
     if plain is None:
         return None
     # Converting it to JSON and back, and going through it for each modification.
     spend(len(plain.body) // 2 + len(plain.body) * patch.count('"operation"') // 16 + len(patch) // 4)
     message = proto.parse(proto.msg_of_url(type_url), plain.body)
-    return _patched(type_url, plain.name, origin, proto.to_json(message), patch)
+    found = _patched(type_url, plain.name, origin, proto.to_json(message), patch)
+    return with_checks(found) if found is not None and is_checked else found
 
 
 @derivation

@@ -36,11 +36,10 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     if backend.latency:
         latency.measure(draft)
     policies.edit_backend(draft, backend)
-    if backend.checked:
-        cluster.set_checked(draft)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
-    return encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
+    plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
+    return cluster.with_checks(plain) if backend.checked else plain
 
 
 class _Parts(NamedTuple):

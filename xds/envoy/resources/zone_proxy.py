@@ -84,9 +84,8 @@ def _filter(chain: Chain) -> Draft:
 def passed_cluster(ctx: Context, name: str, checked: bool) -> Encoded:
     """A cluster for proxies of the zone. The bytes are already encrypted."""
     draft = cluster.base(name, "EDS") | {"eds_cluster_config": {"eds_config": ADS}}
-    if checked:
-        cluster.set_checked(draft)
-    return encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    plain = encode(CLUSTER, name, serialized(cluster.CLUSTER, draft))
+    return cluster.with_checks(plain) if checked else plain
 
 
 def passed_items(ctx: Context, name: str, assignment: Query) -> tuple[Item, Item]:

@@ -101,6 +101,16 @@ def test_a_health_check_of_a_policy_stays_and_runs_often_enough() -> None:
     assert check["tcpHealthCheck"]["send"]
 
 
+def test_the_check_of_a_patch_is_the_only_one() -> None:
+    value = "healthChecks: [{timeout: 1s, interval: 9s, httpHealthCheck: {path: /up}}]"
+    change = {"cluster": {"operation": "Patch", "match": {"name": "api"}, "value": value}}
+    patch = policy("MeshProxyPatch", "patch", default={"appendModifications": [change]})
+    cluster, _ = backend(*instances(1, 2), patch)
+    assert cluster["healthChecks"] == [
+        {"timeout": "1s", "interval": "2s", "httpHealthCheck": {"path": "/up"}}
+    ]
+
+
 def test_with_affinity_every_locality_of_the_last_resort_has_a_weight() -> None:
     near = for_all(
         "MeshLoadBalancingStrategy", localityAwareness={"localZone": {"affinityTags": [{"key": "node"}]}}
