@@ -61,7 +61,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 
 # Fast stages first; the last line prints the duration of each. The simulation only needs CPU time, so it runs in the
 # background from test-process on, with low priority. Its printed duration is what remains after the other stages.
-STAGES := check test-fast judges conformance test-process test-chaos demo-script test-compose sim
+STAGES := check test-fast judges conformance test-process test-chaos test-outages demo-script test-compose sim
 
 .PHONY: test
 test: ## run all checks and tests
@@ -136,6 +136,11 @@ where_possible = status=0; $(2) || status=$$?; if [ $$status = 2 ]; then \
 .PHONY: test-chaos
 test-chaos: setup
 	@$(call where_possible,$@,$(BIN)/python -m chaos.processes --seconds 3 $(CHAOS_IN_TEST:%=--fault %))
+
+# The scenarios mostly wait, so more of them than cores run at a time.
+.PHONY: test-outages
+test-outages: setup
+	@$(call where_possible,$@,$(BIN)/python -m chaos.outages --quick --jobs 3)
 
 .PHONY: test-compose
 test-compose: setup
