@@ -11,8 +11,11 @@ BIN := $(VENV)/bin
 SEEDS ?= 900
 FIRST_SEED ?= 1
 LINK_SEEDS ?= 40
+PROXY_SEEDS ?= 12
 JOBS ?= 0
 MINUTES ?= 30
+PROXY_MINUTES ?= $(MINUTES)
+SOAK_SEED = $(if $(filter command line,$(origin FIRST_SEED)),$(FIRST_SEED),$$(date +%s))
 CHAOS_IN_TEST ?= kill-leader deaf-leader power-loss
 COMPOSE_IN_TEST ?= kill-leader disconnect-leader full-volume
 ARGS ?=
@@ -98,11 +101,12 @@ conformance: setup ## run Kuma's conformance cases in the folder RAFTMESH_CONFOR
 sim: setup ## simulate clusters under random faults: SEEDS=n FIRST_SEED=k [JOBS=cores]
 	$(BIN)/python -m chaos.sim --seeds $(SEEDS) --first-seed $(FIRST_SEED) --jobs $(JOBS) --stats
 	$(BIN)/python -m chaos.zones --seeds $(LINK_SEEDS) --first-seed $(FIRST_SEED)
+	$(BIN)/python -m chaos.proxies --seeds $(PROXY_SEEDS) --first-seed $(FIRST_SEED)
 
 .PHONY: soak
-soak: setup ## the same for MINUTES=n, with new seeds, or from FIRST_SEED=k on
-	$(BIN)/python -m chaos.sim --minutes $(MINUTES) --jobs $(JOBS) --stats \
-	  --first-seed $(if $(filter command line,$(origin FIRST_SEED)),$(FIRST_SEED),$$(date +%s))
+soak: setup ## simulate replicas, then proxies, for MINUTES=n each, with new seeds, or from FIRST_SEED=k on
+	$(BIN)/python -m chaos.sim --minutes $(MINUTES) --jobs $(JOBS) --stats --first-seed $(SOAK_SEED)
+	$(BIN)/python -m chaos.proxies --minutes $(PROXY_MINUTES) --jobs $(JOBS) --first-seed $(SOAK_SEED)
 
 .PHONY: judges
 judges: setup ## verify that the tests detect deliberately broken builds and servers

@@ -45,8 +45,11 @@ class FakeEnvoy:
         cluster: str = "",
         judge: Judge = accept_all,
         wildcards: Sequence[str] = (CLUSTER, LISTENER),
+        version: str = "",
     ) -> None:
+        """version: of Envoy; a client without one is not expected to listen."""
         self.node_id = node_id
+        self.version = version
         self.metadata = dict(metadata or {})
         self.cluster = cluster
         self.judge = judge
@@ -130,6 +133,8 @@ class FakeEnvoy:
         if not self._opened:
             request.node.id = self.node_id
             request.node.cluster = self.cluster
+            if self.version:
+                request.node.user_agent_version = self.version
             request.node.metadata.CopyFrom(struct(self.metadata))
         if type_url not in self._opened:
             request.initial_resource_versions.update(self.versions.get(type_url, {}))

@@ -8,7 +8,8 @@ schedules, and random ones if these find nothing. A broken server violates one g
 (chaos/wrong_servers.py). It runs with the workload and the validators that are also used for real
 processes. The correct build and the correct server run the same tests, and must pass. Broken cores of KDS
 (chaos/kds/broken_cores.py) run over a simulated call between two stores. Builds that lack a security check
-(chaos/hostile/broken_builds.py) run as real replicas, and are attacked by hostile peers.
+(chaos/hostile/broken_builds.py) run as real replicas, and are attacked by hostile peers. Control planes that
+lack a rule about proxies (chaos/proxies/broken_builds.py) run in the simulation of proxies.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from chaos import wrong_servers
 from chaos.hostile import broken_builds as insecure
 from chaos.hostile import trial
 from chaos.kds import broken_cores, simulated_link
+from chaos.proxies import broken_builds as of_proxies
 from chaos.sim.broken_builds import BROKEN, by_name
 from chaos.sim.schedules.directed import SCENARIOS, Directed
 from chaos.sim.schedules.random_schedule import Schedule
@@ -56,6 +58,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     known += [link.name for link in broken_links.BROKEN]
     known += [core.name for core in broken_cores.BROKEN]
     known += [build.name for build in insecure.BROKEN]
+    known += list(of_proxies.BROKEN)
     unknown = set(options.names) - set(known)
     if unknown:
         print(f"unknown name {min(unknown)!r}; use one of {', '.join(known)}", file=sys.stderr)
@@ -140,6 +143,7 @@ def _judge(names: set[str], seeds: int) -> int:
         caught += _report(core.name, of_cores(core))
     for link in links:
         caught += _report(link.name, of_link(link))
+    caught += _simulate_proxies([name for name in of_proxies.BROKEN if name in names], false_alarms)
     attacked = [build for build in insecure.BROKEN if build.name in names]
     if attacked and (reason := trial.unsupported()):
         print(f"*** HOSTILE PEERS ARE SKIPPED: cannot create a network namespace: {reason} ***")
@@ -148,6 +152,13 @@ def _judge(names: set[str], seeds: int) -> int:
         caught += _attack(attacked, false_alarms)
     print(f"judges: caught {caught} of {len(names)}")
     return int(bool(false_alarms) or caught < len(names))
+
+
+def _simulate_proxies(names: list[str], false_alarms: list[str]) -> int:
+    """The number of these builds that the simulation of proxies catches. The correct one runs the same schedules."""
+    builds = {name: of_proxies.BROKEN[name] for name in names}
+    false_alarms += _false_alarms(of_proxies.of_correct_build(builds.values()), servers=False)
+    return sum(_report(name, build.violations()) for name, build in builds.items())
 
 
 def _attack(builds: list[insecure.Build], false_alarms: list[str]) -> int:

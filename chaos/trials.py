@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -74,8 +75,12 @@ def returns(value: Any) -> Callable[[Any], Any]:
     return lambda _: lambda *_, **__: value
 
 
-def apply(patches: Patches) -> None:
-    """Patch this process, also in the modules that have imported a name. Raises AttributeError if one is gone."""
+def apply(patches: Patches) -> ExitStack:
+    """Patch this process, also in the modules that have imported a name. Raises AttributeError if one is gone.
+
+    Closing the result, or leaving it as a context manager, puts the originals back.
+    """
+    undo = ExitStack()
     for target, patch in patches.items():
         module, _, path = target.partition(":")
         *classes, name = path.split(".")
@@ -84,10 +89,11 @@ def apply(patches: Patches) -> None:
             owner = getattr(owner, each)
         original = getattr(owner, name)
         replacement = patch(original)
-        setattr(owner, name, replacement)
-        for other in list(sys.modules.values()):
-            if not classes and vars(other).get(name) is original:
-                setattr(other, name, replacement)
+        importers = [each for each in list(sys.modules.values()) if vars(each).get(name) is original]
+        for each in [owner, *([] if classes else importers)]:
+            setattr(each, name, replacement)
+            undo.callback(setattr, each, name, original)
+    return undo
 
 
 def why_not(command: Sequence[str]) -> str:

@@ -41,6 +41,10 @@ class Direction:
             await self._wait()
         if self.reset:
             raise Disconnected("reset")
+        self.put(message)
+
+    def put(self, message: bytes) -> None:
+        """Send without waiting, however much is under way."""
         self._last = max(self._last, asyncio.get_running_loop().time() + self._random.uniform(0.001, 0.02))
         self._messages.append((self._last, message))
         self._bytes += len(message)

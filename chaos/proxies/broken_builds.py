@@ -1,0 +1,82 @@
+"""Control planes that lack one rule. The validator must catch each of them in a random schedule (`make judges`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from chaos.proxies import validator
+from chaos.proxies.schedule import Schedule, outcome
+from chaos.trials import Patches, returns
+from raftstore.guarantees import Violation
+
+SEEDS_MAX = 30
+
+
+class Build(NamedTuple):
+    """breaks: what the validator must report. first_seed: a schedule that is known to show it; later ones are tried if
+    it no longer does."""
+
+    breaks: type[Violation]
+    first_seed: int
+    patches: Patches
+
+    def violations(self) -> list[str]:
+        """The first schedule that shows what the build breaks, with its violation, if there is one."""
+        for seed in range(self.first_seed, self.first_seed + SEEDS_MAX):
+            found = Schedule(seed, self.patches).violation()
+            if isinstance(found, self.breaks):
+                return [f"seed {seed}: {type(found).__name__}: {found}"]
+        return []
+
+
+def of_correct_build(builds: Iterable[Build]) -> list[str]:
+    """What the correct build violates in the schedules of these broken ones, which must be nothing."""
+    found = {seed: outcome(seed)[0] for seed in sorted({each.first_seed for each in builds})}
+    return [f"seed {seed}: {violation}" for seed, violation in found.items() if violation]
+
+
+def _delays(**fields: float) -> Patches:
+    return {
+        "cp.proxy_lifecycle.departures:Delays": lambda original: (
+            lambda *values, **named: replace(original(*values, **named), **fields)
+        )
+    }
+
+
+def _without_hold(hold: str) -> Patches:
+    def patch(original: Callable[..., Any]) -> Callable[..., Any]:
+        return lambda *values: [
+            each._replace(hold=None) if each.hold == hold else each for each in original(*values)
+        ]
+
+    return {"mesh.proxies.silence:silent_proxies": patch}
+
+
+BROKEN = {
+    "silent-proxy-deleted-after-10-s": Build(validator.LiveInstanceTaken, 0, _delays(retention_s=5.0)),
+    "last-instance-deleted": Build(validator.ServiceTaken, 0, _without_hold("last")),
+    "many-deleted-at-once": Build(validator.LiveInstanceTaken, 0, _without_hold("many")),
+    "silent-proxy-never-deleted": Build(
+        validator.DeadInstanceKept, 0, {"cp.proxy_lifecycle.departures:Departures._expiry": returns(None)}
+    ),
+    "streams-of-lost-replica-stay-open": Build(
+        validator.DeadInstanceUsed, 0, {"cp.proxy_lifecycle.departures:Departures._lost": returns(None)}
+    ),
+    "streams-of-former-process-stay-open": Build(
+        validator.DeadInstanceUsed, 0, {"cp.proxy_lifecycle.presence:Slot.has_served": returns(False)}
+    ),
+    "no-pings-to-proxies": Build(
+        validator.DeadInstanceUsed, 0, {"xds.server.grpc_connection:GrpcConnection._keep_alive": returns(None)}
+    ),
+    "goodbye-leaves-endpoint": Build(
+        validator.GoodbyeIgnored, 0, {"mesh.proxies.serving:closed_ports_in": lambda original: lambda _: original(None)}
+    ),
+    "lonely-replica-keeps-proxies": Build(
+        validator.ProxyStranded, 0, {"cp.dp_server.balance:_can_leave": returns(False)}
+    ),
+    "restore-holds-nothing": Build(
+        validator.OlderEndpoints, 0, {"cp.restore.holds:Holds._hold": returns(None)}
+    ),
+}
