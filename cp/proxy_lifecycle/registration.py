@@ -145,11 +145,22 @@ class Registrar:
             run_id=proxy.run_id,
         )
         registration = Registration(proxy, stream, self._loop.time(), self._live.index)
+        registration.probe = lambda: self._probe(node, registration)
         self._budget.take(registration, self._live.view)
         self._by_node[id(node)] = registration
         self._served.begin(registration)
         self._reconciling.wake()
         return registration
+
+    def _probe(self, node: NodeInfo, registration: Registration) -> None:
+        def answered() -> None:
+            self._served.answered(registration)
+            self._reconciling.wake()
+
+        if (connection := self._connections.of(node)) is None:
+            answered()  # it is still being admitted
+        else:
+            connection.stream.probe(answered)
 
     def _expect_connected(self, node: NodeInfo, registration: Registration) -> None:
         """Undo the registration of an admitted stream that has not connected: it has ended."""

@@ -94,6 +94,8 @@ class Registration:
     begun_at: seconds; begun_index: of the view. connected: it was admitted and is open. recorded: the log has,
     or had, the stream.
     current: the stored Dataplane is the one that the proxy sent. judged: called when `is_admitted` may have changed.
+    superseded_by: the id of a stream that the log has after this one. is_doubted: the client has not answered since;
+    `probe` asks it to.
     """
 
     proxy: NodeIdentity
@@ -107,6 +109,9 @@ class Registration:
     listening: Listening = field(default_factory=Listening)
     problem: Problem | None = None
     judged: Callable[[], None] = lambda: None
+    superseded_by: str = ""
+    is_doubted: bool = False
+    probe: Callable[[], None] = lambda: None
 
 
 @dataclass(slots=True)
@@ -175,6 +180,11 @@ class ServedProxies:
         registration.listening = listening
         self.reconciler.enqueue(registration.proxy.key)
 
+    def answered(self, registration: Registration) -> None:
+        """Record that the client of a superseded stream is still there."""
+        registration.is_doubted = False
+        self.reconciler.enqueue(registration.proxy.key)
+
     def changed(self, view: View, keys: Iterable[ResourceKey], commit: Commit | None) -> None:
         """Process a change of the view. commit: its cause; None after a snapshot, when the events are unknown."""
         for key in keys:
@@ -192,6 +202,8 @@ class ServedProxies:
         if streams is not None:
             if last is not None and last.id in streams.open:
                 streams.open[last.id].recorded = True
+            if last is not None:
+                _doubt_superseded(streams, last)
             self.reconciler.enqueue(proxy)
         elif self._is_open_here(last):
             self.reconciler.enqueue(proxy)
@@ -249,13 +261,13 @@ class ServedProxies:
         """See reconciler.Judge."""
         insight = view.get(*insight_key(key))
         streams = self._streams.get(key)
-        if streams is not None and streams.open:
+        if streams is not None and not all(each.is_doubted for each in streams.open.values()):
             found = self._present(streams, insight, view, now)
             for registration in streams.open.values():
                 registration.judged()
             return found
         missing = self._absent(key, insight, view, now)
-        if missing is None:
+        if missing is None and not (streams is not None and streams.open):
             self._streams.pop(key, None)
         return missing
 
@@ -263,7 +275,7 @@ class ServedProxies:
         self, streams: _Streams, insight: Resource | None, view: View, now: float
     ) -> Missing | float | None:
         """The missing records of a proxy with an open stream."""
-        registration = next(reversed(streams.open.values()))
+        registration = next(each for each in reversed(streams.open.values()) if not each.is_doubted)
         proxy, last = registration.proxy, newest(insight)
         planned, stored = self._planned(registration, view), view.get(*proxy.key)
         registration.current = stored is not None and planned is None
@@ -319,6 +331,17 @@ class ServedProxies:
         if now < self._stale_at:
             return self._stale_at
         return closing(key, insight, self._wall_time(), is_late=True)
+
+
+def _doubt_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
+    """Probe the streams that the log has left behind. Their clients may have gone unnoticed, and then they must not
+    take the place of the newer stream when that ends."""
+    for stream, registration in streams.open.items():
+        if stream == last.id:
+            registration.superseded_by, registration.is_doubted = "", False
+        elif registration.recorded and registration.superseded_by != last.id:
+            registration.superseded_by, registration.is_doubted = last.id, True
+            registration.probe()
 
 
 def closing(

@@ -46,6 +46,7 @@ class Connection(Protocol):
     def flush(self) -> None: ...
     def authenticated(self, proxy: str) -> None: ...
     def released(self, proxy: str) -> None: ...
+    def probe(self, call: Call, on_answer: Callable[[], None]) -> None: ...
     def spend(self, cost_s: float) -> None: ...
 
 
@@ -85,6 +86,11 @@ class Call:
         if not self._is_closed and not self.proxy:
             self.proxy = proxy
             self._connection.authenticated(proxy)
+
+    def probe(self, on_answer: Callable[[], None]) -> None:
+        """Ping the client, and call back when it has answered. Replaces an earlier callback."""
+        if not self._is_closed:
+            self._connection.probe(self, on_answer)
 
     async def read(self, bytes_max: int = REQUEST_BYTES_MAX) -> bytes | None:
         """The next request; None if there are no more, or the call has ended. A longer one ends the call."""

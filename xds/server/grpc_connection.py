@@ -80,6 +80,7 @@ class GrpcConnection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._postponed = b""
+        self._probes: dict[Call, Callable[[], None]] = {}
         self._received_at = self._used_at = self._loop.time()
         self._unacknowledged = self._unanswered_checks = self._control_frames = self._unframed_bytes = 0
 
@@ -134,6 +135,13 @@ class GrpcConnection(asyncio.Protocol):
         self._proxies[proxy] -= 1
         if not self._proxies[proxy]:
             del self._proxies[proxy]
+
+    def probe(self, call: Call, on_answer: Callable[[], None]) -> None:
+        """Ping the client unless a probe is under way, and call back when it has answered."""
+        if not self._probes:
+            self.h2.ping(bytes(8))
+            self.flush()
+        self._probes[call] = on_answer
 
     def spend(self, cost_s: float) -> None:
         """Charge processor time. If a load balancer has put several proxies here, the first pays for its share."""
@@ -243,6 +251,9 @@ class GrpcConnection(asyncio.Protocol):
             call.half_closed()
         elif isinstance(event, events.StreamReset) and call is not None:
             call.closed()
+        elif isinstance(event, events.PingAckReceived):
+            while self._probes:
+                self._probes.popitem()[1]()
         elif isinstance(event, events.ConnectionTerminated):
             self.close()
 

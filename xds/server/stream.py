@@ -129,6 +129,10 @@ class Stream:
         """The resources that the proxy should have now; None while they are unknown."""
         return None if self._handle is None else self._handle.snapshot()
 
+    def probe(self, on_answer: Callable[[], None]) -> None:
+        """Call back when the client has shown that it is still there; at once if the transport cannot ask it."""
+        getattr(self._transport, "probe", lambda call: call())(on_answer)
+
     # --- from the transport --------------------------------------------------------------------
 
     def on_message(self, *requests: bytes) -> None:
