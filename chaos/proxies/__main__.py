@@ -23,7 +23,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--seeds", type=int, default=20, metavar="N", help="number of schedules")
     parser.add_argument("--minutes", type=float, metavar="M", help="run for this long instead")
     parser.add_argument("--first-seed", type=int, default=0, metavar="K", help="the first seed")
-    parser.add_argument("--jobs", type=int, default=1, metavar="J", help="number of processes; 0: one per core")
+    parser.add_argument(
+        "--jobs", type=int, default=1, metavar="J", help="number of processes; 0: one per core"
+    )
     parser.add_argument("--seed", type=int, metavar="N", help="run only this seed, and print its trace")
     parser.add_argument("--logs", action="store_true", help="with --seed: add the log of the workers")
     parser.add_argument("--build", choices=BROKEN, metavar="NAME", help="with --seed: use this broken build")
@@ -33,7 +35,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
             parser.error("--logs and --build need --seed")
         jobs = options.jobs or len(os.sched_getaffinity(0))
         return _many(options.first_seed, options.seeds, options.minutes, jobs)
-    schedule = Schedule(options.seed, BROKEN[options.build].patches if options.build else {}, logs=options.logs)
+    schedule = Schedule(
+        options.seed, BROKEN[options.build].patches if options.build else {}, logs=options.logs
+    )
     found = schedule.violation()
     print("\n".join(schedule.trace))
     if found is not None:

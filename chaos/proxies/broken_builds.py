@@ -68,10 +68,14 @@ BROKEN = {
         validator.DeadInstanceUsed, 0, {"cp.proxy_lifecycle.presence:Slot.has_served": returns(False)}
     ),
     "no-pings-to-proxies": Build(
-        validator.DeadInstanceUsed, 0, {"xds.server.grpc_connection:GrpcConnection._keep_alive": returns(None)}
+        validator.DeadInstanceUsed,
+        0,
+        {"xds.server.grpc_connection:GrpcConnection._keep_alive": returns(None)},
     ),
     "goodbye-leaves-endpoint": Build(
-        validator.GoodbyeIgnored, 0, {"mesh.proxies.serving:closed_ports_in": lambda original: lambda _: original(None)}
+        validator.GoodbyeIgnored,
+        0,
+        {"mesh.proxies.serving:closed_ports_in": lambda original: lambda _: original(None)},
     ),
     "lonely-replica-keeps-proxies": Build(
         validator.ProxyStranded, 0, {"cp.dp_server.balance:_can_leave": returns(False)}

@@ -47,7 +47,10 @@ def settings(node_id: str, workers: int, *, has_peers: bool) -> Config:
             "raft": {"nodeId": node_id, "tlsDir": "/nonexistent" if has_peers else ""},
             "defaults": {"skipMeshCreation": True},
             "dpServer": {"authn": {"dpProxy": none, "zoneProxy": none}},
-            "xdsServer": {"silentProxies": {"retention": f"{RETENTION_S}s"}, "consistencyCheckInterval": "0s"},
+            "xdsServer": {
+                "silentProxies": {"retention": f"{RETENTION_S}s"},
+                "consistencyCheckInterval": "0s",
+            },
             "runtime": {"universal": {"dataplaneCleanupAge": f"{CLEANUP_AGE_S}s"}},
             "diagnostics": {"viewCheckInterval": "0s"},
             "monitoringAssignmentServer": {"enabled": False},
@@ -57,7 +60,7 @@ def settings(node_id: str, workers: int, *, has_peers: bool) -> Config:
 
 
 class Port:
-    """Stands for the listening socket of a worker. accept: makes the protocol of a connection, while the port is open."""
+    """Stands for the listening socket of a worker. accept: makes the protocol of a connection; None if closed."""
 
     accept: Callable[[], asyncio.Protocol] | None = None
 
@@ -294,7 +297,9 @@ class Replica(Machine):
         leader = cluster.leader.id if cluster.leader and self.has_quorum else None
         members = tuple(Member(each.id, "", "follower", self._hears(each)) for each in cluster.replicas)
         role = "leader" if leader == self.id else "follower"
-        return Status(self.id, "cluster", role, leader, cluster.term, index, index, index, bool(leader), members)
+        return Status(
+            self.id, "cluster", role, leader, cluster.term, index, index, index, bool(leader), members
+        )
 
     def _hears(self, peer: Replica) -> bool:
         """Whether a peer counts as connected: one that has fallen silent still does for a while."""

@@ -90,7 +90,9 @@ class Faults:
 
     # --- between proxies and replicas ---
 
-    async def _cut(self, random: Random, what: str, proxies: Iterable[Proxy], replicas: Iterable[Replica]) -> None:
+    async def _cut(
+        self, random: Random, what: str, proxies: Iterable[Proxy], replicas: Iterable[Replica]
+    ) -> None:
         addresses = frozenset(each.address for each in proxies)
         cut = Cut("closed" if random.random() < 0.5 else "dropped", addresses, frozenset(replicas))
         between = f"{' '.join(sorted(addresses))} | {_ids(cut.replicas)}"
@@ -101,7 +103,9 @@ class Faults:
         self._world.network.heal(cut)
 
     async def cut_proxies(self, random: Random) -> None:
-        await self._cut(random, "proxies cut from all replicas", self._some_proxies(random), self._cluster.replicas)
+        await self._cut(
+            random, "proxies cut from all replicas", self._some_proxies(random), self._cluster.replicas
+        )
 
     async def cut_replica_from_proxies(self, random: Random) -> None:
         replica = random.choice(self._cluster.replicas)
@@ -213,8 +217,18 @@ def _ids(replicas: Iterable[Replica]) -> str:
 
 Fault = Callable[[Faults, Random], Coroutine[Any, Any, None]]
 OF_PROXIES: tuple[Fault, ...] = (Faults.stop_proxy, Faults.kill_proxy, Faults.power_off_proxy)
-OF_NETWORK: tuple[Fault, ...] = (Faults.cut_proxies, Faults.cut_replica_from_proxies, Faults.lose_load_balancer)
+OF_NETWORK: tuple[Fault, ...] = (
+    Faults.cut_proxies,
+    Faults.cut_replica_from_proxies,
+    Faults.lose_load_balancer,
+)
 OF_REPLICAS: tuple[Fault, ...] = (
-    *(Faults.cut_replica_from_peers, Faults.freeze, Faults.freeze, Faults.restart_replica, Faults.restart_replica),
+    *(
+        Faults.cut_replica_from_peers,
+        Faults.freeze,
+        Faults.freeze,
+        Faults.restart_replica,
+        Faults.restart_replica,
+    ),
     *(Faults.crash_worker, Faults.depose_leader, Faults.skew_clock),
 )

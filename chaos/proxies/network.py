@@ -132,7 +132,9 @@ class Network:
         return {each.kind for each in self._cuts if address in each.addresses and replica in each.replicas}
 
     def _update(self) -> None:
-        self._connections = [each for each in self._connections if each.is_open or each.clear_since == math.inf]
+        self._connections = [
+            each for each in self._connections if each.is_open or each.clear_since == math.inf
+        ]
         for connection in self._connections:
             kinds = self._between(connection.address, connection.worker.replica)
             connection.drop_packets("dropped" in kinds)
@@ -142,7 +144,10 @@ class Network:
     async def connect(self, address: str, replica: Replica, random: Random) -> Connection:
         """A connection whose TLS handshake is complete. Raises OSError."""
         await asyncio.sleep(random.uniform(0.002, 0.02))
-        kinds, listening = self._between(address, replica), [each for each in replica.workers if each.port.accept]
+        kinds, listening = (
+            self._between(address, replica),
+            [each for each in replica.workers if each.port.accept],
+        )
         worker = random.choice(listening) if listening else None
         if "dropped" in kinds or not replica.has_power or (worker and not worker.process.runs):
             await asyncio.sleep(CONNECT_TIMEOUT_S)

@@ -112,6 +112,11 @@ class ProcessLoop(VirtualLoop):
         task.add_done_callback(self._tasks.pop)
         return task
 
+    def _run_once(self) -> None:
+        """A timer may fire a rounding error early, and be set again: without progress that would go on for ever."""
+        self.skip(1e-9)
+        super()._run_once()  # type: ignore[misc]
+
     def resume(self) -> None:
         """Run the backlogs of the processes that were thawed."""
         ready = self._ready

@@ -1,10 +1,10 @@
 """An Envoy under one of two runners, which speaks gRPC and HTTP with the workers, and knows what happened to it.
 
-                         raftmesh dp run                        kuma-dp
-    connects to          one replica after the other            a load balancer
-    pauses for up to     4 s                                    30 s
-    finds a dead peer    by pings, within 8 s                   by TCP, within 40 s; a frozen one never
-    says goodbye         by a request to any replica            by its health reports
+                     raftmesh dp run                        kuma-dp
+connects to          one replica after the other            a load balancer
+pauses for up to     4 s                                    30 s
+finds a dead peer    by pings, within 8 s                   by TCP, within 40 s; a frozen one never
+says goodbye         by a request to any replica            by its health reports
 """
 
 from __future__ import annotations
@@ -62,7 +62,9 @@ class Channel:
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
-        self._h2 = H2Connection(H2Configuration(validate_outbound_headers=False, validate_inbound_headers=False))
+        self._h2 = H2Connection(
+            H2Configuration(validate_outbound_headers=False, validate_inbound_headers=False)
+        )
         self._h2.initiate_connection()
         self._h2.increment_flow_control_window(1 << 30)
         self._calls: dict[int, tuple[bytearray, Callable[[bytes], None]]] = {}
@@ -177,7 +179,9 @@ class Proxy(Machine):
         networking = {
             "address": self.address,
             "inbound": [{"port": 10000, "servicePort": 8080, "tags": tags}],
-            "outbound": [{"port": port, "tags": {"kuma.io/service": name}} for name, port in self.calls.items()],
+            "outbound": [
+                {"port": port, "tags": {"kuma.io/service": name}} for name, port in self.calls.items()
+            ],
         }
         return {"type": "Dataplane", "mesh": MESH, "name": self.name, "networking": networking}
 
@@ -190,7 +194,9 @@ class Proxy(Machine):
             self._turn += 1 if self.runner is OURS else self._random.randrange(len(replicas))
             with contextlib.suppress(OSError):
                 replica = replicas[self._turn % len(replicas)]
-                connection = self.connection = await self._network.connect(self.address, replica, self._random)
+                connection = self.connection = await self._network.connect(
+                    self.address, replica, self._random
+                )
                 self.on_event(self, "connected")
                 work = (self._discover(envoy, Channel(connection)), self._keep_alive(connection))
                 tasks = [asyncio.create_task(each) for each in work]
@@ -234,7 +240,9 @@ class Proxy(Machine):
         return "lost its connection" if channel.is_open(call) else "was sent away"
 
     def _configure(self, envoy: FakeEnvoy) -> None:
-        has_all = all(names <= envoy.resources.get(kind, {}).keys() for kind, names in envoy.subscribed.items())
+        has_all = all(
+            names <= envoy.resources.get(kind, {}).keys() for kind, names in envoy.subscribed.items()
+        )
         if self.listening_since == math.inf:
             if not (has_all and envoy.resources.get(LISTENER)):
                 return
@@ -262,7 +270,10 @@ class Proxy(Machine):
             return {"cluster_name": check, "locality_endpoints_health": [health]}
 
         while self.runner is KUMA_DP:
-            call, node = channel.open(_HDS, specify), {"id": envoy.node_id, "metadata": struct(envoy.metadata)}
+            call, node = (
+                channel.open(_HDS, specify),
+                {"id": envoy.node_id, "metadata": struct(envoy.metadata)},
+            )
             channel.send(call, serialize(request(health_check_request={"node": node})))
             while channel.is_open(call):
                 await asyncio.sleep(HEALTH_REPORT_S)
@@ -276,7 +287,9 @@ class Proxy(Machine):
         report = {"proxyType": "dataplane", "mesh": MESH, "name": self.name, "secret": self._secret}
         body = json.dumps({**report, "goodbye": True}).encode()
         head = b"POST /runner/report HTTP/1.1\r\nHost: cp\r\nContent-Length: %d\r\n\r\n" % len(body)
-        await asyncio.sleep(0.3 * ((self._cluster.replicas.index(replica) - self._turn) % len(self._cluster.replicas)))
+        await asyncio.sleep(
+            0.3 * ((self._cluster.replicas.index(replica) - self._turn) % len(self._cluster.replicas))
+        )
         while self.goodbye_at == math.inf:
             with contextlib.suppress(OSError):
                 connection = await self._network.connect(self.address, replica, self._random)

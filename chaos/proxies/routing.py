@@ -37,7 +37,9 @@ class Route(NamedTuple):
 def route_of(resources: Mapping[str, Mapping[str, bytes]], service: str, port: int, before: Route) -> Route:
     """The route to a service whose outbound has this port. While a cluster warms, its former version serves."""
     listeners = resources.get(LISTENER, {})
-    speaks_http = any(b"HttpConnectionManager" in listeners[name] for name in listeners if name.endswith(f":{port}"))
+    speaks_http = any(
+        b"HttpConnectionManager" in listeners[name] for name in listeners if name.endswith(f":{port}")
+    )
     name = next((each for each in resources.get(CLUSTER, ()) if service in each), None)
     if name is None:
         return Route(speaks_http)

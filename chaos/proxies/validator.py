@@ -130,7 +130,9 @@ class Validator:
         heard_at, peers = self._heard_at[instance], self._instances(instance.service)
         peers = [each for each in peers if self._heard_at[each] > heard_at - HEARD_S]
         together = [each for each in peers if self._heard_at[each] < heard_at + HEARD_S]
-        is_unchanged = all(each.listening_since < heard_at and each.leaving_since == math.inf for each in peers)
+        is_unchanged = all(
+            each.listening_since < heard_at and each.leaving_since == math.inf for each in peers
+        )
         is_calm = self._cluster.steady_since < heard_at - 1 and is_unchanged
         return is_calm and len(together) > max(1, len(peers) / 2)
 
@@ -151,7 +153,9 @@ class Validator:
         if instance.end is None:
             if any(each.name == instance.name and each is not instance for each in self._proxies):
                 return  # it inherits the place of an earlier Envoy that still seems to be connected (ADR 66)
-            raise DeadInstanceUsed(f"{caller.name} sends requests to {_named(instance)}, which has never listened")
+            raise DeadInstanceUsed(
+                f"{caller.name} sends requests to {_named(instance)}, which has never listened"
+            )
         left_at = self._first_until.get((caller, instance.address), -math.inf)
         if max(caller.started_at, instance.end.at - 15) < left_at < self.restored_at > instance.end.at:
             raise OlderEndpoints(
@@ -163,7 +167,9 @@ class Validator:
     def check(self) -> None:
         for proxy in self._proxies:
             self._observe(proxy)
-        absent = [each for each in self._proxies if self._heard_at[each] < now() - 1 and each.goodbye_at == math.inf]
+        absent = [
+            each for each in self._proxies if self._heard_at[each] < now() - 1 and each.goodbye_at == math.inf
+        ]
         only = absent[0] if len(absent) == 1 else None
         self._only_absent = self._only_absent if only is self._only_absent[0] else (only, now())
         for caller in self._proxies:
@@ -197,7 +203,9 @@ class Validator:
             if worker.replica.has_quorum or not worker.process.runs or connection.clear_since > since:
                 del self._served_by[proxy]
             elif now() > since + SENT_AWAY_S and len(self._cluster.replicas) > 1:
-                raise ProxyStranded(f"{proxy.name} is still at {worker.replica.id}, without a quorum since {since:.1f}")
+                raise ProxyStranded(
+                    f"{proxy.name} is still at {worker.replica.id}, without a quorum since {since:.1f}"
+                )
 
     def _check_instance(self, caller: Proxy, instance: Proxy, route: Route) -> None:
         steady, address, end = self._cluster.steady_since, instance.address, instance.end

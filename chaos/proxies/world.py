@@ -36,7 +36,9 @@ class WorkerFailed(Violation):
 class World(logging.Handler):
     """failure: gets the first violation, and any error of the simulation itself. It also handles the workers' log."""
 
-    def __init__(self, random: Random, size: int, workers_each: int, counts: Counter[str], trace: list[str]) -> None:
+    def __init__(
+        self, random: Random, size: int, workers_each: int, counts: Counter[str], trace: list[str]
+    ) -> None:
         super().__init__()
         self.random, self.counts, self._trace = random, counts, trace
         self.cluster = Cluster(Random(random.random()), size, workers_each, counts)
@@ -155,6 +157,8 @@ class World(logging.Handler):
             self.happens("operator confirms", "; ".join(f"{key.name}: {held[key].changes}" for key in held))
             self.validator.confirmed_at = now()
             try:
-                await self._write(worker, document_of(record_name(view), Epoch(epoch.id, (*epoch.confirmed, *tokens))))
+                await self._write(
+                    worker, document_of(record_name(view), Epoch(epoch.id, (*epoch.confirmed, *tokens)))
+                )
             except (Problem, StoreError) as error:
                 self.note(f"the confirmation failed: {error}")
