@@ -46,7 +46,9 @@ class BackgroundTasks:
 
     def start(self, name: str, work: Awaitable[object]) -> None:
         """Run work that ends by itself, once. A failure is logged and counted, but not retried."""
-        self._start(name, self._once(name, work))
+        task = self._start(name, self._once(name, work))
+        if isinstance(work, Coroutine):  # a task that is cancelled before its first step never awaits it
+            task.add_done_callback(lambda _: work.close())
 
     async def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
         """Cancel all tasks and wait until they have ended, at most `timeout_s`. Those still running are logged."""
@@ -59,10 +61,11 @@ class BackgroundTasks:
         for task in running:
             log.error("background task %s: did not stop within %g s", task.get_name(), timeout_s)
 
-    def _start(self, name: str, work: Coroutine[Any, Any, None]) -> None:
+    def _start(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     async def _kept(self, name: str, work: Callable[[], Awaitable[object]]) -> None:
         loop = asyncio.get_running_loop()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import asyncio
+import inspect
 import logging
 from collections import Counter
 from pathlib import Path
@@ -177,3 +178,16 @@ def test_no_other_module_of_the_control_plane_starts_tasks() -> None:
             if isinstance(node, ast.Attribute) and node.attr in ("create_task", "ensure_future"):
                 found.add(str(path.relative_to(ROOT)))
     assert found == set(WATCHED)
+
+
+def test_work_that_is_stopped_before_it_began_is_closed() -> None:
+    """Otherwise Python warns that it was never awaited."""
+    work = asyncio.sleep(1)
+
+    async def stop_at_once() -> None:
+        tasks = BackgroundTasks()
+        tasks.start("work", work)
+        await tasks.stop()
+
+    run(stop_at_once())
+    assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED
