@@ -90,9 +90,9 @@ def apply(patches: Patches) -> ExitStack:
         original = getattr(owner, name)
         replacement = patch(original)
         importers = [each for each in list(sys.modules.values()) if vars(each).get(name) is original]
-        for each in [owner, *([] if classes else importers)]:
-            setattr(each, name, replacement)
-            undo.callback(setattr, each, name, original)
+        for holder in [owner, *([] if classes else importers)]:
+            setattr(holder, name, replacement)
+            undo.callback(setattr, holder, name, original)
     return undo
 
 

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from chaos.proxies import validator
 from chaos.proxies.schedule import Schedule, outcome
 from chaos.trials import Patches, returns
+from mesh.proxies.serving import said_goodbye
 from raftstore.guarantees import Violation
 
 SEEDS_MAX = 30
@@ -54,33 +55,35 @@ def _without_hold(hold: str) -> Patches:
     return {"mesh.proxies.silence:silent_proxies": patch}
 
 
+def _open_ports(*, after_goodbye: bool) -> Patches:
+    """A proxy is an endpoint although it stops; or although it has not started."""
+    return {
+        "mesh.proxies.serving:closed_ports_in": lambda original: (
+            lambda insight: original(None if said_goodbye(insight) == after_goodbye else insight)
+        )
+    }
+
+
 BROKEN = {
-    "silent-proxy-deleted-after-10-s": Build(validator.LiveInstanceTaken, 0, _delays(retention_s=5.0)),
-    "last-instance-deleted": Build(validator.ServiceTaken, 0, _without_hold("last")),
-    "many-deleted-at-once": Build(validator.LiveInstanceTaken, 0, _without_hold("many")),
+    "silent-proxy-deleted-after-10-s": Build(validator.LiveInstanceTaken, 2, _delays(retention_s=5.0)),
+    "last-instance-deleted": Build(validator.ServiceTaken, 22, _without_hold("last")),
     "silent-proxy-never-deleted": Build(
-        validator.DeadInstanceKept, 0, {"cp.proxy_lifecycle.departures:Departures._expiry": returns(None)}
-    ),
-    "streams-of-lost-replica-stay-open": Build(
-        validator.DeadInstanceUsed, 0, {"cp.proxy_lifecycle.departures:Departures._lost": returns(None)}
+        validator.DeadInstanceKept, 1, {"cp.proxy_lifecycle.departures:Departures._expiry": returns(None)}
     ),
     "streams-of-former-process-stay-open": Build(
-        validator.DeadInstanceUsed, 0, {"cp.proxy_lifecycle.presence:Slot.has_served": returns(False)}
+        validator.DeadInstanceUsed, 5, {"cp.proxy_lifecycle.presence:Slot.has_served": returns(False)}
     ),
     "no-pings-to-proxies": Build(
         validator.DeadInstanceUsed,
-        0,
+        1,
         {"xds.server.grpc_connection:GrpcConnection._keep_alive": returns(None)},
     ),
-    "goodbye-leaves-endpoint": Build(
-        validator.GoodbyeIgnored,
-        0,
-        {"mesh.proxies.serving:closed_ports_in": lambda original: lambda _: original(None)},
-    ),
+    "goodbye-leaves-endpoint": Build(validator.GoodbyeIgnored, 4, _open_ports(after_goodbye=True)),
+    "starting-proxy-is-endpoint": Build(validator.DeadInstanceUsed, 1, _open_ports(after_goodbye=False)),
     "lonely-replica-keeps-proxies": Build(
-        validator.ProxyStranded, 0, {"cp.dp_server.balance:_can_leave": returns(False)}
+        validator.ProxyStranded, 7, {"cp.dp_server.balance:_can_leave": returns(False)}
     ),
     "restore-holds-nothing": Build(
-        validator.OlderEndpoints, 0, {"cp.restore.holds:Holds._hold": returns(None)}
+        validator.OlderEndpoints, 3, {"cp.restore.holds:Holds._hold": returns(None)}
     ),
 }

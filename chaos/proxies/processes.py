@@ -80,12 +80,12 @@ class _Ready(deque[asyncio.Handle]):
         self.stopped: dict[Process, None] = {}
         self.runs_all = False
         self._nothing = nothing
-        self.count = 0
+        self._handed_out = 0
 
     def popleft(self) -> asyncio.Handle:
         handle = super().popleft()
-        self.count += 1
-        if self.count == CALLBACKS_MAX:
+        self._handed_out += 1
+        if self._handed_out == CALLBACKS_MAX:
             self.appendleft(handle)
             raise BusyLoop(f"{CALLBACKS_MAX} callbacks have run, the last of {_owner(handle)}")
         process = handle._context.get(_CURRENT)  # type: ignore[attr-defined]

@@ -52,7 +52,9 @@ class Schedule:
         world.note(f"{size} replicas with {workers_each} workers each")
         with self._logging_to(world):
             story = world.spawn(self._story(world, Random(chance.random())))
-            story.add_done_callback(lambda _: world.failure.done() or world.failure.set_result(None))
+            story.add_done_callback(
+                lambda _: None if world.failure.done() else world.failure.set_result(None)
+            )
             await world.failure
 
     async def _story(self, world: World, chance: Random) -> None:
