@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from mesh.indexes import inbound_addresses
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
+from mesh.proxies.identity import services_of
 from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
@@ -91,18 +92,24 @@ def dataplane_endpoints(ctx: Context, mesh: str, name: str, selector: Selector) 
 
 
 def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
-    """The ports of a silent proxy at whose address another proxy has registered since, in a mesh without mTLS.
+    """The ports of a silent proxy at whose address another proxy has registered since, whether that takes traffic
+    or not: it would pass the checks of the silent one, also after its goodbye.
 
     With mTLS, callers verify who answers; there, the claim of an address must not displace another service.
     """
     silent = ctx.get("Dataplane", mesh, name)
-    if silent is None or has_mesh_ca(ctx, mesh) or has_issuing_identity(ctx, mesh):
+    if silent is None:
         return set()
+    is_verified, services = (
+        has_mesh_ca(ctx, mesh) or has_issuing_identity(ctx, mesh),
+        set(services_of(silent)),
+    )
     return {
         int(parts[-1])
         for parts in inbound_addresses(silent)
         for key in ctx.lookup("dataplane_by_address", *parts)
         if (other := ctx.get(*key)) is not None and other.version > silent.version
+        if not is_verified or (services and services.issubset(services_of(other)))
     }
 
 

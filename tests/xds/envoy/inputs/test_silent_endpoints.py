@@ -129,6 +129,15 @@ def test_an_instance_replaced_at_the_same_address_counts_once() -> None:
     ] == [1]
 
 
+def test_a_successor_that_says_goodbye_gets_no_traffic_in_place_of_the_silent_one() -> None:
+    new = dataclasses.replace(
+        resource(dataplane("new", service="api", address="10.0.0.1"), "near"), version=9
+    )
+    stream = DiscoverySubscription(connect_time="t", state="goodbye")
+    goodbye = Resource("DataplaneInsight", "default", "new", spec=DataplaneInsight(subscriptions=(stream,)))
+    assert priorities(backend(*instances(0, 2), new, goodbye)[1]) == [[2]]
+
+
 @pytest.mark.parametrize(("mtls", "left"), [(None, []), (MTLS, [[1]])])
 def test_another_service_at_the_address_displaces_it_only_where_clients_cannot_verify(
     mtls: Json | None, left: list[list[int]]
