@@ -147,10 +147,14 @@ class Rig:
             proxy.token = await _token(cluster.issuer, "zone", zone=zone, scope=[service])
         else:
             proxy.document = dataplane(name, proxy.address, mesh, service, calls, tags or {})
-            proxy.token = await _token(cluster.issuer, "dataplane", mesh=mesh, dataplane=proxy.document)
+            proxy.token = await self.token_for(cluster, proxy.document)
         if start:
             await proxy.start()
         return proxy
+
+    async def token_for(self, cluster: Cluster, document: Mapping[str, Any]) -> str:
+        """A token with which a proxy may register this Dataplane."""
+        return await _token(cluster.issuer, "dataplane", mesh=document["mesh"], dataplane=document)
 
     async def traffic(self, caller: Proxy, service: str, *instances: Proxy) -> Traffic:
         """Requests until the scenario ends, of which none may fail. They begin once all `instances` are reached."""

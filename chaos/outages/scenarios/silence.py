@@ -21,6 +21,13 @@ KILLED_S, WITH_REPLICA_S, UNANSWERED_S = 10.0, 15.0, 50.0
 # For how long requests are watched after that.
 SETTLED_S = 10.0
 DATAPLANES = "/meshes/default/dataplanes"
+_EJECTING = {"outlierDetection": {"detectors": {"totalFailures": {"consecutive": 10}}}}
+OUTLIER_DETECTION = {
+    "type": "MeshCircuitBreaker",
+    "mesh": "default",
+    "name": "outliers",
+    "spec": {"targetRef": {"kind": "Mesh"}, "to": [{"targetRef": {"kind": "Mesh"}, "default": _EJECTING}]},
+}
 
 
 def _deleting(original: Any) -> Any:
@@ -185,6 +192,31 @@ async def rack_dies(rig: Rig) -> str:
     )
     await rig.watch(SETTLED_S)
     return cost
+
+
+@scenario(SilenceIsNotDeath)
+async def dead_machines_return(rig: Rig) -> None:
+    """Two of three instances are dead, and the caller has outlier detection. One machine returns with its proxy, the
+    other with a proxy of another name. Both are stopped."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    await cluster.put(OUTLIER_DETECTION)
+    web, (living, same, renamed) = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 3)
+    )
+    for each in (same, renamed):
+        await each.kill()
+        await each.die()
+    await _fall_silent(rig, cluster, [same, renamed])
+    traffic = await rig.traffic(web, "backend", living)
+    renamed.document["name"] = "backend-4"
+    renamed.token = await rig.token_for(cluster, renamed.document)
+    for each in (renamed, same):
+        await each.start()
+        await traffic.served_by(each)
+        await rig.watch(3)
+        await each.stop()
+        await rig.watch(3)
 
 
 @scenario(SilenceIsNotDeath)

@@ -31,6 +31,8 @@ GRPC_IDLE_NS = 7200 * 1_000_000_000
 """After how long an unused connection to a gRPC application is closed."""
 # A client finds a silent endpoint dead within the timeout, and one that dies later within two checks: 8 s.
 CHECK_INTERVAL_S, CHECK_TIMEOUT_S, CHECKS_FAILED, IDLE_CHECK_INTERVAL_S = 2, 2, 2, 15
+# In panic mode, dead endpoints get traffic. At Envoy's 50%, one more that has not passed a check yet can cause it.
+CHECKED_PANIC_PERCENT = 1
 LOOPBACKS = ("127.0.0.1", "::1")
 
 
@@ -76,6 +78,8 @@ def with_checks(plain: Encoded) -> Encoded:
 def set_checks(message: Any) -> None:
     """The check opens a connection, with the cluster's TLS handshake. That of a policy or patch takes its place."""
     message.ignore_health_on_host_removal = True
+    if not message.common_lb_config.HasField("healthy_panic_threshold"):
+        message.common_lb_config.healthy_panic_threshold.value = CHECKED_PANIC_PERCENT
     if not message.health_checks:
         message.health_checks.add(
             timeout=seconds(CHECK_TIMEOUT_S),

@@ -101,6 +101,13 @@ def test_a_health_check_of_a_policy_stays_and_runs_often_enough() -> None:
     assert check["tcpHealthCheck"]["send"]
 
 
+def test_an_instance_that_awaits_its_check_causes_no_panic_unless_a_policy_says_so() -> None:
+    cluster, _ = backend(*instances(2, 4))
+    assert cluster["commonLbConfig"]["healthyPanicThreshold"]["value"] < 100 / 6
+    cluster, _ = backend(*instances(2, 4), for_all("MeshHealthCheck", healthyPanicThreshold=40, tcp={}))
+    assert cluster["commonLbConfig"]["healthyPanicThreshold"]["value"] == 40
+
+
 def test_the_check_of_a_patch_is_the_only_one() -> None:
     value = "healthChecks: [{timeout: 1s, interval: 9s, httpHealthCheck: {path: /up}}]"
     change = {"cluster": {"operation": "Patch", "match": {"name": "api"}, "value": value}}
