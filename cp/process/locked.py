@@ -19,6 +19,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 
 from cp.api.administration.cluster import Operable
+from cp.background_tasks import BackgroundTasks
 from cp.certificates.server_tls import api_context
 from cp.encryption.inventory import Report, report_key
 from cp.encryption.status import observe
@@ -95,7 +96,10 @@ async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
     log.error("%s", worker.store.locked_reason)
     workers = worker.context.workers
     assert workers is not None, "only other replicas make a worker withdraw"
-    answering = asyncio.create_task(workers.answer_queries(worker.unreadable.answering(lambda query: b"")))
+    tasks = BackgroundTasks()
+    tasks.keep(
+        "answers to other workers", lambda: workers.answer_queries(worker.unreadable.answering(lambda _: b""))
+    )
     try:
         while not await worker.unreadable.may_return():
             if worker.number == 0:
@@ -107,8 +111,7 @@ async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
         log.info("no replica has the records any more that this one cannot read; it starts to serve")
         await asyncio.sleep(RETRY_S_MIN)  # this replica's store may still be behind
     finally:
-        answering.cancel()
-        await asyncio.gather(answering, return_exceptions=True)
+        await tasks.stop(WITHDRAWN_S)
 
 
 async def _wait_for_key(worker: Worker, stop: asyncio.Event) -> None:

@@ -43,8 +43,9 @@ async def run_embedded(config: Config) -> None:
 
 def _start_again() -> None:
     """Replace this process, which has no supervisor, by a new one with the same id. To the log it is a crash."""
-    arguments = [each for each in sys.orig_argv if each != "--recover-from-peers"]
-    os.execv(sys.executable, arguments)
+    arguments = [each for each in sys.orig_argv[1:] if each != "--recover-from-peers"]
+    command = [sys.executable, "-P", *arguments]
+    os.execv(command[0], command)
 
 
 async def serve(

@@ -12,10 +12,11 @@ import orjson
 import pytest
 
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
-from chaos.stored_resources import value_of
+from chaos.stored_resources import resource, value_of
 from cp.process.worker import Worker
+from cp.restore.epoch import PREFIX, Epoch, document_of
 from cp.settings.loader import load
-from mesh.features import RECORD, version_record
+from mesh.features import version_record
 from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Key, Record
 
@@ -97,7 +98,8 @@ async def make_api() -> AsyncIterator[ApiFactory]:
         async def make(store: MemoryStore | None = None, **environ: str) -> Api:
             store = store or MemoryStore()
             if store.state.index == 0:  # so that the first write of a test has index 1
-                store.begin_with(Record(Key(*RECORD), value_of(version_record()), 0, 0, 0))
+                for each in (version_record(), resource(document_of(f"{PREFIX}0", Epoch("first")))):
+                    store.begin_with(Record(Key(*each.key), value_of(each), 0, 0, 0))
             worker = Worker(load(None, ENVIRON | environ).config, store, generate=False)
             stack.push_async_callback(store.close)
             stack.push_async_callback(worker.stop)

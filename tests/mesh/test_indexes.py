@@ -22,6 +22,8 @@ def test_entries_of_a_dataplane() -> None:
         ("dataplane_by_service", "m", "web"),
         ("dataplane_by_service_shard", "m", "17"),
         ("dataplane_by_tag", "m", "kuma.io/service", "web"),
+        ("dataplane_by_address", "m", "", "1"),
+        ("dataplane_by_address", "m", "", "2"),
         ("by_label", "Dataplane", "m", "kuma.io/zone", "z"),
         ("by_label", "Dataplane", "m", "kuma.io/display-name", "shown"),
         ("by_display_name", "Dataplane", "m", "shown"),

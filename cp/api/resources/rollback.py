@@ -82,7 +82,8 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
     to, selection = request.query.get("to", ""), _selection(request)
     index = moment(to, context.live, "to")
     then = await view_at(context, index)
-    if not len(then) and not context.live.history.base_index and not context.live.history.between(0, index):
+    is_empty = len(then) == then.count("Config")  # but for internal records
+    if is_empty and not context.live.history.base_index and not context.live.history.between(0, index):
         reason = "the cluster did not exist yet; its oldest changes: `raftmesh history`"
         raise Problem(400, TITLE, f"to {to}: {reason}")  # a rollback would delete everything
     commits = [entry.commit for entry in context.live.history.between(index, now.index)]

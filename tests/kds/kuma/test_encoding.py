@@ -209,9 +209,14 @@ def test_a_faulty_field_is_named() -> None:
 
 def test_every_kind_that_travels_has_the_form_that_kuma_expects() -> None:
     flat = {name for name, kind in KINDS.items() if kind.kds and not kind.wrapped}
-    assert flat - {"AccessRole", "AccessRoleBinding", "MeshInsight", "Zone", "ZoneInsight"} == set(
-        encoded_kinds()
-    )
+    assert flat - {
+        "AccessRole",
+        "AccessRoleBinding",
+        "MeshInsight",
+        "Zone",
+        "ZoneInsight",
+        "ZoneServices",
+    } == set(encoded_kinds())
 
 
 def encoded_kinds() -> list[str]:

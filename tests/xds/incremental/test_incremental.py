@@ -50,7 +50,7 @@ MOVES_AT_ONCE = 20
 # A failure is told as it was found: to shrink a history takes many minutes, for each trial derives a mesh.
 PHASES = (Phase.explicit, Phase.generate)
 CONTENTS_DECODED = 3
-UNTRIED_MAX = 8
+UNTRIED_MAX = 9
 
 
 class Certificates:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from chaos.stored_resources import value_of
 from cp.controllers.generators import ingresses
 from cp.controllers.generators.core import LEAVING, Generators
 from cp.controllers.generators.limits import CONNECTING_S
@@ -19,7 +20,7 @@ from kds.rules.outgoing import ToGlobal
 from kds.rules.receiver import Receiver
 from kds.rules.sent import all_copies
 from mesh.admission.validation import validate
-from mesh.documents.codec import decode_value, encode_value, to_document
+from mesh.documents.codec import decode_value, to_document
 from mesh.features import version_record
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.proxies.silence import LAST_RESORT, SILENT, STANDBY
@@ -614,7 +615,7 @@ def settled_offers(world: World) -> list[Any]:
         world.settle()
         world.now += 1
     records = (*world.view.list("ZoneIngress"), *world.view.list("ZoneServices"))
-    assert all(len(encode_value(each)) < 300_000 for each in records)
+    assert all(len(value_of(each)) < 300_000 for each in records)
     return [each for record in records for each in record.spec.available_services]
 
 
