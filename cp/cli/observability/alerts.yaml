@@ -60,8 +60,22 @@ groups:
     annotations:
       summary: Zone {{ $labels.zone }} is not connected to Global
       description: Run `raftmesh zone status {{ $labels.zone }}` for the last error.
+  - alert: RaftmeshZoneChangesHeld
+    expr: max by (control_plane, zone) (zone_link_changes_held{job="raftmesh"}) > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Changes between zone {{ $labels.zone }} and Global wait for an operator
+      description: Run `raftmesh zone confirm {{ $labels.zone }}` on Global, which shows them and asks.
 - name: raftmesh-proxies
   rules:
+  - alert: RaftmeshProxiesHeld
+    expr: sum by (control_plane) (xds_proxies_held{job="raftmesh"}) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: After a restore, {{ $value }} proxies get no changes, and perhaps no new certificates
+      description: Run `raftmesh cluster held` for the differences, and `raftmesh cluster confirm` to send them.
   - alert: RaftmeshConfigurationRejected
     expr: sum by (control_plane, mesh, dataplane) (xds_resources_rejected{job="raftmesh"}) > 0
     for: 1m

@@ -43,6 +43,8 @@ FAULTS = {
     "ReplicaLagging": ("a", "view_index", "7+0"),
     "ZoneLagging": ("ab", "zone_link_lag_seconds", "0+60"),
     "ZoneDisconnected": ("ab", "zone_link_connected", "0+0"),
+    "ZoneChangesHeld": ("a", "zone_link_changes_held", "3+0"),
+    "ProxiesHeld": ("a", "xds_proxies_held", "2+0"),
     "ConfigurationRejected": ("a", "xds_resources_rejected", "1+0"),
     "ProxyCertificateNotRenewed": ("a", "certificate_proxy_remaining_ratio", "0.2+0"),
     "AuthorityExpiresSoon": ("ab", "certificate_authority_expiration_timestamp_seconds", "86400+0"),
