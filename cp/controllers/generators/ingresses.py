@@ -31,7 +31,7 @@ from xds.envoy.plans.zone_ingress import route_subsets
 PAUSE_S = 1.0
 # Sets of tags of one service that are listed as they are, and that remain at most after they were merged.
 LISTED_SETS_MAX, MERGED_SETS_MAX = 16, 1_000
-# Of the services in a ZoneIngress, all of which each change rewrites: about 2,500.
+# Of the services in a ZoneIngress, all of which each change rewrites: about 2,000.
 INLINE_BYTES_MAX = 256 << 10
 PARTS = tuple(f"part-{number}" for number in range(64))
 """The names of the ZoneServices of a mesh."""

@@ -51,8 +51,8 @@ OFFERS_BYTES_MAX = 900 << 10
 
 
 def offers_bytes(offers: Sequence[AvailableService]) -> int:
-    """The size of these services in a record."""
-    return len(msgspec.msgpack.encode(offers))
+    """The size of these services in a record, which is JSON."""
+    return len(msgspec.json.encode(offers))
 
 
 def fitting_offers(
