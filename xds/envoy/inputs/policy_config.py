@@ -207,12 +207,21 @@ def config_of_route(ctx: Context, kind: str, mesh: str, names: Names, route: str
 def by_route_config(ctx: Context, kind: str, mesh: str, names: Names, route: str, base: str) -> str:
     """The config of a kind for one MeshHTTPRoute (its KRI) from policies that select this route at the top, and for
     INHERITED kinds from `to` elements for it, merged over `base` (JSON, "" for none); "" if there are none."""
-    found = sort_outbound(outbound_entries(_items(ctx, kind, mesh, names)))
+    found = _entries_for_routes(ctx, kind, mesh, names)
     entries = [entry for entry in found if _is_for_route(ctx, kind, entry, with_section(route, ""))]
     if not entries:
         return ""
     below = [msgspec.json.decode(base)] if base else []
     return text_of(merge_configs(kind, [*below, *(entry.config for entry in entries)])[0])
+
+
+@derivation
+def _entries_for_routes(ctx: Context, kind: str, mesh: str, names: Names) -> tuple[Entry, ...]:
+    """The `to` elements that may be for a MeshHTTPRoute, sorted. Otherwise each route would go through all policies."""
+    found = outbound_entries(_items(ctx, kind, mesh, names))
+    return tuple(
+        sort_outbound(each for each in found if "MeshHTTPRoute" in (each.top["kind"], each.target["kind"]))
+    )
 
 
 def _is_for_route(ctx: Context, kind: str, entry: Entry, route: str) -> bool:

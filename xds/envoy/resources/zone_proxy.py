@@ -13,6 +13,7 @@ from itertools import groupby
 
 from mesh import naming
 from mesh.policy.metadata import with_section
+from mesh.work import spend
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy import policies
@@ -35,6 +36,8 @@ from xds.envoy.resources.backends import Item, external_items
 from xds.types import CLUSTER, ENDPOINT, LISTENER, Encoded
 
 DIRECT_RESPONSE = "envoy.extensions.filters.network.direct_response.v3.Config"
+# Making the names, chain and items of one destination. The engine must know it to decide when to start a plan again.
+_WORK_PER_DESTINATION = 24
 
 
 @derivation
@@ -90,6 +93,7 @@ def passed_cluster(ctx: Context, name: str, checked: bool) -> Encoded:
 
 def passed_items(ctx: Context, name: str, assignment: Query) -> tuple[Item, Item]:
     """A cluster to which a zone proxy forwards bytes, and its assignment."""
+    spend(_WORK_PER_DESTINATION)
     assigned = assignments.name_of(ctx, assignment)
     return Item(CLUSTER, name, passed_cluster.query(name, assigned != name)), Item(
         ENDPOINT, assigned, assignment

@@ -1,0 +1,81 @@
+"""A mesh that is merely large stays within the limits of the store, and its cost stays linear."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from chaos.stored_resources import view_of
+from cp.controllers.generators.core import Generators
+from cp.settings.schema import Config
+from mesh.documents.codec import decode_value
+from mesh.resource import ResourceKey
+from raftstore.limits import VALUE_BYTES_MAX
+from raftstore.types import Put
+from xds.engine import Engine, limits
+from xds.engine.turns import Breakers
+from xds.envoy.inputs.policy_config import by_route_config
+from xds.envoy.plans.zone_egress import remote_exits
+
+Json = dict[str, Any]
+
+
+def mesh(name: str) -> Json:
+    return {"type": "Mesh", "name": name, "meshServices": {"mode": "Disabled"}}
+
+
+def dataplane(in_mesh: str, service: str, tags: dict[str, str]) -> Json:
+    inbound = {"port": 80, "tags": {"kuma.io/service": service, **tags}}
+    networking = {"address": "192.0.2.1", "inbound": [inbound]}
+    return {"type": "Dataplane", "mesh": in_mesh, "name": service, "networking": networking}
+
+
+def test_an_ingress_fits_into_the_log_before_an_upgrade_is_finished() -> None:
+    tags = {f"key-{n}": "value" for n in range(200)}
+    ingress = {
+        "type": "ZoneIngress",
+        "name": "ingress",
+        "networking": {"address": "192.0.2.2", "port": 10001},
+    }
+    large = [dataplane("large", f"service-{n}", tags) for n in range(350)]
+    view = view_of([mesh("large"), mesh("small"), ingress, dataplane("small", "web", {}), *large])
+    generators, key = Generators(Config(), view), ResourceKey("ZoneIngress", "", "ingress")
+    while generators.step():
+        pass
+    writes = {written: write for now_s in (0, 60) for written, write, _ in generators.take(now_s, now_s)}
+    put = writes[key]
+    assert isinstance(put, Put)
+    assert len(put.value) <= VALUE_BYTES_MAX
+    services = decode_value(key, put.value, 2, 0, 0).spec.available_services
+    assert {each.mesh for each in services} == {"large", "small"}
+
+
+def test_the_plan_of_an_egress_is_started_again_less_often_as_it_grows(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "YIELD_AFTER", 10)
+    services = [{"mesh": "large", "instances": 1, "tags": {"kuma.io/service": f"s{n}"}} for n in range(600)]
+    networking = {"address": "192.0.2.2", "port": 1, "advertisedAddress": "192.0.2.2", "advertisedPort": 1}
+    ingress = {"type": "ZoneIngress", "name": "ingress", "zone": "west", "labels": {"kuma.io/zone": "west"}}
+    view = view_of([mesh("large"), ingress | {"networking": networking, "availableServices": services}])
+    engine, query = Engine(view, Breakers()), remote_exits.query("large", "east", False)
+    engine.watch(query)
+    while not engine.prepare(query):
+        pass
+    assert len(engine.result(query)[0]) == 600
+    assert engine.runs[remote_exits.name] < 100
+
+
+def test_a_route_does_not_read_the_timeouts_of_all_other_services() -> None:
+    def timeout(name: str, target: Json) -> Json:
+        to = [{"targetRef": target, "default": {"http": {"requestTimeout": "7s"}}}]
+        return {"type": "MeshTimeout", "mesh": "large", "name": name, "spec": {"to": to}}
+
+    timeouts = [timeout(f"t{n}", {"kind": "MeshService", "name": f"service-{n}"}) for n in range(50)]
+    engine = Engine(view_of([mesh("large"), *timeouts]))
+    names = tuple(each["name"] for each in timeouts)
+    query = by_route_config.query("MeshTimeout", "large", names, "kri_mhttpr_large___route_", "")
+    engine.watch(query)
+    assert engine.result(query) == ""
+    assert len(engine.reads_of(query).queries) == 1
