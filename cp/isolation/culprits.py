@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from cp.isolation.limits import ORDINARY_PORTS
+from cp.isolation.limits import ORDINARY_PORTS, UNSUSPECTED_INBOUNDS_MAX
 from cp.isolation.trials import Failed, Question
 from mesh.documents.codec import decode
 from mesh.health.failures import Failure
@@ -77,7 +77,10 @@ async def _proxy_or_other(
         fails = await trial(plain, lambda: view.with_changes(0, [(proxy.key, None), (bare.key, bare)])[0])
         return mesh if fails and mesh is not None else proxy
     ordinary = _ordinary(proxy)
-    if culprit.version > proxy.version or ordinary == proxy:
+    if ordinary == proxy:
+        return culprit
+    ports = len(proxy.spec.networking.inbound) + len(proxy.spec.networking.listeners)
+    if culprit.version > proxy.version and ports <= UNSUSPECTED_INBOUNDS_MAX:
         return culprit
     fails = await trial(question, lambda: view.with_changes(0, [(proxy.key, ordinary)])[0])
     return culprit if fails else proxy

@@ -39,3 +39,7 @@ EARLIER_VERSIONS_MAX = 3
 
 # Inbounds and outbounds of an ordinary proxy.
 ORDINARY_PORTS = 8
+
+# A proxy with more inbounds is suspected even if the policy with which it fails is newer: the work of selecting
+# policies is the product of both numbers, so any small policy may be the one too many.
+UNSUSPECTED_INBOUNDS_MAX = 100

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from chaos.stored_resources import view_of
+from chaos.stored_resources import resource, view_of
 from cp.controllers.generators.core import Generators
+from cp.isolation.culprits import find_culprit
+from cp.isolation.trials import Failed, Question
 from cp.settings.schema import Config
 from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
+from mesh.view import View
 from raftstore.limits import VALUE_BYTES_MAX
 from raftstore.types import Put
+from xds.config_source import NodeInfo
 from xds.engine import Engine, limits
 from xds.engine.turns import Breakers
 from xds.envoy.inputs.policy_config import by_route_config
@@ -79,3 +85,30 @@ def test_a_route_does_not_read_the_timeouts_of_all_other_services() -> None:
     engine.watch(query)
     assert engine.result(query) == ""
     assert len(engine.reads_of(query).queries) == 1
+
+
+@pytest.mark.parametrize(("inbounds", "blamed"), [(500, "Dataplane"), (20, "MeshTimeout")])
+async def test_a_huge_proxy_does_not_get_newer_policies_set_aside(inbounds: int, blamed: str) -> None:
+    proxy = dataplane("large", "web", {})
+    proxy["networking"]["inbound"] = [
+        {**proxy["networking"]["inbound"][0], "port": n + 1} for n in range(inbounds)
+    ]
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}]
+    policies = [
+        {"type": "MeshTimeout", "mesh": "large", "name": f"t{n}", "spec": {"to": to}} for n in range(10)
+    ]
+    documents = enumerate([mesh("large"), proxy, *policies], 1)
+    view = View.of([replace(resource(each), version=version) for version, each in documents], 20)
+
+    async def trial(question: Question, tried: Callable[[], View]) -> Failed | None:
+        """Like the selection of policies, whose work is the product of inbounds and policies."""
+        ports = sum(len(each.spec.networking.inbound) for each in tried().list("Dataplane", "large"))
+        return (
+            Failed(0, "too much")
+            if ports * len(tried().list("MeshTimeout", "large")) > 9 * inbounds
+            else None
+        )
+
+    culprit = await find_culprit(trial, Question("large", [NodeInfo("large.web")]), view)
+    assert culprit is not None
+    assert culprit.resource.kind == blamed
