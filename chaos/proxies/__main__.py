@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import itertools
+import logging
 import math
 import os
 import sys
@@ -30,6 +31,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--logs", action="store_true", help="with --seed: add the log of the workers")
     parser.add_argument("--build", choices=BROKEN, metavar="NAME", help="with --seed: use this broken build")
     options = parser.parse_args(arguments)
+    logging.lastResort = logging.NullHandler()  # workers also log while a finished schedule is torn down
     if options.seed is None:
         if options.logs or options.build:
             parser.error("--logs and --build need --seed")

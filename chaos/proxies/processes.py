@@ -113,7 +113,8 @@ class ProcessLoop(VirtualLoop):
         return task
 
     def _run_once(self) -> None:
-        """A timer may fire a rounding error early, and be set again: without progress that would go on for ever."""
+        """A timer may fire a rounding error early, and be set again for the rest, as that of a health stream is. A real
+        clock advances meanwhile, so this one must too."""
         self.skip(1e-9)
         super()._run_once()  # type: ignore[misc]
 

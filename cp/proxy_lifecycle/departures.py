@@ -46,7 +46,7 @@ from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.reconciler import Missing, Reconciler
 from mesh.proxies.credential import credential_in
 from mesh.proxies.serving import said_goodbye
-from mesh.proxies.silence import Hold, silent_proxies
+from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -84,6 +84,12 @@ class _Seen(NamedTuple):
     versions: tuple[int, int]
     since: float
     before_s: float
+    is_silent: bool
+
+    @property
+    def period(self) -> int:
+        """Proxies that fell silent together have the same or adjacent periods."""
+        return int((self.since - self.before_s) * 1000 // TOGETHER_MS)
 
 
 class Departures:
@@ -111,6 +117,8 @@ class Departures:
         self._seen: dict[ResourceKey, _Seen] = {}  # the proxies without a stream
         self._holds: dict[str, dict[ResourceKey, Hold | None]] = {}  # by mesh
         self._holds_until = -math.inf
+        # By (mesh, period): when a proxy that fell silent then has last returned.
+        self._returned_at: dict[tuple[str, int], float] = {}
 
     # --- events ---------------------------------------------------------------------------
 
@@ -137,6 +145,7 @@ class Departures:
         reached = {node_id for node_id, is_connected in connected.items() if is_connected}
         lost, self._reached = self._reached - reached, reached
         self._lost_at |= dict.fromkeys(lost, now)
+        self._returned_at = {each: at for each, at in self._returned_at.items() if now < at + RECHECK_S}
         is_new_leader = leads and math.isinf(self._leading_since)
         self._leading_since = min(self._leading_since, now) if leads else math.inf
         if is_new_leader or (leads and lost):
@@ -170,7 +179,8 @@ class Departures:
             return None
         node_id = slot_of(last)[0] if last is not None else ""
         if proxy is not None and is_open(last):
-            self._seen.pop(key, None)
+            if (away := self._seen.pop(key, None)) and away.is_silent and self._delays.holds:
+                self._returned_at[key.mesh, away.period] = now
             self._open_at[key] = node_id
             self._open[node_id] += 1
             return self._lost(key, insight, node_id, now)
@@ -215,6 +225,10 @@ class Departures:
         hold = self._holds_of(key.mesh, view, now).get(key, "last")  # unknown: the holds are older
         if hold == "last" or (hold == "many" and now < began + age_s):
             return now + recheck_s
+        # The first proxies that return after an outage end the hold of the others, which may be about to follow.
+        returned_at = max(self._returned_at.get((key.mesh, seen.period + n), -math.inf) for n in (-1, 0, 1))
+        if now < (at := min(returned_at + recheck_s, began + age_s)):
+            return at
         return _removal(key, proxy, insight, "proxies stayed silent")
 
     def _age_s(self, key: ResourceKey) -> float:
@@ -225,7 +239,9 @@ class Departures:
         versions = insight.version, proxy.version if proxy is not None else 0
         seen = self._seen.get(key)
         if seen is None or seen.versions != versions:
-            seen = self._seen[key] = _Seen(versions, now, self._before_s(proxy, insight))
+            seen = self._seen[key] = _Seen(
+                versions, now, self._before_s(proxy, insight), insight.spec.is_silent
+            )
         return seen
 
     def _before_s(self, proxy: Resource | None, insight: Resource) -> float:

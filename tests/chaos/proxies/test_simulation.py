@@ -16,6 +16,12 @@ def test_a_dead_stream_does_not_undo_the_goodbye_of_its_successor() -> None:
     )
 
 
+def test_the_last_proxy_to_return_from_a_long_outage_is_not_deleted() -> None:
+    schedule = Schedule(27667282)
+    assert schedule.violation() is None
+    assert schedule.counts["replica cut from all proxies (dropped)"]
+
+
 def test_the_trace_of_a_seed_repeats() -> None:
     command = [sys.executable, "-m", "chaos.proxies", "--seed", "3"]
     first, second = (

@@ -209,6 +209,21 @@ def test_many_silent_proxies_are_held_until_the_clean_up_age() -> None:
     assert silent_among(1, 9).next()[0] == DELAYS.dataplane_age_s
 
 
+def test_those_that_return_first_leave_the_last_one_time_to_follow() -> None:
+    rig = silent_among(0, 3)
+    now, _ = rig.next(until=2 * HOUR_S)
+    returned = [replace(insight(version=11, goodbye=False), name=f"web-{number}") for number in range(2)]
+    rest = [
+        *rig.view.list("Dataplane"),
+        *(each for each in rig.view.list("DataplaneInsight") if each.name == "web-2"),
+    ]
+    rig.view = View.of([*returned, *rest], 11)
+    rig.core.changed(each.key for each in returned)
+    at, attempt = rig.next(now - 1)
+    assert at == now - 1 + RECHECK_S
+    assert deleted(attempt) == {"Dataplane", "DataplaneInsight"}
+
+
 def test_holds_can_be_switched_off() -> None:
     assert silent_among(0, 3, delays=replace(DELAYS, holds=False)).next()[0] == DELAYS.retention_s
 
