@@ -66,7 +66,7 @@ def _open_ports(*, after_goodbye: bool) -> Patches:
 
 BROKEN = {
     "silent-proxy-deleted-after-10-s": Build(validator.LiveInstanceTaken, 2, _delays(retention_s=5.0)),
-    "last-instance-deleted": Build(validator.ServiceTaken, 22, _without_hold("last")),
+    "last-instance-deleted": Build(validator.ServiceTaken, 37, _without_hold("last")),
     "silent-proxy-never-deleted": Build(
         validator.DeadInstanceKept, 1, {"cp.proxy_lifecycle.departures:Departures._expiry": returns(None)}
     ),
