@@ -223,8 +223,10 @@ class Departures:
         if now < self._leading_since + recheck_s:
             return min(now, self._leading_since) + recheck_s
         hold = self._holds_of(key.mesh, view, now).get(key, "last")  # unknown: the holds are older
-        if hold == "last" or (hold == "many" and now < began + age_s):
+        if hold == "last":
             return now + recheck_s
+        if hold == "many" and now < began + age_s:
+            return min(now + recheck_s, began + age_s)
         # The first proxies that return after an outage end the hold of the others, which may be about to follow.
         returned_at = max(self._returned_at.get((key.mesh, seen.period + n), -math.inf) for n in (-1, 0, 1))
         if now < (at := min(returned_at + recheck_s, began + age_s)):

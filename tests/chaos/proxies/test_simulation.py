@@ -22,6 +22,10 @@ def test_the_last_proxy_to_return_from_a_long_outage_is_not_deleted() -> None:
     assert schedule.counts["replica cut from all proxies (dropped)"]
 
 
+def test_the_hold_of_many_ends_with_the_clean_up_age() -> None:
+    assert Schedule(27667375).violation() is None
+
+
 def test_the_trace_of_a_seed_repeats() -> None:
     command = [sys.executable, "-m", "chaos.proxies", "--seed", "3"]
     first, second = (
