@@ -148,8 +148,11 @@ async def test_the_editor_loses_neither_its_draft_nor_the_change_of_another(
 
 
 async def test_global_shows_zones_gateways_and_external_services(
-    make_api: ApiFactory, browser: Browser
+    make_api: ApiFactory, browser: Browser, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(
+        "cp.proxy_lifecycle.presence.RECONNECT_S", 3600.0
+    )  # the insights have no real streams
     central = await make_api(RAFTMESH_MODE="global")
     await write(central, *yaml.safe_load(OF_GLOBAL), {"type": "Zone", "name": "north"})
     web, edge = proxy("web-1", web="Ready"), proxy("edge-1")

@@ -316,7 +316,9 @@ class Cluster(World):
         others = [other for other in self.hosts.values() if other is not host]
         if host.recovering or any(o.recovering or not o.up or o.core.rejoin.wanted for o in others):
             return False
-        if any(other.core.membership.pending() for other in others):
+        if host.changes_asked or any(
+            other.changes_asked or other.core.membership.pending() for other in others
+        ):
             return False
         voters = {other.node.voters for other in others} | {
             host.node.voters if host.up else host.voters_at_stop

@@ -68,6 +68,8 @@ class Host:
     voters_at_stop: tuple[str, ...] = ()
     # Its term when the process ended, which may not have been on disk.
     term_at_stop: int = 0
+    # Commands of operators to change the members that this process has not answered yet.
+    changes_asked: int = 0
     # The highest term of the cluster when its log was set aside.
     set_aside_term: int = 0
     # The hosts to which it wants to be connected.
@@ -184,7 +186,10 @@ class Host:
     def run_operator_command(self, op: str, host_id: str, steps: Steps[Any]) -> None:
         """Run an operator's command `op` that concerns `host_id`. A membership change continues after the answer."""
 
+        self.changes_asked += op != "transfer"
+
         def done(result: object) -> None:
+            self.changes_asked -= op != "transfer"
             self.world.trace(f"{op} {host_id} through {self.id}: {result or 'done'}")
             if isinstance(result, Refused):
                 self.count(Reached.CHANGE_REFUSED)
@@ -237,7 +242,7 @@ class Host:
     def _end(self) -> None:
         if self.up:
             self.durable_index_at_stop, self.voters_at_stop = self.wal.durable_index, self.node.voters
-            self.term_at_stop = self.node.term
+            self.term_at_stop, self.changes_asked = self.node.term, 0
             if not self.wal.hard_state_durable and self.wal.getVotedForNodeId() is not None:
                 self.count(Reached.VOTE_LOST)
             self.core.procedures.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 from typing import Any
 
 import pytest
@@ -109,13 +110,17 @@ def test_an_instance_that_awaits_its_check_causes_no_panic_unless_a_policy_says_
 
 
 def test_the_check_of_a_patch_is_the_only_one() -> None:
-    value = "healthChecks: [{timeout: 1s, interval: 9s, httpHealthCheck: {path: /up}}]"
+    check = {
+        "timeout": "1s",
+        "unhealthyThreshold": 1,
+        "healthyThreshold": 1,
+        "httpHealthCheck": {"path": "/up"},
+    }
+    value = json.dumps({"healthChecks": [check | {"interval": "9s"}]})
     change = {"cluster": {"operation": "Patch", "match": {"name": "api"}, "value": value}}
     patch = policy("MeshProxyPatch", "patch", default={"appendModifications": [change]})
     cluster, _ = backend(*instances(1, 2), patch)
-    assert cluster["healthChecks"] == [
-        {"timeout": "1s", "interval": "2s", "httpHealthCheck": {"path": "/up"}}
-    ]
+    assert cluster["healthChecks"] == [check | {"interval": "2s"}]
 
 
 def test_with_affinity_every_locality_of_the_last_resort_has_a_weight() -> None:
