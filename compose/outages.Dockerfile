@@ -3,4 +3,5 @@ FROM raftmesh
 USER root
 RUN command -v ip && command -v iptables \
  || { apt-get update && apt-get install -y --no-install-recommends iproute2 iptables; }
-ENTRYPOINT ["python", "-m", "chaos.outages"]
+# A user namespace may only mount /proc and /sys if they are mounted somewhere without the parts that Docker hides.
+ENTRYPOINT ["unshare", "--mount-proc", "sh", "-c", "mount -t sysfs sysfs /mnt && exec python -m chaos.outages \"$@\"", "-"]

@@ -4,15 +4,16 @@
 #   .venv/bin/python -m chaos.outages --prepare                # for the scenarios with a wrong clock or an upgrade
 #   docker compose -f compose/outages.yml run --rm outages [NAME ...]
 #
-# A scenario creates its machines as network namespaces inside the container, which therefore is privileged. It has
-# no connection to any other network.
+# A scenario creates its machines as network namespaces inside the container, which therefore may create
+# namespaces and mount file systems. It has no connection to any other network.
 services:
   outages:
     image: raftmesh-outages
     build:
       context: .
       dockerfile: outages.Dockerfile
-    privileged: true
+    cap_add: [SYS_ADMIN]
+    security_opt: ["apparmor=unconfined"]
     network_mode: none
     environment: {OUTAGES_KIT: /kit}
     volumes: ["../run/outages:/kit:ro"]
