@@ -150,7 +150,7 @@ class Cluster:
         async def answered() -> Answer | None:
             for replica in self.replicas:
                 answer = await replica.ask(method, path, body) if replica.process.running else None
-                if answer is not None and answer.status < 500:
+                if answer is not None and answer.status < 500 and answer.status != 429:
                     return answer
             return None
 
