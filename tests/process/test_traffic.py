@@ -26,6 +26,7 @@ from cp.up.processes import python
 from cp.up.proxies import make_proxy
 from cp.up.scenario import until
 from dp.ports import free_ports
+from tests.process.conftest import ready
 from tests.xds.envoy.worlds import MTLS, mesh, policy
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
@@ -151,6 +152,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         for replica in cluster.replicas:
             stack.push_async_callback(replica.process.kill)
             await replica.process.start()
+        await ready(api, cluster.replicas)
         await found.answer("/meshes", lambda meshes: meshes["total"], replica=1)
         await found.cli("apply", "-f", "-", given=yaml.safe_dump_all(policies(ports["edge"])))
         for document in dataplanes(ports, list(free), served):
@@ -245,6 +247,7 @@ async def calls_outlive_all_replicas(world: World) -> None:
     await replicas[0].process.stop()
     for replica in replicas:
         await replica.process.start()
+    await ready(world.api, replicas)
     first_seen = [each["firstSeen"] for each in before["calls"]]
     await world.answer(
         "/traffic/calls", lambda found: [each["firstSeen"] for each in found["calls"]] == first_seen
