@@ -217,6 +217,24 @@ def test_a_tenth_of_the_budget(protocol: str, kind: str, more: dict[str, Any], r
     assert east.send(copy("Dataplane", "web")) == ""
 
 
+def test_the_ports_and_names_of_services_are_limited_in_however_few_resources(protocol: str) -> None:
+    def service(ports: int) -> Resource:
+        return copy("MeshService", "wide", spec={"ports": [{"port": 1 + n} for n in range(ports)]})
+
+    def ingress(name: str, services: range) -> Resource:
+        offers = [{"mesh": "default", "instances": 1, "tags": {"kuma.io/service": f"s{n}"}} for n in services]
+        return copy("ZoneIngress", name, availableServices=offers)
+
+    east, refusal = of_zone(protocol, permitted(max_resources=90)), "budget of 30 ports, identities and names"
+    assert refusal in east.send(service(31))
+    assert east.send(service(10)) == ""
+    assert [east.send(ingress(name, range(20))) for name in "ab"] == ["", ""], "ingresses list the same"
+    assert refusal in east.send(ingress("a", range(1, 21)))
+    assert east.send(service(9)) == ""
+    assert [east.send(ingress(name, range(1, 21))) for name in "ab"] == ["", ""]
+    assert east.send(service(10)) == ""
+
+
 def test_a_zone_has_no_effect_on_a_mesh_that_it_is_not_allowed_in(protocol: str) -> None:
     only_other, service = permitted(meshes=("other",)), copy("MeshService", "cart")
     assert "not allowed in this mesh" in of_zone(protocol, only_other).send(service)
