@@ -173,6 +173,10 @@ class ResourceWriter:
             return UnknownOutcome(
                 "the write was not decided before its timeout; retry with the same request id"
             )
+        if not attempts:
+            return Overloaded(
+                f"the write was not checked within {WRITE_TIMEOUT_S:g} s: this replica is busy; retry"
+            )
         return Overloaded(
             f"write conflict: the resource kept changing for {WRITE_TIMEOUT_S:g} s ({attempts} attempts); retry"
         )
