@@ -41,3 +41,6 @@ LIST_ITEMS_MAX = 1_000
 MAP_ENTRIES_MAX = 256
 RESOURCE_VALUES_MAX = 50_000
 ROUTE_ENTRIES_MAX = 5_000
+
+# Inbounds, outbounds and listeners of an ordinary proxy: what is left of a Dataplane that is set aside.
+ORDINARY_PORTS = 8

@@ -8,17 +8,14 @@ excused by the new proxy that it happens to select. Nobody is blamed for what no
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
-import msgspec
-
-from cp.isolation.limits import ORDINARY_PORTS, UNSUSPECTED_INBOUNDS_MAX
+from cp.isolation.limits import UNSUSPECTED_INBOUNDS_MAX
 from cp.isolation.trials import Failed, Question
 from mesh.documents.codec import decode
 from mesh.health.failures import Failure
-from mesh.health.set_aside import failure_of, replacements, substitutes
+from mesh.health.set_aside import failure_of, replacements, substitutes, with_first_ports
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
@@ -76,7 +73,7 @@ async def _proxy_or_other(
         mesh = view.get("Mesh", "", proxy.mesh)
         fails = await trial(plain, lambda: view.with_changes(0, [(proxy.key, None), (bare.key, bare)])[0])
         return mesh if fails and mesh is not None else proxy
-    ordinary = _ordinary(proxy)
+    ordinary = with_first_ports(proxy)
     if ordinary == proxy:
         return culprit
     ports = len(proxy.spec.networking.inbound) + len(proxy.spec.networking.listeners)
@@ -138,15 +135,3 @@ def _bare(proxy: Resource) -> Resource:
     """A Dataplane of the same mesh that has nothing of this one."""
     networking = {"address": "192.0.2.1", "inbound": [{"port": 80, "tags": {SERVICE_TAG: "trial"}}]}
     return decode({"type": "Dataplane", "mesh": proxy.mesh, "name": "trial", "networking": networking})
-
-
-def _ordinary(proxy: Resource) -> Resource:
-    """A Dataplane with only its first inbounds, outbounds and listeners."""
-    networking = proxy.spec.networking
-    if networking is None:
-        return proxy
-    first = {
-        name: getattr(networking, name)[:ORDINARY_PORTS] for name in ("inbound", "outbound", "listeners")
-    }
-    shorter = msgspec.structs.replace(networking, **first)
-    return replace(proxy, spec=msgspec.structs.replace(proxy.spec, networking=shorter))

@@ -37,9 +37,6 @@ GENERATED_FAILURES_MAX = 100
 # Earlier versions that are tried in place of a resource.
 EARLIER_VERSIONS_MAX = 3
 
-# Inbounds and outbounds of an ordinary proxy.
-ORDINARY_PORTS = 8
-
 # A proxy with more inbounds is suspected even if the policy with which it fails is newer: the work of selecting
 # policies is the product of both numbers, so any small policy may be the one too many.
 UNSUSPECTED_INBOUNDS_MAX = 100

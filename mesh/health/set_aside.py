@@ -19,7 +19,7 @@ from mesh.health.failures import Failure, digest_of, failures, record_key
 from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from mesh.kinds.security import meshtls
 from mesh.kinds.security import meshtrafficpermission as permission
-from mesh.limits import SUBSTITUTE_BYTES_MAX
+from mesh.limits import ORDINARY_PORTS, SUBSTITUTE_BYTES_MAX
 from mesh.redaction import redacted
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
@@ -45,8 +45,26 @@ def substitutes(resource: Resource, earlier: Sequence[Resource]) -> Iterator[Sub
     for version in earlier:
         if _can_be_recorded(version):
             yield Substitute(version, f"its earlier version {version.version} is used instead")
+    if resource.kind == "Dataplane":  # without one, a running proxy would keep its permissions as they are
+        shorter = with_first_ports(resource)
+        if shorter != resource and _can_be_recorded(shorter):
+            yield Substitute(
+                shorter, f"only its first {ORDINARY_PORTS} inbounds, outbounds and listeners are used"
+            )
     is_mesh = resource.kind == "Mesh"
     yield Substitute(None, "no change in this mesh reaches its proxies" if is_mesh else "it has no effect")
+
+
+def with_first_ports(proxy: Resource) -> Resource:
+    """A Dataplane with only its first inbounds, outbounds and listeners."""
+    networking = proxy.spec.networking
+    if networking is None:
+        return proxy
+    first = {
+        name: getattr(networking, name)[:ORDINARY_PORTS] for name in ("inbound", "outbound", "listeners")
+    }
+    shorter = msgspec.structs.replace(networking, **first)
+    return replace(proxy, spec=msgspec.structs.replace(proxy.spec, networking=shorter))
 
 
 def _can_be_recorded(resource: Resource) -> bool:

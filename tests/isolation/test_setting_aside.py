@@ -25,7 +25,7 @@ from mesh.documents.codec import to_json, unknown_fields
 from mesh.health.failures import Failure, failures, recorded
 from mesh.health.set_aside import EffectiveView, effective, substitutes
 from mesh.health.troubles import failed_resources
-from mesh.limits import WORK_MAX
+from mesh.limits import ORDINARY_PORTS, WORK_MAX
 from mesh.resource import Resource, ResourceKey
 from mesh.work import spend
 from raftstore.errors import TooLarge
@@ -34,6 +34,7 @@ from raftstore.types import Outcome, Txn
 from tests.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered, resource
 from xds.engine.incremental import _Recorder
 from xds.engine.turns import Breakers
+from xds.envoy import limits as envoy_limits
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.types import CLUSTER, LISTENER
 
@@ -173,6 +174,27 @@ async def test_a_dataplane_is_blamed_and_not_the_policies_that_select_it(world: 
     await world.put(timeout("newer", 2))
     assert list(await world.failed()) == ["other"]
     assert connect_timeout(stream) == "2s"
+
+
+async def test_a_proxy_whose_copies_of_a_policy_need_too_much_memory(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(envoy_limits, "PLAN_BYTES_MAX", 500_000)
+    allowed = {f"client-{n}": "Allow" for n in range(200)}
+    await world.put(permission("many", **allowed))
+    ordinary = await world.connect()
+    inbounds = [{"port": 1000 + n, "tags": {"kuma.io/service": "wide"}} for n in range(100)]
+    wide = await world.connect(dataplane("wide", networking={"inbound": inbounds}))
+    failure = (await world.failed())["wide"]
+    assert (failure.set_aside, failure.error) == (
+        True,
+        "the configuration of a proxy has more than 500,000 bytes",
+    )
+    await world.put(permission("more", newcomer="Allow"))
+    await world.failed()
+    guarded = [each for each in rendered(wide.snapshot())[LISTENER].values() if "newcomer" in str(each)]
+    assert len(guarded) == ORDINARY_PORTS, "the proxy goes on getting changes for the ports that it keeps"
+    assert "spiffe://default/client-199" in str(rendered(ordinary.snapshot())[LISTENER])
 
 
 async def test_a_mesh_without_a_substitute_stays_halted_until_it_is_changed(world: World) -> None:

@@ -92,6 +92,13 @@ class Engine:
         """Whether `step` and `prepare` run nothing, because the mesh is halted."""
         return self._breakers is not None and self._mesh in self._breakers.halted
 
+    def halt(self, reason: str) -> bool:
+        """Halt the mesh because it exceeds a budget. Returns False if overruns of this engine halt nothing."""
+        if self._breakers is None or self._mesh in self._breakers.tolerant:
+            return False
+        self._breakers.halt(self._mesh, reason)
+        return True
+
     def __len__(self) -> int:
         return len(self._nodes)
 
@@ -264,9 +271,8 @@ class Engine:
             return metered(meter, node.query.derivation.fn, recorder, *node.query.args), None
         except Overrun as overrun:
             failure = DerivationFailed(node.query, overrun.with_traceback(None))
-            if self._breakers is None or self._yield_at is None or self._mesh in self._breakers.tolerant:
+            if self._yield_at is None or not self.halt(failure.summary):
                 return None, failure
-            self._breakers.halt(self._mesh, failure.summary)
             raise _Unwind from None
         except DerivationFailed as failed:
             return None, failed

@@ -4,6 +4,11 @@
 # sets of subscribers (about 100 KB per proxy in a mesh of a thousand services).
 PROXIES_MAX = 10_000
 
+# The encoded resources that one plan or group may add. Every listener and route has its own copy of the policies that
+# apply to it, so a Dataplane and a policy that are valid apart can need gigabytes together. A proxy that reaches 20,000
+# services has a quarter of this.
+PLAN_BYTES_MAX = 128 * 2**20
+
 # Lists of destinations that are remembered so that equal Dataplanes share them: one or two kB each.
 SHARED_FACTS_MAX = 1_024
 

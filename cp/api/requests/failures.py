@@ -17,6 +17,7 @@ from cp.http.headers import LEADER_HEADER, REQUEST_ID_HEADER
 from cp.problems import Problem, bad_request
 from mesh.errors import BadRequest
 from raftstore.errors import Compacted, Overloaded, StoreError, TooLarge, Unavailable, UnknownOutcome
+from xds.envoy.proxies.precompute import ConfigTooLarge
 
 log = logging.getLogger(__name__)
 
@@ -37,6 +38,8 @@ def to_problem(error: Exception, request: web.Request) -> Problem:
         return _of_store(error, "" if request.method in ("GET", "HEAD") else "nothing was written: ")
     if isinstance(error, BadRequest):
         return bad_request(error.detail)
+    if isinstance(error, ConfigTooLarge):
+        return Problem(422, "Too costly", f"{error}; give it fewer ports, or smaller policies")
     if isinstance(error, web.HTTPException):
         return _of_http(error, request)
     if isinstance(error, TimeoutError):

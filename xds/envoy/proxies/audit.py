@@ -12,6 +12,7 @@ from typing import NamedTuple
 from mesh.reader import Reader
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.proxies.precompute import ConfigTooLarge
 from xds.types import SECRET, Encoded, Snapshot
 
 Held = Mapping[str, Mapping[str, Encoded]]
@@ -46,7 +47,10 @@ def audit(
     derived, and not compared. The other arguments are those of the source that derived `have`.
     """
     source = DerivedConfigSource(view, zone=zone, restrict_outbound=restrict_outbound, log_dirs=log_dirs)
-    fresh = source.connect(node, lambda deltas: None).snapshot()
+    try:
+        fresh = source.connect(node, lambda deltas: None).snapshot()
+    except ConfigTooLarge:
+        return None
     if fresh is None or source.failures:
         return None
     found: list[Difference] = []

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -42,7 +43,7 @@ from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.derived_layers import DerivedLayers
 from xds.envoy.proxies.node_metadata import client_of
 from xds.envoy.proxies.plan_queries import key_of, name_of, plan_of
-from xds.envoy.proxies.precompute import Precomputation
+from xds.envoy.proxies.precompute import ConfigTooLarge, Precomputation
 from xds.envoy.proxies.proxy_secrets import ProxySecrets
 from xds.envoy.proxies.resource_layers import Change
 from xds.types import SECRET, Delta, Snapshot
@@ -145,7 +146,8 @@ class DerivedConfigSource:
         """Register a stream of a proxy. Its first snapshot is available at once if its Dataplane is known and one slice
         is enough (or there is no `later`); otherwise `on_change` is called when it is.
 
-        Raises StreamRefused if this worker has reached its limit of proxies.
+        Raises StreamRefused if this worker has reached its limit of proxies. Without `later`, this and `advance` raise
+        ConfigTooLarge, after which the source is of no use; with it, the mesh is halted.
         """
         mesh, _, name = node.id.partition(".")
         client = client_of(
@@ -188,7 +190,7 @@ class DerivedConfigSource:
     def _apply_at_once(self, query: Query) -> bool:
         """Apply the plan of a proxy that connects, if this iteration's budget is not used up."""
         if self._later is None:
-            return self._apply(query, None)
+            return self._apply(query, math.inf)
         if not self._slice_scheduled:
             self._slice_end = self.engine.ran + SLICE
             self._arm()
@@ -410,22 +412,24 @@ class DerivedConfigSource:
             else:
                 self._layers.refresh(query)
 
-    def _apply(self, query: Query, until: int | None) -> bool:
+    def _apply(self, query: Query, until: float) -> bool:
         """Apply a changed plan or group, if its needs can be derived before the engine has run `until` derivations."""
         proxy = self._proxies.get(query)
         # The plan is not watched earlier, because the engine's update runs new nodes before all others.
         if proxy is not None and not proxy.watched:
             proxy.watched = True
             self.engine.watch(query)
-        if until is not None and not self.engine.prepare(query):
+        if not self.engine.prepare(query):
             return False
         value = self._layers.value(query)
         needs = self._needs_of_items if proxy is None else self._needs_of_plan
-        if (
-            value is not None
-            and until is not None
-            and not self._precomputation.advance(query, value, needs, until)
-        ):
+        try:
+            if value is not None and not self._precomputation.advance(query, value, needs, until):
+                return False
+        except ConfigTooLarge as error:
+            if self._later is None:
+                raise
+            self.engine.halt(str(error))
             return False
         if proxy is not None:
             self._replan(proxy)

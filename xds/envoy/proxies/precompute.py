@@ -4,25 +4,37 @@ A changed plan may name hundreds of resources that have not been derived yet: wh
 connects, or mTLS is enabled in a mesh. Deriving them in one step would block the event loop; sending them one by one
 would send references to resources that the proxy lacks. So they are derived in chunks and kept, and applied together
 once the last one is ready. If the plan changes meanwhile, its new needs are checked from the start, most of which are
-then derived already.
+then derived already. The size of all of them has a limit, since the budget of work only bounds each one.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from xds.engine import Engine, Query
+from xds.engine import DerivationFailed, Engine, Query
+from xds.envoy import limits
+from xds.types import Encoded
+
+
+class ConfigTooLarge(Exception):
+    """A plan or group needs more than PLAN_BYTES_MAX bytes of new resources."""
 
 
 @dataclass(slots=True)
 class _Progress:
-    """value: of the plan or group whose needs are derived. watched: the results derived for it so far."""
+    """value: of the plan or group whose needs are derived. watched: the results derived for it so far.
+
+    size: the bytes of the resources among them. last: the one that is being derived, and is not counted yet.
+    """
 
     value: Any
     needs: Iterator[Query]
     watched: list[Query] = field(default_factory=list)
+    size: int = 0
+    last: Query | None = None
 
 
 class Precomputation:
@@ -33,21 +45,38 @@ class Precomputation:
         self._progress: dict[Query, _Progress] = {}
 
     def advance(
-        self, query: Query, value: Any, needs: Callable[[Any], Iterable[Query]], until_ran: int
+        self, query: Query, value: Any, needs: Callable[[Any], Iterable[Query]], until_ran: float
     ) -> bool:
         """Derive what `value` of `query` needs, until the engine has run `until_ran` derivations. Returns whether all
-        of it is derived."""
+        of it is derived. Raises ConfigTooLarge, after which it can be called again to go on."""
         progress = self._progress.get(query)
         if progress is None or progress.value is not value:
             watched = [] if progress is None else progress.watched
             progress = self._progress[query] = _Progress(value, iter(needs(value)), watched)
-        if progress.watched and not self._engine.prepare(progress.watched[-1]):  # it may have been unwound
+        if not self._finish_last(progress):  # it may have been unwound
             return False
         for needed in progress.needs:
             self._engine.watch(needed)
             progress.watched.append(needed)
-            if not self._engine.prepare(needed) or self._engine.ran >= until_ran:
+            progress.last = needed
+            if not self._finish_last(progress) or self._engine.ran >= until_ran:
                 return False
+        return True
+
+    def _finish_last(self, progress: _Progress) -> bool:
+        if progress.last is None:
+            return True
+        if not self._engine.prepare(progress.last):
+            return False
+        last, progress.last = progress.last, None
+        with contextlib.suppress(DerivationFailed):
+            if isinstance(resource := self._engine.result(last), Encoded):
+                progress.size += len(resource.frame)
+        if progress.size > limits.PLAN_BYTES_MAX:
+            progress.size = 0
+            raise ConfigTooLarge(
+                f"the configuration of a proxy has more than {limits.PLAN_BYTES_MAX:,} bytes"
+            )
         return True
 
     def end(self, query: Query) -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from tests.cp.conftest import Api, ApiFactory
+from xds.envoy import limits
 
 PATH = "/meshes/default/dataplanes/dp/_config"
 INBOUND = {"port": 8080, "tags": {"kuma.io/service": "web"}}
@@ -85,3 +86,12 @@ async def test_a_proxy_that_never_connected_has_no_configuration(api: Api) -> No
 async def test_global_makes_no_configuration(make_api: ApiFactory) -> None:
     api = await make_api(RAFTMESH_MODE="global")
     assert (await api.get(PATH)).status == 405
+
+
+async def test_a_configuration_that_is_too_large_is_not_derived(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await with_proxy(api)
+    monkeypatch.setattr(limits, "PLAN_BYTES_MAX", 100)
+    answer = await api.get(PATH)
+    assert (answer.status, answer.json["title"]) == (422, "Too costly")
