@@ -96,6 +96,14 @@ def apply(patches: Patches) -> ExitStack:
     return undo
 
 
+def at_start(directory: Path, function: Callable[..., object], *arguments: str) -> dict[str, str]:
+    """The environment in which Python calls `function` at its start, so also in the children of a replica."""
+    directory.mkdir(exist_ok=True)
+    hook = f"from {function.__module__} import {function.__name__}\n{function.__name__}(*{arguments!r})\n"
+    (directory / "sitecustomize.py").write_text(hook)
+    return {"PYTHONPATH": f"{directory}{os.pathsep}{Path(__file__).parents[1]}"}
+
+
 def why_not(command: Sequence[str]) -> str:
     """Why this machine cannot run the command, or ""."""
     try:

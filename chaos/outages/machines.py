@@ -41,10 +41,10 @@ class Machine:
         variables = [f"{name}={value}" for name, value in self.environ.items()]
         return self.network.inside(self.number, ["env", *variables, *self.program, *arguments])
 
-    def new_socket(self) -> socket.socket:
-        """A non-blocking TCP socket of this machine."""
+    def new_socket(self, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+        """A non-blocking socket of this machine."""
         with self.network.entered(self.number):
-            made = socket.socket()
+            made = socket.socket(type=kind)
         made.setblocking(False)
         return made
 

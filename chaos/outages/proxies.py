@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import socket
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -83,6 +84,7 @@ class Proxy(Machine):
     token: str
     options: list[str]
     kuma_dp = ""  # the program of Kuma's runner, to run instead of `dp run`; it takes one control plane
+    registers_itself = True  # otherwise its Dataplane must be written beforehand
     _application: asyncio.Server | None = None
 
     async def start(self, *, wait: bool = True) -> None:
@@ -95,6 +97,7 @@ class Proxy(Machine):
         document.write_text(yaml.safe_dump(self.document))
         token.touch(0o600)
         token.write_text(self.token)
+        os.chown(token, self.directory.stat().st_uid, -1)  # the user of the runner
         command = ["dp", "run"]
         if self.kuma_dp:
             self.program = [self.kuma_dp]
@@ -105,9 +108,11 @@ class Proxy(Machine):
                 f"--work-dir={self.directory}",
             ]
             self.environ["KUMA_READINESS_UNIX_SOCKET_DISABLED"] = "true"
-        await self.launch(
-            *command, f"--dataplane-file={document}", f"--dataplane-token-file={token}", *self.options
-        )
+        if self.registers_itself:
+            command.append(f"--dataplane-file={document}")
+        else:
+            command += [f"--mesh={self.document['mesh']}", f"--name={self.document['name']}"]
+        await self.launch(*command, f"--dataplane-token-file={token}", *self.options)
         if wait:
             await until(f"{self.name} is ready", self.is_ready, START_S, 0.25)
 

@@ -55,7 +55,8 @@ class Rig:
     async def close(self) -> None:
         await self._exits.aclose()
 
-    async def _machine(self, kind: type[M], name: str) -> M:
+    async def machine(self, kind: type[M], name: str) -> M:
+        """A new machine, on which nothing runs yet."""
         machine = kind(name, self.network, await self.network.add(), self.directory, self._environ)
         self._exits.push_async_callback(machine.kill)
         return machine
@@ -71,7 +72,7 @@ class Rig:
         start: bool = True,
     ) -> Cluster:
         """Replicas NAME-1 and so on, without a mesh. settings: `{"mode": "global"}` makes them a Global."""
-        replicas = [await self._machine(Replica, f"{name}-{n + 1}") for n in range(size)]
+        replicas = [await self.machine(Replica, f"{name}-{n + 1}") for n in range(size)]
         settings = merged({"defaults": {"skipMeshCreation": True}}, settings or {})
         cluster = Cluster(name, replicas, self.directory, settings)
         await self._exits.enter_async_context(cluster.client)
@@ -87,14 +88,15 @@ class Rig:
         settings: Mapping[str, Any] | None = None,
         *,
         zone: str = "",
+        start: bool = True,
     ) -> Cluster:
-        """A running cluster that connects to Global with a token, under its own name or as `zone`."""
+        """A cluster that connects to Global with a token, under its own name or as `zone`."""
         token = self.directory / f"{name}.token"
         token.write_text(await _token(global_, "zone", zone=zone or name, scope=["cp"]))
         address = ",".join(f"grpcs://{each.address}:{KDS_PORT}" for each in global_.replicas)
         kds = {"rootCaFile": str(global_.ca_path), "auth": {"tokenPath": str(token)}}
         link = {"multizone": {"zone": {"name": zone or name, "globalAddress": address, "kds": kds}}}
-        cluster = await self.cluster(name, size, merged(link, settings or {}))
+        cluster = await self.cluster(name, size, merged(link, settings or {}), start=start)
         cluster.issuer = global_
         return cluster
 
@@ -134,7 +136,7 @@ class Rig:
 
         via: its control planes, in the order in which it tries them; by default all replicas.
         """
-        proxy = await self._machine(Proxy, name)
+        proxy = await self.machine(Proxy, name)
         service = name.partition("-")[0]
         proxy.options = [
             f"--cp-address=https://{each.address}:{PROXY_PORT}" for each in via or cluster.replicas

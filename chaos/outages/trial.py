@@ -13,7 +13,7 @@ from chaos.outages import scenarios
 from chaos.outages.kit import Unavailable
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
-from chaos.trials import Outcome, Patches, RigFailed, apply, outcomes_of, why_not
+from chaos.trials import Outcome, Patches, RigFailed, apply, at_start, outcomes_of, why_not
 from cp.up.processes import python
 from raftstore.guarantees import Violation
 
@@ -56,15 +56,16 @@ def declared() -> dict[str, Scenario]:
     return _DECLARED
 
 
-def isolated(command: Sequence[str]) -> list[str]:
-    """The command that runs `command` with networks and processes of its own. It needs no root."""
+def isolated(command: Sequence[str], *, all_users: bool = False) -> list[str]:
+    """The command that runs `command` with networks and processes of its own. It needs no root, unless it must be able
+    to become other users (`all_users`)."""
     steps = [
         "PATH=$PATH:/usr/sbin:/sbin",
         "mount -t tmpfs tmpfs /run",
         "ip link set lo up",
         shlex.join(command),
     ]
-    spaces = ["--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"]
+    spaces = [*([] if all_users else ["--map-root-user"]), "--net", "--pid", "--mount-proc", "--kill-child"]
     # The shell stays as the first process, which collects orphans.
     return [
         "setpriv",
@@ -102,11 +103,7 @@ def break_build(name: str, build: str) -> None:
 
 async def play(chosen: Scenario, build: str, directory: Path) -> str:
     """Run a scenario in this process, and return its report. Raises its promise, and RigFailed."""
-    environ = {}
-    if build:  # Python imports this module at its start, so it also reaches the children of a replica
-        hook = f"from chaos.outages.trial import break_build\nbreak_build({chosen.name!r}, {build!r})\n"
-        (directory / "sitecustomize.py").write_text(hook)
-        environ["PYTHONPATH"] = str(directory)
+    environ = at_start(directory, break_build, chosen.name, build) if build else {}
     async with Network(0) as network:
         rig = Rig(directory, network, chosen.promise, environ)
         try:

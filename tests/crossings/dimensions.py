@@ -115,7 +115,7 @@ class Protocol(StrEnum):
     @property
     def declared(self) -> str:
         """The protocol that an inbound or a port of a service declares for it."""
-        return {"HTTP": "http", "HTTP2": "http2", "GRPC": "grpc", "WEBSOCKET": "http"}.get(self.name, "tcp")
+        return {"HTTP": "http", "HTTP2": "http2", "GRPC": "grpc"}.get(self.name, "tcp")
 
 
 class Line(StrEnum):
@@ -159,3 +159,8 @@ DIMENSIONS: dict[str, tuple[Value, ...]] = dict(
         strict=True,
     )
 )
+
+
+def word_of(value: Value) -> str:
+    """The name of a value on the command line and in pairs.txt, such as EGRESS or MeshRetry.to."""
+    return ".".join(value) if isinstance(value, Policy) else value.name

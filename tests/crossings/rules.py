@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from tests.crossings.dimensions import DIMENSIONS, POLICIES, Case, Policy, Value
 
@@ -13,11 +14,13 @@ class Rule:
     """The cases in which each dimension of `values` has one of its values.
 
     says: a part of the refusal or warning that the policy of an unsupported case gets; "" if the cases do not exist.
+    example: if it is not the policy that gets it, the documents of a mesh `example`, of which the last one does.
     """
 
     reason: str
     values: Mapping[str, frozenset[Value]]
     says: str = ""
+    example: Sequence[Mapping[str, Any]] = ()
 
     def matches(self, case: Case) -> bool:
         return all(getattr(case, name) in values for name, values in self.values.items())
@@ -25,15 +28,17 @@ class Rule:
 
 def impossible(reason: str, **values: Collection[Value]) -> Rule:
     """Combinations that do not exist, or in which a request can show nothing."""
-    return unsupported(reason, says="", **values)
+    return unsupported(reason, says="", example=(), **values)
 
 
-def unsupported(reason: str, *, says: str, **values: Collection[Value]) -> Rule:
+def unsupported(
+    reason: str, *, says: str, example: Sequence[Mapping[str, Any]] = (), **values: Collection[Value]
+) -> Rule:
     """Combinations that a user can write, and that do not work. Raises ValueError for an unknown value."""
     for name, given in values.items():
         if not given or not set(given) <= set(DIMENSIONS[name]):
             raise ValueError(f"{reason}: {given} are not values of the dimension {name}")
-    return Rule(reason, {name: frozenset(given) for name, given in values.items()}, says)
+    return Rule(reason, {name: frozenset(given) for name, given in values.items()}, says, example)
 
 
 def but(*values: Value) -> set[Value]:

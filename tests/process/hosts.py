@@ -44,6 +44,13 @@ def run(*command: str) -> str:
     return done.stdout
 
 
+def as_user(uid: int) -> list[str]:
+    """The words before a command of that user. The proxy's user may read the interpreter, wherever it is installed."""
+    rights = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
+    user = [f"--reuid={uid}", f"--regid={uid}", "--clear-groups"]
+    return ["setpriv", *user, *(rights if uid == PROXY_UID else [])]
+
+
 @dataclass(frozen=True, slots=True)
 class Host:
     """A host: its network namespace and its addresses."""
@@ -57,13 +64,8 @@ class Host:
         return FILES / self.name / "resolv.conf"
 
     def command(self, *command: str, uid: int = 0) -> list[str]:
-        """`command` on this host. The proxy's user may read the interpreter, wherever it is installed."""
-        inside = ["ip", "netns", "exec", self.name]
-        if not uid:
-            return [*inside, *command]
-        rights = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
-        user = [f"--reuid={uid}", f"--regid={uid}", "--clear-groups"]
-        return [*inside, "setpriv", *user, *(rights if uid == PROXY_UID else []), *command]
+        """`command` on this host."""
+        return ["ip", "netns", "exec", self.name, *(as_user(uid) if uid else []), *command]
 
     def run(self, *command: str, uid: int = 0) -> str:
         return run(*self.command(*command, uid=uid))

@@ -1,0 +1,114 @@
+"""Run the matrix of features with real replicas, Envoys and requests (docs/crossings.md).
+
+    python -m tests.crossings                                    all valid pairs of values
+    python -m tests.crossings --triples                          all triples of destination, identity and policy
+    python -m tests.crossings --only policy=MeshRetry --verbose  those of the cases that have a value
+    python -m tests.crossings --case policy=MeshRetry,path=EGRESS --keep     one case, and keep its logs
+    python -m tests.crossings --judge                            the broken builds, each of which must be caught
+
+The exit status is 1 if a case fails or a broken build is not caught, and 2 if this machine cannot run the matrix.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from chaos.outages.trial import isolated
+from chaos.trials import conduct
+from tests.crossings import covering
+from tests.crossings.builds import BROKEN
+from tests.crossings.dimensions import DIMENSIONS, Case, Value, word_of
+from tests.crossings.limits import RULES
+from tests.crossings.running import Plan, play
+from tests.packet_filters import can_redirect
+
+RUN_S = 7_200.0
+BROKEN_WITHIN_S = 30.0
+PROGRAMS = ("KUMA_CP", "KUMA_DP", "KUMA_CP_3", "KUMA_DP_3")
+# Between them, they pass each kind of zone proxy that can have several instances.
+STOPS = (
+    "destination=OTHER_ZONE,path=EGRESS,identity=STRICT,protocol=TCP,proxy=DECLARED",
+    "destination=EXTERNAL,path=ZONE_DATAPLANES,identity=MESH_IDENTITY,protocol=HTTP,proxy=DECLARED",
+)
+Choice = Mapping[str, Sequence[Value]]
+
+
+def _choice(text: str) -> Choice:
+    """The values in DIMENSION=VALUE,…, where a value is its name in dimensions.py, or a kind, or KIND.FIELD."""
+    found = {}
+    for name, _, wanted in (each.partition("=") for each in text.split(",")):
+        values = DIMENSIONS.get(name, ())
+        found[name] = [each for each in values if wanted in (word_of(each), word_of(each).partition(".")[0])]
+        if not found[name]:
+            raise argparse.ArgumentTypeError(f"{name}={wanted} is not in tests/crossings/dimensions.py")
+    return found
+
+
+def _case(text: str) -> Case:
+    case = covering.completed(
+        {name: values[0] for name, values in _choice(text).items()}, covering.NOT_BUILT | covering.OF_KUMA
+    )
+    if case is None:
+        raise argparse.ArgumentTypeError(f"no valid case has {text}; see docs/reference/crossings.md")
+    return case
+
+
+def _parsed(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m tests.crossings")
+    parser.add_argument("--triples", action="store_true", help="instead of the pairs")
+    parser.add_argument("--only", type=_choice, action="append", default=[], metavar="DIMENSION=VALUE")
+    parser.add_argument("--case", type=_case, action="append", metavar="DIMENSION=VALUE,…")
+    parser.add_argument(
+        "--build", choices=BROKEN, default="", help="run the cases that must catch this build"
+    )
+    parser.add_argument("--judge", action="store_true", help="do that for each broken build")
+    parser.add_argument("--list", action="store_true", help="only print the cases")
+    parser.add_argument("--worlds", type=int, default=Plan.worlds_at_once, help="how many run at a time")
+    parser.add_argument("--within", type=float, default=Plan.within_s, help="seconds for each step of a case")
+    parser.add_argument("--verbose", action="store_true", help="print each case when it ends")
+    parser.add_argument("--keep", action="store_true", help="keep the logs")
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
+    return parser.parse_args(arguments)
+
+
+def _plan(options: argparse.Namespace) -> Plan:
+    plan = Plan(
+        options.case or [], worlds_at_once=options.worlds, within_s=options.within, is_verbose=options.verbose
+    )
+    if options.case:
+        return plan
+    with_kuma = os.environ.keys() >= set(PROGRAMS) and not options.build
+    only = options.only or ([_choice(BROKEN[options.build].caught_by)] if options.build else [])
+
+    def is_chosen(case: Case) -> bool:
+        return all(getattr(case, name) in values for choice in only for name, values in choice.items())
+
+    cases = (covering.triples if options.triples else covering.pairs)(with_kuma=with_kuma)
+    plan.cases = list(filter(is_chosen, cases))
+    plan.declined = {case: rule for case, rule in covering.witnesses().items() if is_chosen(case)}
+    if not only:
+        plan.examples, plan.stops = [rule for rule in RULES if rule.example], list(map(_case, STOPS))
+    return plan
+
+
+def main(arguments: Sequence[str]) -> int:
+    options = _parsed(arguments)
+    if options.list:
+        print(*_plan(options).cases, sep="\n")
+        return 0
+    if options.inside:
+        return conduct(partial(play, _plan(options)), RUN_S, keep=options.keep)
+    if not can_redirect():
+        print("the matrix needs root, and a kernel and iptables that can redirect traffic", file=sys.stderr)
+        return 2
+    command = [sys.executable, "-m", "tests.crossings", "--inside"]
+    return int(bool(subprocess.call(isolated([*command, *arguments], all_users=True))))
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

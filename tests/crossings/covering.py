@@ -1,0 +1,131 @@
+"""Chooses the cases: few that cover all valid pairs of values, or all valid triples of three dimensions."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import covertable
+
+from tests.crossings.dimensions import DIMENSIONS, Case, OtherZone, Proxy, Value, word_of
+from tests.crossings.limits import RULES
+from tests.crossings.rules import Rule
+
+NOT_BUILT: frozenset[Value] = frozenset({OtherZone.KUBERNETES})
+"""Values for which the rig has no world yet. No case has them."""
+OF_KUMA: frozenset[Value] = frozenset({Proxy.KUMA_DP, OtherZone.KUMA})
+"""Values that need programs of Kuma."""
+STORED = Path(__file__).with_name("pairs.txt")  # computing it takes half a minute
+TRIPLE = ("destination", "identity", "policy")
+
+
+def _factors(without: Collection[Value]) -> dict[str, list[Value]]:
+    return {name: [each for each in values if each not in without] for name, values in DIMENSIONS.items()}
+
+
+def _array(without: Collection[Value], given: Sequence[Case] = ()) -> list[Case]:
+    constraints = [
+        {
+            "operator": "not",
+            "condition": {
+                "operator": "and",
+                "conditions": [
+                    {"operator": "in", "left": name, "values": list(values)}
+                    for name, values in rule.values.items()
+                ],
+            },
+        }
+        for rule in RULES
+    ]
+    rows = covertable.make(
+        _factors(without), constraints=constraints, presets=[each._asdict() for each in given]
+    )
+    return [Case(**row) for row in rows]
+
+
+def _stored() -> list[Case]:
+    """Without the cases that a rule excludes, or that have a value that no longer exists."""
+    known = [{word_of(each): each for each in values} for values in DIMENSIONS.values()]
+    rows = (line.split() for line in STORED.read_text().splitlines() if not line.startswith("#"))
+    found = (
+        Case(*map(dict.__getitem__, known, row))
+        for row in rows
+        if len(row) == len(known) and all(map(dict.__contains__, known, row))
+    )
+    return [case for case in found if not any(rule.matches(case) for rule in RULES)]
+
+
+def pairs(*, with_kuma: bool) -> list[Case]:
+    """The covering array. The cases without a value of OF_KUMA cover all valid pairs of the other values."""
+    return [case for case in _stored() if with_kuma or OF_KUMA.isdisjoint(case)]
+
+
+def store() -> None:
+    """Add cases until all valid pairs are covered. The others stay, so a new value or rule changes few."""
+    own = _array(NOT_BUILT | OF_KUMA, pairs(with_kuma=False))
+    cases = _array(NOT_BUILT, list(dict.fromkeys([*own, *_stored()])))
+    head = (
+        "# Made by `python -m tests.crossings.covering`, which keeps the valid lines. Empty it to get fewer."
+    )
+    STORED.write_text("\n".join([head, *sorted(" ".join(map(word_of, each)) for each in cases)]) + "\n")
+
+
+def completed(
+    given: Mapping[str, Any], without: Collection[Value], rules: Sequence[Rule] = RULES
+) -> Case | None:
+    """A case with these values that no rule excludes, always the same; None if there is none."""
+    chance, factors = random.Random(str(given)), _factors(without)
+    for values in factors.values():
+        chance.shuffle(values)
+
+    def search(chosen: Mapping[str, Any], remaining: Sequence[Rule]) -> Case | None:
+        remaining = [
+            rule for rule in remaining if all(chosen.get(n, min(v)) in v for n, v in rule.values.items())
+        ]
+        lacking = min(
+            ([name for name in rule.values if name not in chosen] for rule in remaining),
+            key=len,
+            default=None,
+        )
+        if lacking is None:
+            return Case(**{name: chosen.get(name, values[0]) for name, values in factors.items()})
+        options = factors[lacking[0]] if lacking else ()
+        return next(filter(None, (search({**chosen, lacking[0]: each}, remaining) for each in options)), None)
+
+    return search(given, rules)
+
+
+def triples(*, with_kuma: bool) -> list[Case]:
+    """A case for each valid triple of destination, identity and policy."""
+    without = NOT_BUILT if with_kuma else NOT_BUILT | OF_KUMA
+    given = (
+        dict(zip(TRIPLE, each, strict=True))
+        for each in itertools.product(*map(DIMENSIONS.__getitem__, TRIPLE))
+    )
+    return list(filter(None, (completed(each, without) for each in given)))
+
+
+def witnesses() -> dict[Case, Rule]:
+    """For each rule of which a policy must be refused or warned, and each of its policies, a case that only such rules
+    exclude, and if possible only that one."""
+    found, without = {}, NOT_BUILT | OF_KUMA
+    for rule in (each for each in RULES if each.says and not each.example):
+        inside = [
+            Rule("", {name: frozenset(DIMENSIONS[name]) - values}) for name, values in rule.values.items()
+        ]
+        others = [each for each in RULES if each is not rule]
+        for policy in sorted(rule.values["policy"]):
+            if case := completed(
+                {"policy": policy},
+                without,
+                [*(each for each in inside if any(each.values.values())), *others],
+            ):
+                found[case] = rule
+    return found
+
+
+if __name__ == "__main__":
+    store()

@@ -1,0 +1,145 @@
+"""All rules of the matrix: here those that hold for every kind of policy, and in behaviours/rules.py the others."""
+
+from __future__ import annotations
+
+from tests.crossings.behaviours import rules as of_kinds
+from tests.crossings.dimensions import By, OtherZone, Protocol, Proxy, Written
+from tests.crossings.dimensions import Destination as To
+from tests.crossings.dimensions import Identity as Id
+from tests.crossings.dimensions import Path as Via
+from tests.crossings.rules import Rule, but, fields, impossible, unsupported
+from tests.crossings.services import ZONE_PROXIES
+
+_KUMA = but(OtherZone.RAFTMESH)
+_INBOUND = fields("from", "rules")
+_NOT_BUILTIN = but(Via.BUILTIN_GATEWAY)
+_MESH = {"type": "Mesh", "name": "example"}
+
+_PATHS = (
+    impossible(
+        "A service of the own zone, or a gateway of another mesh, is called without a zone proxy.",
+        destination={To.MESH_SERVICE, To.OTHER_MESH},
+        path=ZONE_PROXIES,
+    ),
+    impossible(
+        "Another zone is only reached through its ingress.", destination={To.OTHER_ZONE}, path={Via.DIRECT}
+    ),
+    impossible(
+        "An external service is reached through an egress.", destination={To.EXTERNAL}, path={Via.INGRESS}
+    ),
+    impossible(
+        "Zone proxies that are Dataplanes only know services that are resources.",
+        destination={To.TAG},
+        path={Via.ZONE_DATAPLANES},
+    ),
+    impossible(
+        "A route of a builtin gateway cannot refer to another mesh.",
+        destination={To.OTHER_MESH},
+        path={Via.BUILTIN_GATEWAY},
+    ),
+    impossible(
+        "A cross-mesh listener accepts only HTTP.",
+        destination={To.OTHER_MESH},
+        protocol={each for each in Protocol if each.declared == "tcp"},
+    ),
+    impossible(
+        "A builtin gateway has no outbounds, and no application whose traffic could be redirected.",
+        path={Via.BUILTIN_GATEWAY},
+        proxy={Proxy.DECLARED, Proxy.REDIRECTED},
+    ),
+    impossible("No other zone takes part in a direct call.", path={Via.DIRECT}, other_zone=_KUMA),
+    impossible(
+        "No other zone takes part in a call to these destinations.",
+        destination={To.MESH_SERVICE, To.EXTERNAL, To.OTHER_MESH},
+        other_zone=_KUMA,
+    ),
+)
+
+_IDENTITIES = (
+    unsupported(
+        "A ZoneEgress has a certificate of `Mesh.mtls`.",
+        says="has to be set when zoneEgress enabled",
+        example=[_MESH | {"routing": {"zoneEgress": True}}],
+        identity={Id.NONE, Id.MESH_IDENTITY},
+        path={Via.EGRESS},
+    ),
+    impossible("Zone proxies route by the server name of TLS.", identity={Id.NONE}, path=ZONE_PROXIES),
+    impossible("X", identity={Id.NONE}, destination={To.OTHER_ZONE}),
+    impossible("Without certificates, no other zone is called.", identity={Id.NONE}, other_zone=_KUMA),
+    impossible("Y", identity={Id.NONE, Id.MESH_IDENTITY, Id.MIGRATION}, destination={To.OTHER_MESH}),
+    impossible("Z", identity={Id.PERMISSIVE, Id.STRICT, Id.ROTATION}, path={Via.ZONE_DATAPLANES}),
+    impossible(
+        "A migration or rotation refuses to begin while the mesh has proxies in a zone of Kuma.",
+        identity={Id.MIGRATION, Id.ROTATION},
+        other_zone=_KUMA,
+    ),
+)
+
+_SELECTORS = (
+    impossible(
+        "The mesh has no proxy in front of these destinations.",
+        policy=_INBOUND,
+        destination={To.EXTERNAL, To.OTHER_MESH},
+    ),
+    impossible("A policy for a whole proxy has no sections.", policy=fields("default"), by={By.SECTION}),
+    impossible(
+        "A service that is known by its tag has a name, but no labels and no sections.",
+        policy=fields("to"),
+        by=but(By.NAME),
+        destination={To.TAG, To.OTHER_MESH},
+        path=_NOT_BUILTIN,
+    ),
+    impossible(
+        "An external service has no sections.",
+        policy=fields("to"),
+        by={By.SECTION},
+        destination={To.EXTERNAL},
+        path=_NOT_BUILTIN,
+    ),
+    impossible(
+        "A name refers to a resource of the policy's origin, and Global has no Dataplanes.",
+        policy=_INBOUND,
+        by={By.NAME},
+        written={Written.GLOBAL},
+    ),
+    impossible(
+        "A name refers to a resource of the policy's origin, and Global has no Dataplanes.",
+        policy=fields("default"),
+        by={By.NAME},
+        written={Written.GLOBAL},
+        path=_NOT_BUILTIN,
+    ),
+    impossible(
+        "A name refers to a resource of the policy's origin, and Global has no MeshServices.",
+        policy=fields("to"),
+        by={By.NAME},
+        written={Written.GLOBAL},
+        destination={To.MESH_SERVICE, To.OTHER_ZONE},
+        path=_NOT_BUILTIN,
+    ),
+    impossible(
+        "A name refers to a resource of the policy's origin, which these destinations do not have.",
+        policy=fields("to"),
+        by={By.NAME},
+        written={Written.ZONE},
+        destination={To.OTHER_ZONE, To.MULTI_ZONE},
+        path=_NOT_BUILTIN,
+    ),
+    impossible(
+        "A producer policy is one with `to`.",
+        written={Written.PRODUCER},
+        policy=fields("from", "rules", "default"),
+    ),
+    impossible(
+        "A producer policy is one for a MeshService of its zone.",
+        written={Written.PRODUCER},
+        destination=but(To.OTHER_ZONE),
+    ),
+    impossible(
+        "Kuma has producer policies only on Kubernetes.",
+        written={Written.PRODUCER},
+        other_zone={OtherZone.KUMA},
+    ),
+)
+
+RULES: tuple[Rule, ...] = (*_PATHS, *_IDENTITIES, *_SELECTORS, *of_kinds.RULES)

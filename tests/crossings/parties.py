@@ -1,0 +1,108 @@
+"""The proxies of a world, each on a machine of its own, and how their hosts are set up."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import socket
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from chaos.commands import run
+from chaos.outages import proxies
+from chaos.outages.machines import THIS_BUILD, Machine
+from dp.dns.message import A, wire
+from dp.envoy.admin import Admin, admin_address
+from dp.workdir import BOOTSTRAP
+from tests.crossings.services import SERVICE, Target
+from tests.process.hosts import PROXY_UID, as_user
+
+BEHIND_NAT = "192.168.0.2"  # the address that a machine behind NAT believes it has
+CONNECT_S = 5.0
+LOGS, WORK = "logs", "work"  # in the directory of a machine
+REDIRECTION = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
+
+
+@dataclass(eq=False)
+class Party:
+    """A proxy. name: of its Dataplane, and its service. spiffe_ids: all that it may present."""
+
+    name: str
+    machine: proxies.Proxy
+    spiffe_ids: Sequence[str] = ()
+
+    @property
+    def tags(self) -> dict[str, str]:
+        return {SERVICE: self.name}
+
+    @property
+    def log_dir(self) -> Path:
+        """Where policies may write access logs."""
+        return self.machine.directory / LOGS
+
+    @property
+    def is_redirected(self) -> bool:
+        return "transparentProxying" in self.machine.document["networking"]
+
+    async def admin(self, path: str) -> str:
+        """The response of its Envoy's admin interface. Raises dp.http.client.Failed and OSError."""
+        address = admin_address((self.machine.directory / WORK / BOOTSTRAP).read_bytes())
+        if address.path:
+            return (await Admin(address).request("GET", path))[1]
+        return (await proxies.get(self.machine, address.port, path))[1]
+
+    async def has_forwarded(self, target: Target) -> bool:
+        """Whether it has opened a connection to the service."""
+        counters = await self.admin(f"/stats?usedonly&filter={target.name}.*upstream_cx_total")
+        return bool(re.search(r": [1-9]", counters))
+
+
+async def _on(machine: Machine, *commands: str) -> None:
+    await run(*machine.network.inside(machine.number, ["sh", "-ec", "; ".join(commands)]))
+
+
+async def redirect(machine: Machine) -> None:
+    """Redirect the machine's traffic and DNS as users' scripts do: the runner gets no flag for it."""
+    await _on(machine, f"ip route add default via {machine.network.client_address}")
+    options = ("--redirect-all-dns-traffic", f"--kuma-dp-user={PROXY_UID}", "--ip-family-mode=ipv4")
+    await run(*machine.command("install", "transparent-proxy", *options))
+    os.chown(machine.directory, PROXY_UID, PROXY_UID)
+    machine.program = [*as_user(PROXY_UID), *THIS_BUILD]
+
+
+async def hide_behind_nat(machine: Machine) -> None:
+    """Give the machine an address that no other can reach. What is sent to its public address is forwarded there."""
+    forward = f"-d {machine.address} -p tcp -j DNAT --to-destination {BEHIND_NAT}"
+    await _on(
+        machine,
+        f"ip address add {BEHIND_NAT}/32 dev lo",
+        f"iptables -w -t nat -A PREROUTING {forward}",
+        f"iptables -w -t nat -A OUTPUT {forward}",
+    )
+
+
+async def connect(machine: Machine, address: str, port: int) -> socket.socket:
+    """A connected, non-blocking socket of the machine. Raises OSError."""
+    connection = machine.new_socket()
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            await asyncio.get_running_loop().sock_connect(connection, (address, port))
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+async def resolve(machine: Machine, name: str) -> str:
+    """The IPv4 address that the machine gets if it asks the network's name server. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    query = b"\0\1\1\0\0\1\0\0\0\0\0\0" + wire(name) + A
+    with machine.new_socket(socket.SOCK_DGRAM) as asking:
+        asking.connect((machine.network.client_address, 53))
+        await loop.sock_sendall(asking, query)
+        response = await asyncio.wait_for(loop.sock_recv(asking, 512), 1.0)
+    if response[3] & 0x0F or response[6:8] == b"\0\0":
+        raise OSError(f"{name} has no address")
+    return socket.inet_ntoa(response[-4:])

@@ -1,0 +1,184 @@
+"""Runs cases: several worlds at a time, and in each world one case after the other."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from chaos.outages.rig import Rig
+from chaos.processes.namespaces import Network
+from chaos.trials import RigFailed, path_of
+from tests.crossings import clients
+from tests.crossings.behaviours import BEHAVIOURS
+from tests.crossings.dimensions import Case
+from tests.crossings.rules import Rule
+from tests.crossings.scene import Declined, Scene, Target, Violated
+from tests.crossings.services import EAST
+from tests.crossings.site import Site, with_origin
+from tests.crossings.world import World
+
+IN_A_ROW = 4  # calls to each service that must succeed before a case begins
+CALLS_AROUND_A_STOP = 20
+
+
+@dataclass
+class Plan:
+    """What a run does.
+
+    declined: cases whose policies must be refused or warned of. examples: rules whose examples must be.
+    stops: cases on whose paths zone proxies are stopped. within_s: the time for each step of a case.
+    """
+
+    cases: Sequence[Case]
+    declined: Mapping[Case, Rule] = field(default_factory=dict)
+    examples: Sequence[Rule] = ()
+    stops: Sequence[Case] = ()
+    build: str = ""
+    worlds_at_once: int = 6
+    within_s: float = 60.0
+    is_verbose: bool = False
+
+
+class Run:
+    """failures: by what failed, why."""
+
+    def __init__(self, site: Site, plan: Plan) -> None:
+        self.site, self.plan = site, plan
+        self.failures: dict[str, Exception] = {}
+        self._places = asyncio.Semaphore(plan.worlds_at_once)
+
+    async def all(self) -> None:
+        plan, by_world = self.plan, dict[object, list[Case]]()
+        for case in (*plan.cases, *plan.declined):
+            by_world.setdefault((case.identity, case.line), []).append(case)
+        worlds = [World(self.site, cases) for cases in sorted(by_world.values(), key=len, reverse=True)]
+        stopping = [World(self.site, [case], f"stop-{number}") for number, case in enumerate(plan.stops)]
+        # A migration does not begin once the other mesh has its gateway, so all meshes are created first.
+        await asyncio.gather(*(world.create() for world in (*worlds, *stopping)))
+        await asyncio.gather(*(self._in(world, self._behave) for world in worlds))
+        for number, rule in enumerate(plan.examples):
+            await self._attempt(rule.reason, partial(self._write_example, rule, f"example-{number}"))
+        await asyncio.gather(*(self._in(world, _stop_zone_proxies) for world in stopping))
+
+    async def _in(self, world: World, behave: Callable[[Scene], Awaitable[None]]) -> None:
+        async def play(scene: Scene) -> None:
+            try:
+                await scene.prepare()
+                await _until_reached(scene)
+                await behave(scene)
+            finally:
+                await scene.remove()
+
+        async with self._places, contextlib.aclosing(world):
+            for case in world.cases:
+                rule = self.plan.declined.get(case)
+                scene = Scene(world, case, self.plan.within_s, rule.says if rule else "")
+                await self._attempt(f"{world.mesh} {scene.target.name}: {case}", partial(play, scene))
+
+    async def _attempt(self, name: str, play: Callable[[], Awaitable[None]]) -> None:
+        began, verdict = time.monotonic(), "ok"
+        try:
+            await play()
+        except (Violated, Declined, RigFailed) as error:
+            self.failures[name], verdict = error, f"FAILED\n    {type(error).__name__}: {error}"
+        if self.plan.is_verbose:
+            print(f"{time.monotonic() - began:5.1f} s {name}: {verdict}", file=sys.stderr, flush=True)
+
+    async def _behave(self, scene: Scene) -> None:
+        rule = self.plan.declined.get(scene.case)
+        try:
+            await BEHAVIOURS[scene.case.policy](scene)
+        except Declined as response:
+            if rule is None:
+                raise
+            _check_declined(rule, str(response))
+
+    async def _write_example(self, rule: Rule, mesh: str) -> None:
+        for given in rule.example:
+            document = {**given, "name" if given["type"] == "Mesh" else "mesh": mesh}
+            zone = EAST if given["type"] == "Dataplane" else ""
+            (replica,) = (await self.site.zone(zone)).replicas
+            response = await replica.ask("PUT", path_of(document), with_origin(zone, document))
+            if given is not rule.example[-1] and not zone:
+                await self.site.until_has(EAST, document)
+        _check_declined(rule, str(response and response.body))
+
+
+def _check_declined(rule: Rule, response: str) -> None:
+    if rule.says not in response:
+        raise Violated(
+            f"it is not supported, but the response to the write lacks {rule.says!r}: {response!r}"
+        )
+
+
+async def _until_reached(scene: Scene) -> None:
+    """Wait until each service of the case is served by all its instances, and on the path that the case names."""
+    for target in scene.targets:
+        seen: list[clients.Response] = []
+
+        async def is_reached(target: Target = target, seen: list[clients.Response] = seen) -> bool:
+            for _ in range(IN_A_ROW):
+                seen.append(await clients.ask(scene, target))
+                if seen[-1].status != 200:
+                    return False
+            if {each.instance for each in seen[-IN_A_ROW:]} != {each.name for each in target.applications}:
+                return False
+            return all([await party.has_forwarded(target) for party in await scene.world.passed(target.sort)])
+
+        try:
+            await scene.until(f"without a policy, {target.name} is reached on this path", is_reached)
+        except Violated as error:
+            raise Violated(f"{error}; the last call got {seen[-1]}") from None
+
+
+async def _stop_zone_proxies(scene: Scene) -> None:
+    """No call fails while a second instance of each zone proxy on the path stops in order."""
+    outcomes: Counter[str] = Counter()
+
+    async def call() -> None:
+        response = await clients.ask(scene, scene.target)
+        outcomes["served" if response.status == 200 else f"{response.status} {response.detail}"] += 1
+
+    for party in await scene.world.passed(scene.target.sort, 2):
+
+        async def takes_calls() -> bool:
+            await clients.ask(scene, scene.target)
+            return await party.has_forwarded(scene.target)  # noqa: B023
+
+        await scene.until(f"{party.name} takes calls", takes_calls)
+        stopping = asyncio.create_task(party.machine.stop())
+        while not stopping.done():
+            await call()
+            await asyncio.wait([stopping], timeout=0.05)
+        for _ in range(CALLS_AROUND_A_STOP):
+            await call()
+        if outcomes.keys() != {"served"}:
+            raise Violated(f"calls failed when {party.name} stopped: {dict(outcomes)}")
+
+
+async def play(plan: Plan, directory: Path) -> str:
+    """Carry a plan out in this process, and return its report. Raises Violated, and RigFailed."""
+    began = time.monotonic()
+    async with Network(0) as network:
+        rig = Rig(directory, network, Violated, {})
+        try:
+            run = Run(Site(rig, plan.build), plan)
+            await run.site.start()
+            await run.all()
+        finally:
+            await rig.close()
+    if run.failures:
+        report = "".join(f"\n{name}\n    {error}" for name, error in run.failures.items())
+        is_violated = any(isinstance(each, Violated) for each in run.failures.values())
+        raise (Violated if is_violated else RigFailed)(f"{len(run.failures)} cases failed:{report}")
+    return (
+        f"{len(plan.cases)} cases, {len(plan.declined) + len(plan.examples)} unsupported ones and "
+        f"{len(plan.stops)} stops passed on {network.size} machines in {time.monotonic() - began:.0f} s"
+    )

@@ -1,0 +1,157 @@
+"""What a behaviour works with: one case in its world. It says where policies are written, and how they select."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from chaos.trials import RigFailed, path_of, until
+from raftstore.guarantees import Violation
+from tests.crossings import parties
+from tests.crossings.dimensions import By, Case, Path, Written
+from tests.crossings.parties import Party
+from tests.crossings.services import EAST, NAMESPACE, Json, Target, resource
+from tests.crossings.site import with_origin
+from tests.crossings.world import World, caller_of, sorts_of
+
+__all__ = ["Declined", "Party", "Scene", "Target", "Violated"]
+
+T = TypeVar("T")
+POLL_S = 0.1
+
+
+class Violated(Violation):
+    """Requests do not experience what the case promises."""
+
+
+class Declined(Exception):
+    """The control plane refused a policy, or warned of it as of an unsupported one. The message is its text."""
+
+
+class Scene:
+    """One case. within_s: how long `until` waits. says: the refusal or warning, if the case is unsupported.
+
+    caller: the proxy on which `to` and `default` act; on the paths of gateways, the gateway.
+    server: the proxy in front of the application, on which `from` and `rules` act; absent if there is none.
+    target: the destination. second: another service of the same sort, behind the same proxy.
+    spread: for kinds that choose among instances, a service with two; None behind a zone proxy or gateway.
+    stranger: a machine without a proxy. outside_address: of this process; all machines reach it.
+    """
+
+    caller: Party
+    server: Party
+
+    def __init__(self, world: World, case: Case, within_s: float, says: str = "") -> None:
+        self.world, self.case, self.mesh = world, case, world.mesh
+        self.stranger, self.outside_address = world.site.stranger, world.site.rig.network.client_address
+        targets = {role: world.targets[sort] for role, sort in sorts_of(case).items()}
+        self.targets = list(targets.values())
+        self.target, self.second, self.spread = targets["target"], targets["second"], targets.get("spread")
+        self._within_s, self._says = within_s, says
+        self._written: set[str] = set()
+
+    async def prepare(self) -> None:
+        """Start the proxies of the case. Raises RigFailed."""
+        await self.world.prepare(self.case)
+        self.caller = await self.world.party(caller_of(self.case))
+        if self.target.sort.hosts:
+            self.server = await self.world.party(self.target.sort.hosts[0])
+
+    async def until(self, what: str, condition: Callable[[], Awaitable[T | None]]) -> T:
+        """The first true result of `condition`. Raises Violated."""
+        try:
+            return await until(what, condition, self._within_s, POLL_S)
+        except RigFailed as error:
+            raise Violated(str(error)) from None
+
+    # --- policies ---------------------------------------------------------------------------------
+
+    @property
+    def caller_ref(self) -> Json:
+        """Selects the caller by its tags, in `from`."""
+        return {"kind": "MeshSubset", "tags": self.caller.tags}
+
+    def spec(self, default: Json | None, *, target: Target | None = None, **entry: Any) -> Json:
+        """The spec of a policy in the form of the case. entry: further or other keys of the element of its list."""
+        case, target = self.case, target or self.target
+        field, given = case.policy.field, ({} if default is None else {"default": default}) | entry
+        if field in ("from", "rules"):
+            top = _dataplane(self.server, case.by) | (
+                {"sectionName": target.name} if case.by is By.SECTION else {}
+            )
+            source = {"targetRef": {"kind": "Mesh"}} if field == "from" else {}
+            return {"targetRef": top, field: [source | given]}
+        if case.path is Path.BUILTIN_GATEWAY and case.written is not Written.PRODUCER:
+            top, to = self._gateway(target), {"kind": "Mesh"}
+        else:
+            top, to = (
+                _dataplane(self.caller, By.LABELS if field == "to" else case.by),
+                target.target_ref(case.by),
+            )
+        return {"targetRef": top} | ({"to": [{"targetRef": to} | given]} if field == "to" else given)
+
+    def _gateway(self, target: Target) -> Json:
+        if self.case.by is By.LABELS:
+            return _dataplane(self.caller, By.LABELS)
+        listener = {"tags": target.listener()["tags"]} if self.case.by is By.SECTION else {}
+        return {"kind": "MeshGateway", "name": self.caller.name, **listener}
+
+    @property
+    def _zone(self) -> str:
+        """Where policies are written; "" is Global. "In the zone" is that of the proxy on which they act."""
+        if self.case.written is Written.GLOBAL:
+            return ""
+        is_at_server = self.case.policy.field in ("from", "rules")
+        return self.target.sort.zone if is_at_server or self.case.written is Written.PRODUCER else EAST
+
+    async def write(self, spec: Json, kind: str = "", name: str = "") -> list[str]:
+        """Write a policy, by default of the case's kind, and return the warnings. Raises Declined."""
+        labels = {NAMESPACE: self.target.sort.namespace, "kuma.io/policy-role": "producer"}
+        is_producer = self.case.written is Written.PRODUCER
+        document = resource(
+            kind or self.case.policy.kind,
+            self.mesh,
+            f"a-{name or 'case'}",
+            spec,
+            labels if is_producer else {},
+        )
+        (replica,) = (await self.world.site.zone(self._zone)).replicas
+        response = await replica.ask("PUT", path_of(document), with_origin(self._zone, document))
+        if response is None or response.status >= 500:
+            raise RigFailed(f"{replica.name} does not take {path_of(document)}: {response and response.body}")
+        if response.status >= 400:
+            raise Declined(str(response.body))
+        self._written.add(path_of(document))
+        warnings = list(response.body.get("warnings") or ()) if isinstance(response.body, dict) else []
+        if self._says:
+            raise Declined("; ".join(warnings))
+        return warnings
+
+    async def remove(self) -> None:
+        """Delete all policies that were written."""
+        while self._written:
+            await (await self.world.site.zone(self._zone)).call("DELETE", self._written.pop())
+
+    # --- connections ------------------------------------------------------------------------------
+
+    async def connect(self, target: Target | None = None) -> socket.socket:
+        """A connection to the destination, as an application of the caller's machine opens it; to a builtin gateway,
+        from outside. Raises OSError."""
+        target, machine = target or self.target, self.caller.machine
+        if self.case.path is Path.BUILTIN_GATEWAY:
+            return await parties.connect(self.stranger, machine.address, target.outbound_port)
+        if not self.caller.is_redirected:
+            return await self.connect_to("127.0.0.1", target.outbound_port)
+        name, port = target.dialed
+        return await self.connect_to(await parties.resolve(machine, name), port)
+
+    async def connect_to(self, address: str, port: int) -> socket.socket:
+        """A connection from the caller's machine. Raises OSError."""
+        return await parties.connect(self.caller.machine, address, port)
+
+
+def _dataplane(party: Party, by: By) -> Json:
+    return {"kind": "Dataplane"} | (
+        {"name": party.name} if by is By.NAME else {"labels": {"app": party.name}}
+    )

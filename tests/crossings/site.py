@@ -1,0 +1,138 @@
+"""What all worlds share: Global, the zones with their ingresses and egresses, and the other mesh's gateway."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, TypeVar
+
+from chaos.outages.clusters import PROXY_PORT, Cluster
+from chaos.outages.machines import Machine
+from chaos.outages.proxies import Proxy
+from chaos.outages.rig import STRICT_MTLS, Rig
+from chaos.trials import at_start, path_of, until
+from tests.crossings import builds
+from tests.crossings.parties import LOGS, WORK, Party
+from tests.crossings.services import DOOR, DOOR_PORT, EAST, ORIGIN, SERVICE, Json, mesh_gateway
+
+T = TypeVar("T")
+
+
+class Once:
+    """Starts each thing when it is first needed, however many wait for it."""
+
+    def __init__(self) -> None:
+        self._tasks: dict[str, asyncio.Future[Any]] = {}
+
+    async def __call__(self, name: str, start: Callable[[], Awaitable[T]]) -> T:
+        if name not in self._tasks:
+            self._tasks[name] = asyncio.ensure_future(start())
+        started: T = await self._tasks[name]
+        return started
+
+
+class Site:
+    """build: the name of a broken build, which the caller's zone and its proxies run; "" for the correct one."""
+
+    top: Cluster
+    stranger: Machine
+
+    def __init__(self, rig: Rig, build: str) -> None:
+        self.rig, self.numbers = rig, itertools.count(1)
+        self._once = Once()
+        broken = at_start(rig.directory / "broken", builds.break_build, build) if build else {}
+        self._environs: Mapping[str, Mapping[str, str]] = {EAST: broken}
+
+    async def start(self) -> None:
+        self.stranger = await self.rig.machine(Machine, "stranger")
+        self.top = await self.rig.cluster("global", 1, {"mode": "global"})
+
+    async def zone(self, name: str) -> Cluster:
+        """The control plane of a zone; "" is Global."""
+        return await self._once(name, lambda: self._start_zone(name)) if name else self.top
+
+    async def _start_zone(self, name: str) -> Cluster:
+        zone = await self.rig.zone(name, self.top, start=False)
+        (replica,) = zone.replicas
+        replica.environ |= self._environs.get(name, {})
+        if name != EAST:
+            replica.environ |= at_start(self.rig.directory / "producers", builds.admit_producers)
+            await self.top.call("PUT", f"/zone-links/{name}/permissions", {"producerPolicies": True})
+        await zone.start()
+        return zone
+
+    async def write(self, zone: str, *documents: Json) -> None:
+        """Write resources in a zone, or on Global. Raises RigFailed."""
+        await (await self.zone(zone)).put(*(with_origin(zone, each) for each in documents))
+
+    async def until_has(self, zone: str, document: Json) -> None:
+        """Wait until a zone has a resource under this name. Raises RigFailed."""
+        (replica,) = (await self.zone(zone)).replicas
+
+        async def has() -> bool:
+            response = await replica.ask("GET", path_of(document))
+            return response is not None and response.status == 200
+
+        await until(f"{zone} has {path_of(document)}", has, poll_s=0.1)
+
+    async def machine(self, zone: str, name: str) -> Proxy:
+        """The machine for a proxy of a zone. It still needs a document and a token."""
+        cluster, proxy = await self.zone(zone), await self.rig.machine(Proxy, name)
+        proxy.options = [
+            f"--cp-address=https://{cluster.replicas[0].address}:{PROXY_PORT}",
+            f"--ca-cert-file={cluster.ca_path}",
+            "--concurrency=1",
+            "--drain-time=3s",
+        ]
+        self._equip(zone, proxy)
+        return proxy
+
+    def _equip(self, zone: str, proxy: Proxy) -> None:
+        proxy.environ |= self._environs.get(zone, {})
+        (proxy.directory / LOGS).mkdir()
+        (proxy.directory / LOGS).chmod(0o777)
+        proxy.options += [
+            f"--work-dir={proxy.directory / WORK}",
+            f"--access-log-dir={proxy.directory / LOGS}",
+        ]
+
+    async def launch(self, zone: str, proxy: Proxy) -> None:
+        """Start the proxy of a Dataplane, and wait until it is ready. Raises RigFailed."""
+        proxy.document = with_origin(zone, proxy.document)
+        proxy.token = await self.rig.token_for(await self.zone(zone), proxy.document)
+        if not proxy.registers_itself:
+            await self.write(zone, proxy.document)
+        await proxy.start()
+
+    async def border(self, zone: str, kind: str, number: int = 1) -> Party:
+        """A running zone proxy for all meshes. kind: "ingress" or "egress"."""
+        name = f"{kind}-{zone}-{number}"
+
+        async def start() -> Party:
+            proxy = await self.rig.proxy(await self.zone(zone), name, start=False)
+            self._equip(zone, proxy)
+            await proxy.start()
+            return Party(name, proxy)
+
+        return await self._once(name, start)
+
+    async def door(self) -> None:
+        """Start the other mesh, whose gateway accepts the proxies of all meshes."""
+
+        async def start() -> None:
+            mesh = {"type": "Mesh", "name": DOOR, "mtls": STRICT_MTLS, "skipCreatingInitialPolicies": ["*"]}
+            listener = {"port": DOOR_PORT, "protocol": "HTTP", "crossMesh": True}
+            await self.write("", mesh, mesh_gateway(DOOR, DOOR, [listener]))
+            await self.until_has(EAST, mesh)
+            proxy = await self.machine(EAST, DOOR)
+            networking = {"address": proxy.address, "gateway": {"type": "BUILTIN", "tags": {SERVICE: DOOR}}}
+            proxy.document = {"type": "Dataplane", "mesh": DOOR, "name": DOOR, "networking": networking}
+            await self.launch(EAST, proxy)
+
+        await self._once(DOOR, start)
+
+
+def with_origin(zone: str, document: Json) -> Json:
+    """The document with the label that a zone requires of its own resources."""
+    return document | {"labels": {**document.get("labels", {}), ORIGIN: "zone"}} if zone else document
