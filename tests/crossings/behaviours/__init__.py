@@ -1,0 +1,31 @@
+"""What each kind of policy does to calls, stated once for all worlds, protocols and fields."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+
+from tests.crossings.behaviours import resilience, routing, security, telemetry
+from tests.crossings.dimensions import POLICIES, Policy
+from tests.crossings.scene import Scene
+
+Behaviour = Callable[[Scene], Awaitable[None]]
+
+_OF_KINDS: Mapping[str, Behaviour] = {
+    "MeshAccessLog": telemetry.access_log,
+    "MeshCircuitBreaker": resilience.circuit_breaker,
+    "MeshFaultInjection": resilience.fault_injection,
+    "MeshHealthCheck": routing.health_check,
+    "MeshHTTPRoute": routing.http_route,
+    "MeshLoadBalancingStrategy": routing.load_balancing,
+    "MeshMetric": telemetry.metric,
+    "MeshPassthrough": routing.passthrough,
+    "MeshProxyPatch": routing.proxy_patch,
+    "MeshRateLimit": resilience.rate_limit,
+    "MeshRetry": resilience.retry,
+    "MeshTCPRoute": routing.tcp_route,
+    "MeshTimeout": resilience.timeout,
+    "MeshTLS": security.tls,
+    "MeshTrace": telemetry.trace,
+    "MeshTrafficPermission": security.traffic_permission,
+}
+BEHAVIOURS: Mapping[Policy, Behaviour] = {policy: _OF_KINDS[policy.kind] for policy in POLICIES}

@@ -1,0 +1,97 @@
+"""What the kinds of policies cannot be combined with."""
+
+from __future__ import annotations
+
+from tests.crossings.dimensions import By, OtherZone, Protocol, Proxy, Written
+from tests.crossings.dimensions import Destination as To
+from tests.crossings.dimensions import Identity as Id
+from tests.crossings.dimensions import Path as Via
+from tests.crossings.rules import Rule, but, fields, impossible, kinds, unsupported
+
+_BYTES = {each for each in Protocol if each.declared == "tcp"}
+_AT_GATEWAYS = kinds("MeshFaultInjection", "MeshRateLimit") & fields("to")
+_BALANCING = kinds("MeshLoadBalancingStrategy")
+_BY_INGRESS = "In another zone, the ingress chooses the instance; only a cookie shows the caller's choice."
+_HTTP_ONLY = "A gateway's listener is HTTP also for gRPC, so it takes the settings for `http`."
+
+RULES: tuple[Rule, ...] = (
+    unsupported(
+        "These settings are for requests, and proxies see only bytes of a port that is declared as `tcp`.",
+        says="the protocol tcp",
+        policy=kinds("MeshFaultInjection", "MeshHTTPRoute", "MeshRetry"),
+        protocol=_BYTES,
+    ),
+    impossible("Only requests are traced.", policy=kinds("MeshTrace"), protocol=_BYTES),
+    unsupported(
+        "Faults and rate limits in `to` are only for builtin gateways.",
+        says="must not be defined",
+        policy=_AT_GATEWAYS,
+        path=but(Via.BUILTIN_GATEWAY),
+    ),
+    unsupported(
+        "Faults and rate limits in `to` select a gateway as a MeshGateway, not as a Dataplane.",
+        says="must not be defined",
+        policy=_AT_GATEWAYS,
+        by={By.LABELS},
+    ),
+    impossible(
+        "Faults and rate limits in `to` are for all destinations, not for those of a producer.",
+        policy=_AT_GATEWAYS,
+        written={Written.PRODUCER},
+    ),
+    unsupported(
+        "A producer may not make the proxies of other zones write logs.",
+        says="does not apply in other zones",
+        policy=kinds("MeshAccessLog"),
+        written={Written.PRODUCER},
+    ),
+    unsupported(
+        "Routes of a builtin gateway select it as a MeshGateway, not as a Dataplane.",
+        says="is not supported",
+        policy=kinds("MeshHTTPRoute", "MeshTCPRoute"),
+        path={Via.BUILTIN_GATEWAY},
+        by={By.LABELS},
+    ),
+    unsupported(
+        "An HTTP listener of a builtin gateway has no TCP routes.",
+        says="the protocol http",
+        policy=kinds("MeshTCPRoute"),
+        path={Via.BUILTIN_GATEWAY},
+        protocol=but(*_BYTES),
+    ),
+    unsupported(
+        _HTTP_ONLY,
+        says="the protocol http",
+        policy=kinds("MeshRetry"),
+        path={Via.BUILTIN_GATEWAY},
+        protocol={Protocol.GRPC},
+    ),
+    unsupported(
+        _HTTP_ONLY,
+        says="the protocol http",
+        policy=kinds("MeshRetry", "MeshHealthCheck"),
+        destination={To.OTHER_MESH},
+        protocol={Protocol.GRPC},
+    ),
+    impossible(
+        _BY_INGRESS, policy=_BALANCING, protocol=_BYTES, path={Via.INGRESS, Via.EGRESS, Via.ZONE_DATAPLANES}
+    ),
+    impossible(_BY_INGRESS, policy=_BALANCING, protocol=_BYTES, destination={To.OTHER_ZONE}),
+    impossible(_BY_INGRESS, policy=_BALANCING, protocol=_BYTES, other_zone=but(OtherZone.RAFTMESH)),
+    impossible(
+        "Only redirected traffic can leave the mesh through a proxy.",
+        policy=kinds("MeshPassthrough"),
+        proxy=but(Proxy.REDIRECTED, Proxy.SELF_REGISTERED, Proxy.OWN_RUNNER),
+    ),
+    impossible(
+        "Only redirected traffic can leave the mesh through a proxy.",
+        policy=kinds("MeshPassthrough"),
+        path={Via.BUILTIN_GATEWAY},
+    ),
+    unsupported(
+        "Without certificates, a proxy can neither tell its clients apart nor demand TLS.",
+        says="its mesh has no mTLS",
+        policy=kinds("MeshTrafficPermission", "MeshTLS"),
+        identity={Id.NONE},
+    ),
+)

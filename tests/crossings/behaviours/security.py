@@ -1,0 +1,60 @@
+"""Policies that decide who may call."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tests.crossings import parties
+from tests.crossings.applications import Call
+from tests.crossings.behaviours.judge import (
+    SERVED,
+    SOMEBODY_ELSE,
+    attempts,
+    has_requests,
+    identities,
+    outcome,
+    switches,
+)
+from tests.crossings.clients import CLOSED, ask, send
+from tests.crossings.dimensions import Identity, Protocol
+from tests.crossings.scene import Scene, Target
+
+
+async def traffic_permission(scene: Scene) -> None:
+    """The calls of a denied client do not reach the application, although another permission allows all clients."""
+
+    async def observe(target: Target) -> str:
+        response = await ask(scene, target, call := Call())
+        is_denied = response.status == (403 if has_requests(scene) else CLOSED)
+        return "denied" if is_denied and not attempts(target, call) else outcome(response)
+
+    if scene.case.policy.field == "from":
+        spec = scene.spec({"action": "Deny"}, targetRef=scene.caller_ref)
+    else:
+        spec = scene.spec({"deny": identities(SOMEBODY_ELSE, *scene.caller.spiffe_ids)})
+    await switches(scene, spec, observe, "denied")
+
+
+async def tls(scene: Scene) -> None:
+    """A client without a proxy is served in permissive mode and not in strict mode. The caller is served in both."""
+    protocol = scene.case.protocol
+
+    async def observe(target: Target) -> str:
+        connect = partial(parties.connect, scene.stranger, scene.server.machine.address, target.inbound_port)
+        # In strict mode, a client that waits for a greeting and a server that waits for TLS would wait for each other.
+        eager = Protocol.TCP if protocol is Protocol.SERVER_FIRST else protocol
+        response = await send(eager, connect, target.host, call := Call())
+        if response.status == 200 and eager is not protocol:
+            response = await send(protocol, connect, target.host)
+        stranger = (
+            "refused" if response.status == CLOSED and not attempts(target, call) else outcome(response)
+        )
+        return f"stranger {stranger}, caller {outcome(await ask(scene, target))}"
+
+    seen = {
+        "Strict": f"stranger refused, caller {SERVED}",
+        "Permissive": f"stranger {SERVED}, caller {SERVED}",
+    }
+    is_open = scene.case.identity in (Identity.NONE, Identity.PERMISSIVE)
+    mode, usual = ("Strict", "Permissive") if is_open else ("Permissive", "Strict")
+    await switches(scene, scene.spec({"mode": mode}), observe, seen[mode], seen[usual])
