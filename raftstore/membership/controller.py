@@ -249,9 +249,12 @@ class Membership:
 
     def _to_retry(self, now: float) -> tuple[str, ...]:
         """Removed replicas to connect to: all of them while there is no leader, because one may have been added again
-        and lead, without this replica's knowledge; and the current leader, until the log explains its membership."""
+        and lead, without this replica's knowledge; and the current leader, until the log explains its membership.
+
+        An observer never starts an election, so it remembers a leader however long ago it has heard it.
+        """
         leader, former = self._node.leader, self._addresses.former
-        if leader is not None:
+        if leader is not None and self._node.has_quorum(now):
             self._led_at = now
             return (leader,) if leader in former else ()
         return tuple(sorted(former)) if now - self._led_at > LEADERLESS_S else self._addresses.retried
