@@ -1,4 +1,4 @@
-"""Where raftmesh is deliberately stricter than Kuma's expected results (ADR 64).
+"""Where raftmesh is deliberately stricter than Kuma's expected results (ADR 64), or serves more (ADR 74).
 
 Each difference is applied to what is expected, so a case fails if raftmesh sends Kuma's form.
 """
@@ -15,6 +15,8 @@ Json = dict[str, Any]
 
 _ADMIN, _METRICS, _PASSTHROUGH = "kuma:envoy:admin", "_kuma:metrics:prometheus:", "inbound:passthrough:"
 _GET = {"name": ":method", "stringMatch": {"exact": "GET"}}
+# ADR 74: a permissive inbound serves a client without TLS that waits for the server.
+_PATIENT = {"continueOnListenerFiltersTimeout": True, "listenerFiltersTimeout": "2s"}
 
 
 def stricter(golden: Json) -> Json:
@@ -26,11 +28,29 @@ def stricter(golden: Json) -> Json:
         if isinstance(each, dict) and "filterChains" in each:
             _edit_listener(each)
     found["diff"] = [*operations, *(added for each in operations for added in _reopened(each))]
+    for type_url, by_name in found["xds"].items():
+        for name, each in by_name.items():
+            path = f"/{type_url.replace('/', '~1')}/{name}"
+            if _is_permissive_tcp(each) and any(op["path"] == f"{path}/listenerFilters" for op in operations):
+                found["diff"] += [
+                    {"op": "add", "path": f"{path}/{k}", "value": v} for k, v in _PATIENT.items()
+                ]
     return found
+
+
+def _is_permissive_tcp(listener: Json) -> bool:
+    chains = listener.get("filterChains", ())
+    return any("transportSocket" in chain for chain in chains) and any(
+        chain.get("filterChainMatch") == {"transportProtocol": "raw_buffer"}
+        and chain["filters"][-1]["name"] == "envoy.filters.network.tcp_proxy"
+        for chain in chains
+    )
 
 
 def _edit_listener(listener: Json) -> None:
     name = listener.get("name", "")
+    if _is_permissive_tcp(listener):
+        listener |= _PATIENT
     for chain in listener["filterChains"]:
         if name.startswith(_ADMIN) and "transportSocket" in chain:  # ADR 61: keys are only sent as secrets
             context = chain["transportSocket"]["typedConfig"]["commonTlsContext"]

@@ -23,6 +23,8 @@ STREAM_IDLE_S = 3600
 ROUTE_IDLE_S = 1800
 REQUEST_S = 15
 TCP_IDLE_S = 3600
+# In permissive mode, a client that sends nothing for so long is taken for one without TLS that waits for the server.
+SILENT_CLIENT_S = 2
 
 
 @derivation
@@ -99,6 +101,9 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     if not policies.permissive(inbound):
         return [secured]
     hcm.add_tls_inspector(draft)
+    if inbound.facts.protocol == "tcp":
+        draft["listener_filters_timeout"] = seconds(SILENT_CLIENT_S)
+        draft["continue_on_listener_filters_timeout"] = True
     plain = copied(chain) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
     foreign = copied(chain) | {"filter_chain_match": {"transport_protocol": "tls"}}
     secured["filter_chain_match"] = {"transport_protocol": "tls", "application_protocols": ["kuma"]}

@@ -134,7 +134,8 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     draft = hcm.listener(value.name, value.address, value.port, "INBOUND")
     draft["enable_reuse_port"] = wrapped(value.reuse_port)
     draft["per_connection_buffer_limit_bytes"] = wrapped(GATEWAY_BUFFER_BYTES)
-    hcm.add_tls_inspector(draft)
+    if value.protocol != "TCP":  # the inspector would wait for a client that waits for the server
+        hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
     policies.edit_gateway_listener(draft, value)
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
