@@ -11,7 +11,6 @@ from mesh import naming
 from mesh.proxies.service_checks import ServiceCheck, service_checks
 from xds.envoy.draft import Draft, socket_address
 from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import is_redirected
 from xds.envoy.messages.cluster import source_address
 from xds.proto import duration, msg
 
@@ -40,7 +39,7 @@ def health_check_specifier(
     """
     checks = []
     if networking is not None:
-        transparent = is_redirected(networking, client.redirect)
+        transparent = client.redirect is not None or networking.transparent_proxying is not None
         services = service_checks(networking).values()
         checks = [
             _envoy(client, defaults),

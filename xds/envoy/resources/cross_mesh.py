@@ -25,7 +25,8 @@ from xds.envoy.messages import routes
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.model.outbound import Backend, Outbound
 from xds.envoy.policies import BACKEND_KINDS, LISTENER_KINDS
-from xds.envoy.resources.backends import Item, Profile, eds_items
+from xds.envoy.resources.backends import Backends, Item, Profile, eds_items
+from xds.envoy.resources.destinations import routes_to
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.types import LISTENER, ROUTE, SECRET, Encoded
 
@@ -84,6 +85,10 @@ def _items(
         tls_config=profile.tls_config,
         latency=profile.latency,
     )
+    backends = Backends(ctx, profile, legacy=True)
+    found, splits = routes_to(ctx, profile, policies, "http", routes.Split(name), backends)
+    if not found and splits is None:
+        return
     outbound = Outbound(
         name=naming.outbound_listener_name(address, port),
         address=address,
@@ -96,16 +101,18 @@ def _items(
         tags=((SERVICE_TAG, target.service), (MESH_TAG, target.mesh)),
         bind=profile.bind,
         dynamic_routes=profile.dynamic_routes,
-        routes=(routes.default_route(routes.Split(name)),),
+        routes=found,
+        splits=splits,
         configs=policy_config.only(policies, LISTENER_KINDS),
         proxy=profile.proxy,
         source=profile.source,
         latency=profile.latency,
     )
     yield Item(LISTENER, outbound.name, outbound_listener.query(outbound))
-    if outbound.dynamic_routes:
+    if outbound.dynamic_routes and outbound.http:
         yield Item(ROUTE, outbound.name, outbound_routes.query(outbound))
     yield from eds_items(ctx, backend, cross_mesh_assignment.query(name, target, profile.zone))
+    yield from backends.items()
     yield Item(SECRET, ca, authorities.query(ca, target.mesh))
 
 

@@ -79,7 +79,7 @@ def outbound_items(
     policies = policy_sets.destination_configs(ctx, profile.policies, facts.kri, port.section)
     backends = Backends(ctx, profile, legacy=False)
     own = routes.Split(cluster_name(facts, port, profile), external=kind == "MeshExternalService")
-    found, splits = _routes(ctx, profile, policies, port.protocol, own, backends)
+    found, splits = routes_to(ctx, profile, policies, port.protocol, own, backends)
     if not found and splits is None:
         return ()
     if _uses(own, found, splits):
@@ -119,7 +119,7 @@ def service_items(
     protocol = service_protocol(ctx, profile.mesh, service)
     backends = Backends(ctx, profile, legacy=True)
     own = routes.Split(tagged_cluster_name(dict(tags)))
-    found, splits = _routes(ctx, profile, policies, protocol, own, backends)
+    found, splits = routes_to(ctx, profile, policies, protocol, own, backends)
     if not found and splits is None:
         return ()
     if _uses(own, found, splits):
@@ -171,7 +171,7 @@ def _uses(own: routes.Split, found: Iterable[routes.Route], splits: Iterable[rou
 # --- routes --------------------------------------------------------------------------------------
 
 
-def _routes(
+def routes_to(
     ctx: Context,
     profile: Profile,
     policies: KindConfigs,
