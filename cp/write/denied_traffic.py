@@ -12,11 +12,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from cp.write.lost_identities import advice
-from mesh.health import permissions
+from mesh.health import permissions, protocols
 from mesh.health.troubles import CODES
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.external_access import is_unreachable
-from mesh.resource import ResourceKey
+from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
     """The results, with a warning at the first to enable mTLS or delete the last permission. after: the state after
     the whole transaction, so that one may enable mTLS and allow traffic."""
     warned: set[str] = set()
-    for result in with_mismatches(list(results), after, plain_meshes=True):
+    for result in results:
         mesh = result.key.name if result.key.kind == "Mesh" else result.key.mesh
         may_deny = (
             result.resource is not None
@@ -50,10 +50,9 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
         yield replace(result, warnings=(*result.warnings, *added)) if added else result
 
 
-def with_mismatches(results: Sequence[Result], after: View, *, plain_meshes: bool) -> list[Result]:
+def with_mismatches(results: Sequence[Result], after: View) -> list[Result]:
     """The results, with a warning for each policy that certificates cannot enforce as it is written: at the policy if
-    it was written, otherwise at the first Mesh or MeshIdentity. plain_meshes: whether to look at the meshes without
-    mTLS, or at the others."""
+    it was written, otherwise at the first Mesh or MeshIdentity."""
     keys = [each.key for each in results if each.key.kind in permissions.KINDS]
     warnings: dict[ResourceKey, list[str]] = {}
     for mesh in {key.mesh or key.name for key in keys}:
@@ -64,10 +63,22 @@ def with_mismatches(results: Sequence[Result], after: View, *, plain_meshes: boo
         own = None if issuer else [each for key in keys if key.mesh == mesh and (each := after.get(*key))]
         for policy, code, message in permissions.mismatches(after, mesh, own):
             cause = policy.key if policy.key in written else issuer
-            if cause is not None and (code == "policy-without-mtls") == plain_meshes:
-                text = f'{policy.kind} "{policy.display_name}" {message}; {CODES[code][1]}'
-                warnings.setdefault(cause, []).append(text)
+            if cause is not None:
+                warnings.setdefault(cause, []).append(_sentence(policy, code, message))
     return [replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in results]
+
+
+def with_misfits(results: Sequence[Result], after: View) -> list[Result]:
+    """The results, with a warning for each written setting that does not fit the traffic that its policy selects."""
+    keys = (each.key for each in results if each.key.kind in protocols.KINDS)
+    warnings: dict[ResourceKey, list[str]] = {}
+    for misfit in protocols.misfits(after, (policy for key in keys if (policy := after.get(*key)))):
+        warnings.setdefault(misfit.policy.key, []).append(_sentence(*misfit))
+    return [replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in results]
+
+
+def _sentence(policy: Resource, code: str, message: str) -> str:
+    return f'{policy.kind} "{policy.display_name}" {message}; {CODES[code][1]}'
 
 
 def warning(mesh: str) -> str:

@@ -30,7 +30,7 @@ from cp.write.checks import (
     expect_mesh,
     precondition_failed,
 )
-from cp.write.denied_traffic import with_mismatches
+from cp.write.denied_traffic import with_misfits, with_mismatches
 from cp.write.lost_identities import (
     Unidentified,
     arrival_record,
@@ -52,7 +52,7 @@ from mesh.admission.labels import check_delete, only_sent
 from mesh.admission.validation import validate_delete
 from mesh.documents.codec import decode, encode_value
 from mesh.errors import FieldError
-from mesh.health import permissions
+from mesh.health import permissions, protocols
 from mesh.health.log_files import log_file_warnings
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies import mtls_rollout
@@ -166,7 +166,9 @@ def plan(
             ) from None
     planner.check_identities()
     if any(result.key.kind in permissions.KINDS for result in made.results):
-        made.results = with_mismatches(made.results, made.view, plain_meshes=False)
+        made.results = with_mismatches(made.results, made.view)
+    if any(result.key.kind in protocols.KINDS for result in made.results):
+        made.results = with_misfits(made.results, made.view)
     for mesh, key in (signing_keys or {}).items():
         planner.add_signing_key(mesh, key)
     return made

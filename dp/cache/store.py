@@ -66,9 +66,7 @@ class Cache:
             self.resources.clear()
             log.warning("cache: %s: %s; this start needs a control plane", self._path, error)
             return
-        self.bootstrap = Bootstrap(
-            head["config"].encode(), head["address"], head["applications"], head.get("networking")
-        )
+        self.bootstrap = Bootstrap(head["config"].encode(), head["address"], head["applications"])
         self.changed_s = head["changed"]
 
     # --- the stream of Envoy ----------------------------------------------------------------------

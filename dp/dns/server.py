@@ -12,7 +12,6 @@ import logging
 import socket
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any, Final
 
 from dp.dns.counts import Counts
@@ -39,8 +38,6 @@ CLIENTS_MAX: Final = 100
 SILENT_S: Final = 30.0
 # Queries that are answered before anything else of the runner has its turn.
 BATCH: Final = 32
-_IP_PKTINFO: Final = 8
-_ANCILLARY_BYTES: Final = 64
 
 
 class DnsServer:
@@ -61,7 +58,6 @@ class DnsServer:
         for each in sockets:
             each.setblocking(False)
             if each.type & socket.SOCK_DGRAM:
-                _report_destinations(each)
                 self._sockets.append(each)
                 loop.add_reader(each, self._read, each)
             else:
@@ -69,18 +65,13 @@ class DnsServer:
 
     def close(self) -> None:
         """Stop serving."""
-        self.stop_listening()
-        self._upstream.close()
-
-    def stop_listening(self) -> None:
-        """Close the sockets of `start`."""
         for each in self._sockets:
             asyncio.get_running_loop().remove_reader(each)
             each.close()
         self._sockets.clear()
         for server in self._servers:
             server.close()
-        self._servers.clear()
+        self._upstream.close()
 
     # --- answers -----------------------------------------------------------------------------------
 
@@ -124,10 +115,9 @@ class DnsServer:
     def _read(self, listening: socket.socket) -> None:
         for _ in range(BATCH):
             try:
-                query, ancillary, _, client = listening.recvmsg(UDP_BYTES_MAX, _ANCILLARY_BYTES)
+                query, client = listening.recvfrom(UDP_BYTES_MAX)
             except OSError:
                 return  # no further one
-            send = partial(_send, listening, client, ancillary)
             try:
                 question = question_of(query)
             except Invalid:
@@ -135,18 +125,20 @@ class DnsServer:
             else:
                 answer = self.answer(query, question)
                 if answer is None:
-                    self._forward(query, question, client, send)
+                    self._forward(listening, query, question, client)
             if answer is not None:
-                send(answer)
+                _send(listening, answer, client)
 
-    def _forward(self, query: bytes, question: Question, client: Any, send: Callable[[bytes], None]) -> None:
+    def _forward(self, listening: socket.socket, query: bytes, question: Question, client: Any) -> None:
         if self._upstream.has_sent(query, client):
             self._report(
                 question, "queries to the name server are redirected back; exclude the runner's user"
             )
-            send(response(query, question, code=SERVER_FAILURE))
+            _send(listening, response(query, question, code=SERVER_FAILURE), client)
         else:
-            self.forward(query, question, lambda answer: send(fitting(query, question, answer)))
+            self.forward(
+                query, question, lambda answer: _send(listening, fitting(query, question, answer), client)
+            )
 
     # --- TCP ---------------------------------------------------------------------------------------
 
@@ -184,28 +176,10 @@ class DnsServer:
         return await found
 
 
-def _report_destinations(listening: socket.socket) -> None:
-    """A socket for all addresses must answer from the one that was asked: redirection is undone only for that."""
-    address = listening.getsockname()[0]
-    if address == "0.0.0.0":
-        listening.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
-    elif address == "::":
-        listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
-
-
-def _send(
-    listening: socket.socket, client: Any, received: list[tuple[int, int, bytes]], answer: bytes
-) -> None:
-    """Send an answer; one for which there is no room is lost, and the client asks again.
-
-    received: the query's in_pktinfo or in6_pktinfo, whose address is used, and whose interface is left to routing.
-    """
-    source = [
-        (level, kind, bytes(4) + info[4:] if level == socket.IPPROTO_IP else info[:16] + bytes(4))
-        for level, kind, info in received
-    ]
+def _send(listening: socket.socket, answer: bytes, client: Any) -> None:
+    """Send an answer; one for which there is no room is lost, and the client asks again."""
     with contextlib.suppress(OSError):
-        listening.sendmsg([answer], source, 0, client)
+        listening.sendto(answer, client)
 
 
 def listening_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:

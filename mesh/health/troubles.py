@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from mesh.health import protocols
 from mesh.health.failures import failures
 from mesh.health.permissions import mismatches
 from mesh.health.proxies import ProxySummary
@@ -72,6 +73,12 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "add the tag to the client's inbounds, or deny its SPIFFE ID with `rules`",
     ),
+    "other-protocol": (
+        "warning",
+        "use the settings for that protocol, or declare the right one (appProtocol, protocol or kuma.io/protocol)",
+    ),
+    "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
+    "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),
     "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
     "tags-ignored": ("warning", "restart it with a token from raftmesh generate dataplane-token -f FILE"),
     "resource-ignored": (
@@ -86,10 +93,6 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "
         "configuration, or not at all, if no control plane answers",
-    ),
-    "redirection-broken": (
-        "error",
-        "do this on the proxy's machine; the runner's log lists all such problems",
     ),
     "removal-held": (
         "warning",
@@ -169,9 +172,11 @@ def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Tro
 
 
 def unenforced_policies(reader: Reader) -> Iterator[Trouble]:
-    """The permissions and TLS modes that certificates cannot enforce as they are written."""
+    """The permissions and TLS modes that certificates cannot enforce as they are written, and the settings that do not
+    fit the traffic that they select."""
     for mesh in reader.list("Mesh"):
-        for policy, code, message in mismatches(reader, mesh.name):
+        others = (each for kind in sorted(protocols.KINDS) for each in reader.list(kind, mesh.name))
+        for policy, code, message in (*mismatches(reader, mesh.name), *protocols.misfits(reader, others)):
             yield trouble(code, (*policy.key, policy.zone), message)
 
 
@@ -230,8 +235,6 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Trouble]:
         yield trouble(
             "cache-not-written", subject, "has a runner that cannot write its cache", proxy.cache_error
         )
-    if proxy.redirection_error:
-        yield trouble("redirection-broken", subject, "has a broken redirection", proxy.redirection_error)
     if expires := proxy.certificate_expires:
         try:
             end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)

@@ -30,7 +30,7 @@ CLOSED = 0
 """The status of a call whose connection was refused or closed."""
 SILENT = -1
 """The status of a call without any reaction."""
-PATIENCE_S = 8.0
+PATIENCE_S = 5.0
 STREAMED = 3
 
 # The inverse of gRPC's mapping of HTTP statuses. It maps 429, 502, 503 and 504 to UNAVAILABLE.

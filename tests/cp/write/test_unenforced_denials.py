@@ -67,3 +67,8 @@ def test_a_denial_with_a_gap_is_reported(stored: list[Document], policy: Documen
     made = planned([mesh(**MTLS), *stored], PutOp(policy))
     assert [each.code for each in unenforced_policies(made.view)] == [code] * bool(code)
     assert ('"written"' in warned(made)) == bool(code)
+
+
+def test_a_single_write_is_told_that_the_mesh_has_no_mtls() -> None:
+    (result,) = planned([mesh()], PutOp(denial())).results
+    assert any("its mesh has no mTLS" in each for each in result.warnings)

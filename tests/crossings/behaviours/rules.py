@@ -39,9 +39,8 @@ RULES: tuple[Rule, ...] = (
         policy=_AT_GATEWAYS,
         written={Written.PRODUCER},
     ),
-    unsupported(
-        "A producer may not make the proxies of other zones write logs.",
-        says="does not apply in other zones",
+    impossible(
+        "Global withholds a producer's access log from other zones, and says so in the status of its zone.",
         policy=kinds("MeshAccessLog"),
         written={Written.PRODUCER},
     ),

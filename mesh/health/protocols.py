@@ -1,0 +1,186 @@
+"""Policies that select traffic to which their settings cannot apply (docs/adr/0074).
+
+Only a policy that names its target is examined, and only if the target exists: one for the whole mesh is meant for
+whatever it fits. A setting is reported if it fits none of the selected ports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Any
+
+from mesh.health.permissions import Mismatch
+from mesh.indexes import target_term
+from mesh.policy.matching.destination import resolve
+from mesh.policy.matching.proxy import gateway_proxy, item_of, proxy_in
+from mesh.policy.matching.targetref import consider
+from mesh.policy.metadata import Meta
+from mesh.policy.values import Item, TargetRef, elements, target_of
+from mesh.reader import Reader
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, Resource
+
+# Bounds of the work for one policy: further entries are not examined, and nothing is said of more proxies.
+ENTRIES_MAX = 32
+PROXIES_MAX = 100
+
+_HTTP = frozenset({"http", "http2"})
+_REQUESTS = _HTTP | {"grpc"}
+_BYTES = frozenset({"tcp", "kafka"})
+# Kind -> the settings of an entry that depend on the protocol -> the protocols to which they apply.
+_SETTINGS: Mapping[str, Mapping[str, frozenset[str]]] = {
+    "MeshFaultInjection": {"default.http": _REQUESTS},
+    "MeshHealthCheck": {
+        "default.http": _HTTP,
+        "default.grpc": frozenset({"grpc"}),
+        "default.tcp": frozenset({"tcp"}),
+    },
+    "MeshHTTPRoute": {"rules": _REQUESTS},
+    "MeshRateLimit": {"default.local.http": _REQUESTS, "default.local.tcp": _REQUESTS | _BYTES},
+    "MeshRetry": {"default.http": _HTTP, "default.grpc": frozenset({"grpc"}), "default.tcp": _BYTES},
+    "MeshTCPRoute": {"rules": _REQUESTS | _BYTES},
+    "MeshTimeout": {"default.http": _REQUESTS},
+}
+_ONLY_AT_GATEWAYS = ("MeshFaultInjection", "MeshRateLimit")
+# Kinds whose settings above belong to the listeners and routes of a builtin gateway, not to its destinations.
+_OF_LISTENERS = frozenset(_SETTINGS) - {"MeshHealthCheck"}
+KINDS = frozenset(_SETTINGS)
+
+
+def misfits(reader: Reader, policies: Iterable[Resource]) -> Iterator[Mismatch]:
+    """The entries of these policies, which are of KINDS, that have no effect on what they select."""
+    for stored in policies:
+        policy = item_of(stored)
+        for code, message in () if policy.meta.shadow else _misfits(reader, stored, policy):
+            yield Mismatch(stored, code, message)
+
+
+def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[str, str]]:
+    kind, mesh = stored.kind, stored.mesh
+    if kind in _ONLY_AT_GATEWAYS and elements(policy, "to") and not reader.list("MeshGateway", mesh):
+        yield "no-builtin-gateway", "has no effect in `to`, which only applies to builtin gateways"
+    inbounds, listeners = _selected(reader, stored, policy)
+    for field in ("from", "rules", "to"):
+        for index, entry in enumerate(islice(elements(policy, field), ENTRIES_MAX)):
+            settings = {path: fit for path, fit in _SETTINGS[kind].items() if _has(entry, path)}
+            if not settings:
+                continue
+            where = f"has no effect in {field}[{index}].{next(iter(settings))}"
+            if field != "to":
+                what, protocols = "the selected inbounds have", inbounds
+            elif not listeners or kind not in _OF_LISTENERS:
+                what, protocols = "its destination has", _of_destination(reader, policy, entry["targetRef"])
+            elif entry["targetRef"]["kind"] in ("Mesh", "MeshHTTPRoute"):
+                what, protocols = "the selected listeners have", listeners
+                settings = {"rules": _BYTES} if kind == "MeshTCPRoute" else settings
+            else:
+                yield "destination-at-gateway", f"{where}: a builtin gateway does not apply it by destination"
+                continue
+            if protocols and not any(protocols & fit for fit in settings.values()):
+                yield "other-protocol", f"{where}: {what} the protocol {', '.join(sorted(protocols))}"
+
+
+def _has(entry: Mapping[str, Any], path: str) -> bool:
+    value: Any = entry
+    for name in path.split("."):
+        value = (value or {}).get(name)
+    return value is not None
+
+
+def _known(protocol: str | None) -> str:
+    return protocol if protocol is not None and protocol in _REQUESTS | _BYTES else "tcp"
+
+
+def _of_inbound(inbound: Any) -> str:
+    return _known(inbound.protocol or (inbound.tags or {}).get(PROTOCOL_TAG))
+
+
+def _of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:
+    """The protocols of the ports that an entry of `to` selects, as resources or by their service tag."""
+    if target["kind"] in ("Mesh", "MeshHTTPRoute"):
+        return set()
+    protocols = set()
+    for destination in resolve(reader, policy.meta, target):
+        service = reader.get(*destination.meta.key)
+        assert service is not None, "it was resolved in the same view"
+        if service.kind == "MeshExternalService":
+            protocols.add(service.spec.match.protocol)
+            continue
+        ports = (each for each in service.spec.ports or () if destination.section in ("", each.section))
+        protocols |= {_known(port.app_protocol) for port in ports}
+    if target["kind"] == "MeshService" and not protocols and (name := target.get("name")):
+        for dataplane in _dataplanes(reader, reader.lookup("dataplane_by_service", policy.meta.mesh, name)):
+            inbounds = dataplane.spec.networking.inbound or ()
+            protocols |= {
+                _of_inbound(each) for each in inbounds if (each.tags or {}).get(SERVICE_TAG) == name
+            }
+        if any(
+            _serves_other_meshes(each, name)
+            for each in reader.list("MeshGateway")
+            if each.mesh != policy.meta.mesh
+        ):
+            protocols.add("http")
+    return protocols
+
+
+def _serves_other_meshes(gateway: Resource, service: str) -> bool:
+    is_named = any((each.match or {}).get(SERVICE_TAG) == service for each in gateway.spec.selectors)
+    return (
+        is_named
+        and gateway.spec.conf is not None
+        and any(each.cross_mesh for each in gateway.spec.conf.listeners)
+    )
+
+
+def _dataplanes(reader: Reader, keys: Sequence[Any]) -> list[Resource]:
+    return [each for key in keys if (each := reader.get(*key))] if len(keys) <= PROXIES_MAX else []
+
+
+def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str], set[str]]:
+    """The protocols of the inbounds that a policy selects; and of the listeners, if it selects only gateways."""
+    mesh, target = stored.mesh, target_of(policy)
+    if target["kind"] == "MeshGateway":
+        return set(), {
+            each
+            for gateway in reader.list("MeshGateway", mesh)
+            for each in _listeners(reader, policy, gateway)
+        }
+    if (term := target_term(stored)) is None:
+        return set(), set()
+    if target["kind"] != "Dataplane":
+        keys = reader.lookup("dataplane_by_tag", mesh, *term)
+    elif target.get("name"):
+        keys = reader.lookup("by_display_name", "Dataplane", mesh, target["name"])
+    else:
+        keys = reader.lookup("by_label", "Dataplane", mesh, *term)
+    inbounds: set[str] = set()
+    listeners: set[str] = set()
+    has_others = False
+    for dataplane in _dataplanes(reader, keys):
+        proxy, networking = proxy_in(reader, dataplane), dataplane.spec.networking
+        if not (selection := consider(reader, policy, proxy)).selected:
+            continue
+        if proxy.gateway_meta is not None and (gateway := reader.get(*proxy.gateway_meta.key)):
+            listeners |= _protocols_at(gateway, {each.port for each in selection.endpoints})
+            continue
+        has_others = True
+        by_port = {each.port: _of_inbound(each) for each in networking.inbound or ()}
+        for endpoint in selection.endpoints:  # the listener of a zone proxy carries all protocols
+            inbounds |= {by_port[endpoint.port]} if endpoint.port in by_port else _REQUESTS | _BYTES
+    return inbounds, set() if has_others else listeners
+
+
+def _listeners(reader: Reader, policy: Item, gateway: Resource) -> set[str]:
+    """The protocols of the listeners of a MeshGateway that a policy selects, whether or not it has a proxy."""
+    ports = set()
+    for selector in gateway.spec.selectors:
+        proxy = gateway_proxy(
+            Meta("Dataplane", gateway.mesh, "", {}), item_of(gateway), "", selector.match or {}
+        )
+        ports |= {each.port for each in consider(reader, policy, proxy).endpoints}
+    return _protocols_at(gateway, ports)
+
+
+def _protocols_at(gateway: Resource, ports: set[int]) -> set[str]:
+    listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
+    return {"http" if each.protocol.startswith("HTTP") else "tcp" for each in listeners if each.port in ports}

@@ -1,0 +1,68 @@
+"""A setting that cannot apply to the traffic that its policy selects is reported by the write and by `doctor`."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.write.operations import PutOp
+from mesh.health.troubles import unenforced_policies
+from tests.cp.write.test_lost_identities import planned
+from tests.cp.write.test_unenforced_denials import ALL, BANK, BY_LABEL, PROXY, gateway
+from tests.identity.documents import Document, mesh, of_mesh, sidecar
+
+PORTS = [
+    {"name": name, "port": 80 + at, "appProtocol": name} for at, name in enumerate(("http", "grpc", "tcp"))
+]
+SHOP = of_mesh("MeshService", "shop", selector={"dataplaneTags": {"app": "shop"}}, ports=PORTS)
+TO_SHOP = {"kind": "MeshService", "name": "shop"}
+TO_DB = {"kind": "MeshService", "name": "db"}
+AT_DB = {"kind": "Dataplane", "name": "db"}
+AT_GATEWAY = {"kind": "MeshGateway", "name": "e"}
+TIMEOUT = {"http": {"requestTimeout": "1s"}}
+FAULT = {"http": [{"abort": {"httpStatus": 500, "percentage": 100}}]}
+RATE = {"num": 1, "interval": "1s"}
+HTTP, GRPC = {"http": {"numRetries": 1}}, {"grpc": {"numRetries": 1}}
+
+
+def to(kind: str, target: Document, config: Document, top: Document = ALL) -> Document:
+    return of_mesh(kind, "written", targetRef=top, to=[{"targetRef": target, "default": config}])
+
+
+def rules(kind: str, top: Document, config: Document) -> Document:
+    return of_mesh(kind, "written", targetRef=top, rules=[{"default": config}])
+
+
+@pytest.mark.parametrize(
+    ("policy", "code"),
+    [
+        (to("MeshTimeout", TO_DB, TIMEOUT), "other-protocol"),
+        (to("MeshTimeout", TO_DB, {"idleTimeout": "1s"}), ""),
+        (to("MeshTimeout", {"kind": "MeshService", "name": "not-yet"}, TIMEOUT), ""),
+        (to("MeshTimeout", TO_SHOP, TIMEOUT), ""),
+        (to("MeshTimeout", TO_SHOP | {"sectionName": "tcp"}, TIMEOUT), "other-protocol"),
+        (to("MeshRetry", TO_SHOP | {"sectionName": "grpc"}, HTTP), "other-protocol"),
+        (to("MeshRetry", TO_SHOP | {"sectionName": "grpc"}, HTTP | GRPC), ""),
+        (
+            to("MeshHealthCheck", {"kind": "MeshExternalService", "name": "bank"}, {"tcp": {}}),
+            "other-protocol",
+        ),
+        (rules("MeshFaultInjection", AT_DB, FAULT), "other-protocol"),
+        (rules("MeshFaultInjection", ALL, FAULT), ""),
+        (rules("MeshRateLimit", AT_DB, {"local": {"http": {"requestRate": RATE}}}), "other-protocol"),
+        (rules("MeshRateLimit", AT_DB, {"local": {"tcp": {"connectionRate": RATE}}}), ""),
+        (to("MeshRetry", ALL, GRPC, AT_GATEWAY), "other-protocol"),
+        (to("MeshRetry", ALL, HTTP, AT_GATEWAY), ""),
+        (to("MeshTimeout", TO_SHOP, TIMEOUT, BY_LABEL), "destination-at-gateway"),
+        (to("MeshTimeout", TO_SHOP, {"connectionTimeout": "1s"}, BY_LABEL), ""),
+        (to("MeshFaultInjection", ALL, FAULT), ""),
+    ],
+)
+def test_a_setting_that_fits_nothing_is_reported(policy: Document, code: str) -> None:
+    made = planned([mesh(), SHOP, BANK, sidecar("db"), gateway(), PROXY], PutOp(policy))
+    assert [each.code for each in unenforced_policies(made.view)] == [code] * bool(code)
+    assert any('"written" has no effect' in each for each in made.results[0].warnings) == bool(code)
+
+
+def test_a_policy_for_gateways_is_reported_in_a_mesh_without_any() -> None:
+    made = planned([mesh(), sidecar("db")], PutOp(to("MeshFaultInjection", ALL, FAULT)))
+    assert "only applies to builtin gateways" in made.results[0].warnings[0]
