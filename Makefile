@@ -64,7 +64,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 
 # Fast stages first; the last line prints the duration of each. The simulation only needs CPU time, so it runs in the
 # background from test-process on, with low priority. Its printed duration is what remains after the other stages.
-STAGES := check test-fast judges conformance test-process test-chaos test-outages demo-script test-compose sim
+STAGES := check test-fast judges conformance test-process test-chaos test-outages test-crossings demo-script test-compose sim
 
 .PHONY: test
 test: ## run all checks and tests
@@ -128,6 +128,11 @@ largest: setup ## serve the largest valid resources of every kind, in all shapes
 outages: setup ## put a live control plane into trouble under traffic: [ARGS="load-balancer-away --keep"]
 	$(BIN)/python -m chaos.outages $(ARGS)
 
+.PHONY: crossings
+crossings: setup ## as root, test all triples of destination, identity and policy, then broken builds: [ARGS=--verbose]
+	$(BIN)/python -m tests.crossings --triples $(ARGS)
+	$(BIN)/python -m tests.crossings --judge
+
 .PHONY: chaos
 chaos: setup ## inject faults into real replicas, as root: [FAULT="name ..."] [ARGS="--replicas 5"]
 	$(BIN)/python -m chaos.processes $(FAULT:%=--fault %) $(ARGS)
@@ -145,6 +150,10 @@ test-chaos: setup
 .PHONY: test-outages
 test-outages: setup
 	@$(call where_possible,$@,$(BIN)/python -m chaos.outages --quick --jobs 3)
+
+.PHONY: test-crossings
+test-crossings: setup ## as root, test all pairs of features with real Envoys: [ARGS="--only policy=MeshRetry"]
+	@$(call where_possible,$@,$(BIN)/python -m tests.crossings $(ARGS))
 
 .PHONY: test-compose
 test-compose: setup

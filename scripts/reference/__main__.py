@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from scripts.reference import commands, kinds, settings
+from scripts.reference import commands, crossings, kinds, settings
 
 FOLDER = Path(__file__).parents[2] / "docs/reference"
 COMMAND = "python -m scripts.reference"
@@ -13,6 +13,7 @@ _INDEX = """\
 
 - [Settings](settings.md) of the control plane
 - [Commands](commands.md) and their flags
+- [Combinations of features](crossings.md), and those that are not supported
 - The kinds of resources, with all their fields. `raftmesh lint` also checks the rules between fields, and
   `GET /_schemas/KIND` has the JSON Schema for an editor."""
 
@@ -23,6 +24,7 @@ def pages() -> dict[Path, str]:
         "README.md": [_INDEX, kinds.index()],
         "settings.md": settings.page(),
         "commands.md": commands.page(),
+        "crossings.md": crossings.page(),
     }
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     return {

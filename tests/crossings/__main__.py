@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from chaos.outages.trial import isolated
-from chaos.trials import conduct
+from chaos.trials import conduct, outcomes_of
 from tests.crossings import covering
 from tests.crossings.builds import BROKEN
 from tests.crossings.dimensions import DIMENSIONS, Case, Value, word_of
@@ -28,7 +28,7 @@ from tests.crossings.running import Plan, play
 from tests.packet_filters import can_redirect
 
 RUN_S = 7_200.0
-BROKEN_WITHIN_S = 30.0
+BROKEN_WITHIN_S, BROKEN_CASES = 30.0, 2
 PROGRAMS = ("KUMA_CP", "KUMA_DP", "KUMA_CP_3", "KUMA_DP_3")
 # Between them, they pass each kind of zone proxy that can have several instances.
 STOPS = (
@@ -39,11 +39,11 @@ Choice = Mapping[str, Sequence[Value]]
 
 
 def _choice(text: str) -> Choice:
-    """The values in DIMENSION=VALUE,…, where a value is its name in dimensions.py, or a kind, or KIND.FIELD."""
+    """The values in DIMENSION=VALUE,…, where a value is its name in dimensions.py, or KIND, FIELD or KIND.FIELD."""
     found = {}
     for name, _, wanted in (each.partition("=") for each in text.split(",")):
         values = DIMENSIONS.get(name, ())
-        found[name] = [each for each in values if wanted in (word_of(each), word_of(each).partition(".")[0])]
+        found[name] = [each for each in values if wanted in (word_of(each), *word_of(each).split("."))]
         if not found[name]:
             raise argparse.ArgumentTypeError(f"{name}={wanted} is not in tests/crossings/dimensions.py")
     return found
@@ -83,17 +83,32 @@ def _plan(options: argparse.Namespace) -> Plan:
     if options.case:
         return plan
     with_kuma = os.environ.keys() >= set(PROGRAMS) and not options.build
-    only = options.only or ([_choice(BROKEN[options.build].caught_by)] if options.build else [])
+    caught_by = BROKEN[options.build].caught_by if options.build else ""
+    only = [*options.only, *([_choice(caught_by)] if caught_by else [])]
 
     def is_chosen(case: Case) -> bool:
         return all(getattr(case, name) in values for choice in only for name, values in choice.items())
 
     cases = (covering.triples if options.triples else covering.pairs)(with_kuma=with_kuma)
     plan.cases = list(filter(is_chosen, cases))
+    if options.build:
+        plan.build, plan.within_s = options.build, BROKEN_WITHIN_S
+        plan.cases, plan.stops = (plan.cases[:BROKEN_CASES], ()) if caught_by else ((), [_case(STOPS[0])])
+        return plan
     plan.declined = {case: rule for case, rule in covering.witnesses().items() if is_chosen(case)}
     if not only:
         plan.examples, plan.stops = [rule for rule in RULES if rule.example], list(map(_case, STOPS))
     return plan
+
+
+def _judge(command: Sequence[str]) -> int:
+    commands = [isolated([*command, f"--build={name}"], all_users=True) for name in BROKEN]
+    missed = 0
+    for (name, build), outcome in zip(BROKEN.items(), outcomes_of(commands, len(BROKEN)), strict=True):
+        is_caught = bool(outcome.violated) and build.evidence in outcome.report
+        missed += not is_caught
+        print(f"{name} {'is caught' if is_caught else 'IS NOT CAUGHT'}: {outcome.report}", flush=True)
+    return int(bool(missed))
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -107,6 +122,13 @@ def main(arguments: Sequence[str]) -> int:
         print("the matrix needs root, and a kernel and iptables that can redirect traffic", file=sys.stderr)
         return 2
     command = [sys.executable, "-m", "tests.crossings", "--inside"]
+    if options.judge:
+        return _judge(command)
+    if missing := [each for each in PROGRAMS if each not in os.environ]:
+        print(
+            f"left out, because {', '.join(missing)} are not set: {', '.join(sorted(map(str, covering.OF_KUMA)))}"
+        )
+    print(f"left out, because it has no world yet: {', '.join(map(str, covering.NOT_BUILT))}", flush=True)
     return int(bool(subprocess.call(isolated([*command, *arguments], all_users=True))))
 
 

@@ -2,7 +2,70 @@
 
 from __future__ import annotations
 
-from chaos.trials import apply, returns
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any
+
+from chaos.outages.scenarios.coming_and_going import NO_GOODBYE
+from chaos.trials import Patches, apply, returns
+
+
+@dataclass(frozen=True, slots=True)
+class Broken:
+    """A fault that was mended, put back.
+
+    caught_by: values of the cases that are tried, as for `--only`; "" for the stops of zone proxies. evidence: a part
+    of the report, so that no other failure counts.
+    """
+
+    patches: Patches
+    caught_by: str
+    evidence: str
+
+
+def _without_zones_of_copies(original: Any) -> property:
+    def kri(meta: Any) -> Any:
+        labels = {key: value for key, value in meta.labels.items() if key != "kuma.io/zone"}
+        return original.func(replace(meta, labels=labels) if meta.is_of_other_zone else meta)
+
+    return property(kri)
+
+
+def _without_namespace(original: Callable[..., str]) -> Callable[..., str]:
+    return lambda destination, port: original(destination._replace(namespace=""), port)
+
+
+def _only_by_flags(original: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda given, *others: given if given.redirection is None else original(given, *others)
+
+
+def _trusting_absent_tags(original: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda *arguments, needs_tags: original(*arguments, needs_tags=False)
+
+
+BROKEN = {
+    "policies-miss-other-zones": Broken(
+        {"mesh.policy.metadata:Meta.kri": _without_zones_of_copies},
+        "destination=OTHER_ZONE,policy=to,written=GLOBAL",
+        "with the policy",
+    ),
+    "denials-by-tags-miss-identities": Broken(
+        {"xds.envoy.policies.permission:by_tags": _trusting_absent_tags},
+        "identity=MESH_IDENTITY,policy=MeshTrafficPermission.from",
+        "expected 'denied', saw 'served'",
+    ),
+    "dns-only-with-a-flag": Broken(
+        {"dp.transparent_proxy.resolution:resolve": _only_by_flags},
+        "proxy=REDIRECTED,destination=MESH_SERVICE",
+        "is reached on this path",
+    ),
+    "zone-proxies-leave-silently": Broken(NO_GOODBYE["no-goodbye"], "", "calls failed when"),
+    "server-names-lack-namespaces": Broken(
+        {"mesh.naming:hashed_sni": _without_namespace},
+        "destination=OTHER_ZONE,written=PRODUCER,path=INGRESS",
+        "is reached on this path",
+    ),
+}
 
 
 def admit_producers() -> None:
@@ -12,6 +75,4 @@ def admit_producers() -> None:
 
 def break_build(name: str) -> None:
     """Make this process one of the broken builds."""
-
-
-BROKEN = {}
+    apply(BROKEN[name].patches)

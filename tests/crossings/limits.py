@@ -2,18 +2,30 @@
 
 from __future__ import annotations
 
+from chaos.outages.rig import STRICT_MTLS
 from tests.crossings.behaviours import rules as of_kinds
-from tests.crossings.dimensions import By, OtherZone, Protocol, Proxy, Written
+from tests.crossings.dimensions import By, Line, OtherZone, Policy, Protocol, Proxy, Written
 from tests.crossings.dimensions import Destination as To
 from tests.crossings.dimensions import Identity as Id
 from tests.crossings.dimensions import Path as Via
 from tests.crossings.rules import Rule, but, fields, impossible, unsupported
-from tests.crossings.services import ZONE_PROXIES
+from tests.crossings.services import DOOR, NAME, SERVICE, ZONE, ZONE_PROXIES, Json, resource
+from tests.zones.documents import IDENTITY
 
 _KUMA = but(OtherZone.RAFTMESH)
 _INBOUND = fields("from", "rules")
 _NOT_BUILTIN = but(Via.BUILTIN_GATEWAY)
 _MESH = {"type": "Mesh", "name": "example"}
+_IDENTITY = resource("MeshIdentity", "example", "main", IDENTITY)
+_FAR = {"kind": "MeshService", "labels": {NAME: "cart", ZONE: "west"}, "port": 80}
+
+
+def _calling(**outbound: Json) -> Json:
+    inbound = {"port": 80, "tags": {SERVICE: "web"}}
+    networking = {"address": "192.0.2.1", "inbound": [inbound], "outbound": [{"port": 81, **outbound}]}
+    labels = {"kuma.io/workload": "web"}
+    return {"type": "Dataplane", "mesh": "example", "name": "web", "labels": labels, "networking": networking}
+
 
 _PATHS = (
     impossible(
@@ -64,10 +76,25 @@ _IDENTITIES = (
         path={Via.EGRESS},
     ),
     impossible("Zone proxies route by the server name of TLS.", identity={Id.NONE}, path=ZONE_PROXIES),
-    impossible("X", identity={Id.NONE}, destination={To.OTHER_ZONE}),
+    unsupported(
+        "Another zone is only reached with mTLS.",
+        says="another zone is only reached with mTLS",
+        example=[_MESH, _calling(backendRef=_FAR)],
+        identity={Id.NONE},
+        destination={To.OTHER_ZONE},
+    ),
     impossible("Without certificates, no other zone is called.", identity={Id.NONE}, other_zone=_KUMA),
-    impossible("Y", identity={Id.NONE, Id.MESH_IDENTITY, Id.MIGRATION}, destination={To.OTHER_MESH}),
-    impossible("Z", identity={Id.PERMISSIVE, Id.STRICT, Id.ROTATION}, path={Via.ZONE_DATAPLANES}),
+    unsupported(
+        "The gateway of another mesh accepts only certificates of `Mesh.mtls`.",
+        says="accepts only certificates of Mesh.mtls",
+        example=[
+            _MESH | {"mtls": STRICT_MTLS},
+            _IDENTITY,
+            _calling(tags={SERVICE: DOOR, "kuma.io/mesh": DOOR}),
+        ],
+        identity={Id.NONE, Id.MESH_IDENTITY, Id.MIGRATION},
+        destination={To.OTHER_MESH},
+    ),
     impossible(
         "A migration or rotation refuses to begin while the mesh has proxies in a zone of Kuma.",
         identity={Id.MIGRATION, Id.ROTATION},
@@ -142,4 +169,39 @@ _SELECTORS = (
     ),
 )
 
-RULES: tuple[Rule, ...] = (*_PATHS, *_IDENTITIES, *_SELECTORS, *of_kinds.RULES)
+_OF_KUMA = (
+    impossible(
+        "Kuma has zone proxies that are Dataplanes only with a MeshIdentity.",
+        other_zone=_KUMA,
+        path={Via.ZONE_DATAPLANES},
+        identity=but(Id.MESH_IDENTITY),
+    ),
+    impossible(
+        "With a MeshIdentity, Kuma has no services by tag.",
+        other_zone=_KUMA,
+        identity={Id.MESH_IDENTITY},
+        destination={To.TAG},
+    ),
+    impossible(
+        "With a MeshIdentity, Kuma ignores permissions with `from`.",
+        other_zone=_KUMA,
+        identity={Id.MESH_IDENTITY},
+        policy={Policy("MeshTrafficPermission", "from")},
+    ),
+    impossible(
+        "Kuma 3.0 has only zone proxies that are Dataplanes.",
+        other_zone=_KUMA,
+        line={Line.V3},
+        path=but(Via.ZONE_DATAPLANES),
+    ),
+    impossible("Kuma 3.0 has no `from`.", other_zone=_KUMA, line={Line.V3}, policy=fields("from")),
+    impossible(
+        "Kuma 3.0 does not select proxies by name.",
+        other_zone=_KUMA,
+        line={Line.V3},
+        policy=_INBOUND,
+        by={By.NAME},
+    ),
+)
+
+RULES: tuple[Rule, ...] = (*_PATHS, *_IDENTITIES, *_SELECTORS, *_OF_KUMA, *of_kinds.RULES)

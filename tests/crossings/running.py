@@ -57,7 +57,7 @@ class Run:
     async def all(self) -> None:
         plan, by_world = self.plan, dict[object, list[Case]]()
         for case in (*plan.cases, *plan.declined):
-            by_world.setdefault((case.identity, case.line), []).append(case)
+            by_world.setdefault((case.identity, case.line, case.other_zone), []).append(case)
         worlds = [World(self.site, cases) for cases in sorted(by_world.values(), key=len, reverse=True)]
         stopping = [World(self.site, [case], f"stop-{number}") for number, case in enumerate(plan.stops)]
         # A migration does not begin once the other mesh has its gateway, so all meshes are created first.

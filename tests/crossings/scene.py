@@ -34,7 +34,8 @@ class Scene:
 
     caller: the proxy on which `to` and `default` act; on the paths of gateways, the gateway.
     server: the proxy in front of the application, on which `from` and `rules` act; absent if there is none.
-    target: the destination. second: another service of the same sort, behind the same proxy.
+    target: the destination.
+    second: another service of the same sort, behind the same proxy; beside another mesh, one by tag.
     spread: for kinds that choose among instances, a service with two; None behind a zone proxy or gateway.
     stranger: a machine without a proxy. outside_address: of this process; all machines reach it.
     """

@@ -6,12 +6,12 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from tests.crossings.applications import Application
-from tests.crossings.dimensions import By, Case, Destination, OtherZone, Path, Protocol, Written
+from tests.crossings.dimensions import By, Case, Destination, Line, OtherZone, Path, Protocol, Written
 
 Json = dict[str, Any]
 
-EAST = "east"
-ZONES = {OtherZone.RAFTMESH: "west", OtherZone.KUMA: "north"}
+EAST, WEST = "east", "west"
+KUMA_ZONES = {Line.V2: "north", Line.V3: "south"}
 ZONE_PROXIES = (Path.INGRESS, Path.EGRESS, Path.ZONE_DATAPLANES)
 DOOR, DOOR_PORT = "door", 8000  # the other mesh, its gateway, and the port of its cross-mesh listener
 SERVICE, ORIGIN, ZONE, NAME = (f"kuma.io/{each}" for each in ("service", "origin", "zone", "display-name"))
@@ -45,9 +45,12 @@ def sort_of(case: Case, role: str, near: tuple[str, ...]) -> Sort:
         or case.destination is Destination.OTHER_ZONE
         or case.other_zone is not OtherZone.RAFTMESH
     )
-    zone = ZONES[case.other_zone] if is_far else EAST
+    other = WEST if case.other_zone is OtherZone.RAFTMESH else KUMA_ZONES[case.line]
+    zone = other if is_far else EAST
     via = case.path if case.path in ZONE_PROXIES else Path.INGRESS if is_far else Path.DIRECT
-    has_namespace = case.destination is Destination.OTHER_ZONE and case.written is not Written.GLOBAL
+    has_namespace = (
+        zone == WEST and case.destination is Destination.OTHER_ZONE and case.written is not Written.GLOBAL
+    )
     is_written_here = case.destination is Destination.EXTERNAL and case.written is Written.ZONE
     hosts = () if is_outside else (zone,) if is_far else near
     return Sort(

@@ -4,19 +4,34 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 
-from chaos.outages.clusters import PROXY_PORT, Cluster
+import yaml
+
+from chaos.outages.clusters import PROXY_PORT, Cluster, Replica
 from chaos.outages.machines import Machine
 from chaos.outages.proxies import Proxy
 from chaos.outages.rig import STRICT_MTLS, Rig
 from chaos.trials import at_start, path_of, until
 from tests.crossings import builds
+from tests.crossings.dimensions import Line
 from tests.crossings.parties import LOGS, WORK, Party
-from tests.crossings.services import DOOR, DOOR_PORT, EAST, ORIGIN, SERVICE, Json, mesh_gateway
+from tests.crossings.services import (
+    DOOR,
+    DOOR_PORT,
+    EAST,
+    KUMA_ZONES,
+    ORIGIN,
+    SERVICE,
+    WEST,
+    Json,
+    mesh_gateway,
+)
 
 T = TypeVar("T")
+_LINES = {zone: line for line, zone in KUMA_ZONES.items()}
 
 
 class Once:
@@ -53,12 +68,18 @@ class Site:
         return await self._once(name, lambda: self._start_zone(name)) if name else self.top
 
     async def _start_zone(self, name: str) -> Cluster:
-        zone = await self.rig.zone(name, self.top, start=False)
+        logs = {"defaults": {"accessLogDirs": [str(self.rig.directory)]}}  # for kuma-dp, which names none
+        zone = await self.rig.zone(name, self.top, settings=logs, start=False)
         (replica,) = zone.replicas
+        permissions = f"/zone-links/{name}/permissions"
+        if name in _LINES:
+            await self.top.call("PUT", permissions, {"withoutToken": True, "from": [f"{replica.address}/32"]})
+            await _start_kuma(replica, program("KUMA_CP", _LINES[name]))
+            return zone
         replica.environ |= self._environs.get(name, {})
-        if name != EAST:
+        if name == WEST:
             replica.environ |= at_start(self.rig.directory / "producers", builds.admit_producers)
-            await self.top.call("PUT", f"/zone-links/{name}/permissions", {"producerPolicies": True})
+            await self.top.call("PUT", permissions, {"producerPolicies": True})
         await zone.start()
         return zone
 
@@ -85,17 +106,18 @@ class Site:
             "--concurrency=1",
             "--drain-time=3s",
         ]
-        self._equip(zone, proxy)
         return proxy
 
-    def _equip(self, zone: str, proxy: Proxy) -> None:
+    async def _start(self, zone: str, proxy: Proxy) -> None:
+        if zone in _LINES:
+            proxy.kuma_dp = program("KUMA_DP", _LINES[zone])
         proxy.environ |= self._environs.get(zone, {})
         (proxy.directory / LOGS).mkdir()
         (proxy.directory / LOGS).chmod(0o777)
-        proxy.options += [
-            f"--work-dir={proxy.directory / WORK}",
-            f"--access-log-dir={proxy.directory / LOGS}",
-        ]
+        proxy.options.append(f"--work-dir={proxy.directory / WORK}")
+        if not proxy.kuma_dp:
+            proxy.options.append(f"--access-log-dir={proxy.directory / LOGS}")
+        await proxy.start()
 
     async def launch(self, zone: str, proxy: Proxy) -> None:
         """Start the proxy of a Dataplane, and wait until it is ready. Raises RigFailed."""
@@ -103,7 +125,7 @@ class Site:
         proxy.token = await self.rig.token_for(await self.zone(zone), proxy.document)
         if not proxy.registers_itself:
             await self.write(zone, proxy.document)
-        await proxy.start()
+        await self._start(zone, proxy)
 
     async def border(self, zone: str, kind: str, number: int = 1) -> Party:
         """A running zone proxy for all meshes. kind: "ingress" or "egress"."""
@@ -111,8 +133,7 @@ class Site:
 
         async def start() -> Party:
             proxy = await self.rig.proxy(await self.zone(zone), name, start=False)
-            self._equip(zone, proxy)
-            await proxy.start()
+            await self._start(zone, proxy)
             return Party(name, proxy)
 
         return await self._once(name, start)
@@ -131,6 +152,21 @@ class Site:
             await self.launch(EAST, proxy)
 
         await self._once(DOOR, start)
+
+
+def program(variable: str, line: Line) -> str:
+    """The path of a program of Kuma. variable: that of line 2.14. Raises KeyError."""
+    return os.environ[variable + ("_3" if line is Line.V3 else "")]
+
+
+async def _start_kuma(replica: Replica, kuma_cp: str) -> None:
+    """Run Kuma's control plane, with its state in memory, on the settings that it shares with raftmesh."""
+    settings = {key: value for key, value in replica.settings.items() if key not in ("raft", "diagnostics")}
+    del settings["multizone"]["zone"]["kds"]["auth"]
+    path = replica.directory / "config.yaml"
+    path.write_text(yaml.safe_dump(settings | {"mode": "zone"}))
+    replica.program, replica.environ["HOME"] = [kuma_cp], str(replica.directory)
+    await replica.launch("run", f"--config-file={path}")
 
 
 def with_origin(zone: str, document: Json) -> Json:

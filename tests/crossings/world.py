@@ -11,20 +11,31 @@ registers itself, and its host is redirected. Both run under `raftmesh dp run`, 
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 from collections.abc import Sequence
 
+from chaos.commands import CommandFailed
 from chaos.outages import proxies
+from chaos.outages.clusters import START_S
 from chaos.outages.proxies import BORDER_PORT
 from chaos.outages.rig import STRICT_MTLS
 from chaos.trials import until
 from tests.crossings import parties
 from tests.crossings.applications import serve
-from tests.crossings.dimensions import Case, Destination, Identity, Line, Path, Proxy
+from tests.crossings.dimensions import Case, Destination, Identity, Line, OtherZone, Path, Proxy
 from tests.crossings.parties import BEHIND_NAT, REDIRECTION, Party
-from tests.crossings.services import EAST, SERVICE, ZONES, Json, Sort, Target, mesh_gateway, resource, sort_of
-from tests.crossings.site import Once, Site
+from tests.crossings.services import (
+    EAST,
+    KUMA_ZONES,
+    SERVICE,
+    Json,
+    Sort,
+    Target,
+    mesh_gateway,
+    resource,
+    sort_of,
+)
+from tests.crossings.site import Once, Site, program
 from tests.zones.documents import IDENTITY
 
 STYLES = {
@@ -32,10 +43,14 @@ STYLES = {
     **dict.fromkeys((Proxy.REDIRECTED, Proxy.SELF_REGISTERED, Proxy.OWN_RUNNER), "b"),
     Proxy.KUMA_DP: "k",
 }
-KUMA_DP = {Line.V2: "KUMA_DP", Line.V3: "KUMA_DP_3"}
 SIDECARS = ("sidecar-a", "sidecar-b")
 _CHOOSING = ("MeshLoadBalancingStrategy", "MeshCircuitBreaker", "MeshHealthCheck")  # among instances
-_TRANSITIONS = {Identity.MIGRATION: ("migrate-identity", "--keep-mtls"), Identity.ROTATION: ("rotate-ca",)}
+_MIGRATE = ("migrate-identity", "--keep-mtls")
+_COMMANDS = {
+    Identity.MESH_IDENTITY: ("trust-zones",),
+    Identity.MIGRATION: (*_MIGRATE, "--until=issue"),
+    Identity.ROTATION: ("rotate-ca", "--until=issue"),
+}
 
 
 def caller_of(case: Case) -> str:
@@ -48,6 +63,10 @@ def sorts_of(case: Case) -> dict[str, Sort]:
     """The services of a case, by their roles: "target", "second", and perhaps "spread"."""
     other = ("sidecar-a" if STYLES[case.proxy] == "b" else "sidecar-b",)
     found = {role: sort_of(case, role, other) for role in ("target", "second")}
+    if (
+        case.destination is Destination.OTHER_MESH
+    ):  # to policies, all that is behind its gateway is one service
+        found["second"] = sort_of(case._replace(destination=Destination.TAG), "second", other)
     sees_instances = found["target"].via is Path.DIRECT and case.destination is not Destination.OTHER_MESH
     if sees_instances and case.policy.kind in _CHOOSING and case.policy.field == "to":
         found["spread"] = sort_of(case, "spread", SIDECARS)
@@ -55,11 +74,12 @@ def sorts_of(case: Case) -> dict[str, Sort]:
 
 
 class World:
-    """cases: with the same identity and line; they run one at a time. mesh: by default it is named after both."""
+    """cases: with the same identity, line and other zone, after which the mesh is named by default."""
 
     def __init__(self, site: Site, cases: Sequence[Case], mesh: str = "") -> None:
         self.site, self.identity, self.line = site, cases[0].identity, cases[0].line
         self.mesh = mesh or f"{self.identity.name.lower().replace('_', '-')}-{self.line[0]}"
+        self.mesh += "" if cases[0].other_zone is OtherZone.RAFTMESH else "k"
         # The zone proxies of a mesh take precedence as soon as they exist, so their cases are the last.
         self.cases = sorted(
             cases, key=lambda case: (case.path is Path.ZONE_DATAPLANES, case.path is Path.EGRESS)
@@ -67,6 +87,7 @@ class World:
         sorts = dict.fromkeys(sort for case in self.cases for sort in sorts_of(case).values())
         self.targets = {sort: Target(self.mesh, next(site.numbers), sort) for sort in sorts}
         self.zones = sorted({EAST, *(sort.zone for sort in sorts)})
+        self.has_kuma = KUMA_ZONES[self.line] in self.zones
         self._once, self._machines, self._uses_egress = Once(), list[proxies.Proxy](), False
 
     # --- the mesh ---------------------------------------------------------------------------------
@@ -79,6 +100,8 @@ class World:
         """Write the mesh, and stop its transition when the new CA issues the certificates and both are trusted."""
         site, mesh = self.site, {"type": "Mesh", "name": self.mesh, "compatibility": str(self.line)}
         mesh_fields: Json = {"skipCreatingInitialPolicies": ["*"], "meshServices": {"mode": "Everywhere"}}
+        if self.has_mesh_identity and self.has_kuma:  # which otherwise ignores the MeshIdentity
+            mesh_fields["meshServices"] = {"mode": "Exclusive"}
         if self.identity is Identity.PERMISSIVE:
             mesh_fields["mtls"] = STRICT_MTLS | {
                 "backends": [{"name": "ca", "type": "builtin", "mode": "PERMISSIVE"}]
@@ -90,20 +113,35 @@ class World:
             await site.write("", resource("MeshIdentity", self.mesh, "main", IDENTITY))
         for zone in self.zones:
             await site.until_has(zone, mesh)
-        if command := _TRANSITIONS.get(self.identity):
-            await site.top.raftmesh("mesh", *command, f"--mesh={self.mesh}", "--until=issue", "--yes")
-        if self.identity is Identity.MESH_IDENTITY and len(self.zones) > 1:
-            await self._trust_zones()
+        if self.identity is Identity.MIGRATION:
+            await self._command(*_MIGRATE, "--until=trust")
+        if self.has_mesh_identity:
+            await self._until_zones_have_cas()
+        if command := _COMMANDS.get(self.identity):
+            await self._command(*command)
         if self.identity is not Identity.NONE:
             await site.write("", self._permission())
 
-    async def _trust_zones(self) -> None:
+    async def _command(self, *words: str) -> None:
+        """Run `raftmesh mesh WORDS`; again if it asks for that, as it does when an idle zone creates its CA late."""
+
+        async def succeeds() -> bool:
+            try:
+                await self.site.top.raftmesh("mesh", *words, f"--mesh={self.mesh}", "--yes")
+            except CommandFailed as error:
+                if "run the command again to repeat the step" not in str(error):
+                    raise
+                return False
+            return True
+
+        await until(f"{self.mesh}: {' '.join(words)}", succeeds, START_S)
+
+    async def _until_zones_have_cas(self) -> None:
         async def all_have_a_ca() -> bool:
             trusts = await self.site.top.call("GET", f"/meshes/{self.mesh}/meshtrusts")
             return {each["labels"].get("kuma.io/zone") for each in trusts["items"]} >= set(self.zones)
 
         await until(f"each zone has a CA for {self.mesh}", all_have_a_ca, poll_s=0.1)
-        await self.site.top.raftmesh("mesh", "trust-zones", f"--mesh={self.mesh}", "--yes")
 
     def _permission(self) -> Json:
         spec: Json = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]}
@@ -159,7 +197,7 @@ class World:
 
     async def _start(self, role: str) -> Party:
         kind, _, style = role.partition("-")
-        zone = next((each for each in ZONES.values() if each in (kind, style)), EAST)
+        zone = next((each for each in self.zones if each in (kind, style)), EAST)
         machine = await self.site.machine(zone, f"{self.mesh}-{role}")
         self._machines.append(machine)
         networking: Json = {"address": machine.address}
@@ -169,7 +207,7 @@ class World:
         elif style == "b" and kind != "builtin":
             await parties.redirect(machine)
         elif style == "k":
-            machine.kuma_dp = os.environ[KUMA_DP[self.line]]
+            machine.kuma_dp = program("KUMA_DP", self.line)
         # kuma-dp 3.0 would remove the tags from its Dataplane.
         machine.registers_itself = not (style == "a" or (style == "k" and self.line is Line.V3))
         networking |= await self._networking(role, zone, machine)

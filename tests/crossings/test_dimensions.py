@@ -1,0 +1,76 @@
+"""The matrix is complete: each kind and value has cases, and the cases cover each valid pair. No process runs here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import combinations, product
+
+import pytest
+
+from chaos.trials import apply
+from mesh.policy.kinds import POLICY_KINDS
+from mesh.policy.matching.destination import REAL_KINDS
+from mesh.registry import KINDS
+from tests.crossings import covering
+from tests.crossings.behaviours import BEHAVIOURS
+from tests.crossings.builds import BROKEN
+from tests.crossings.covering import NOT_BUILT, OF_KUMA
+from tests.crossings.dimensions import DIMENSIONS, POLICIES, Case, Destination, Policy, Value
+from tests.crossings.limits import RULES
+
+Pair = tuple[tuple[str, Value], tuple[str, Value]]
+REMEDY = "run `python -m tests.crossings.covering`"
+
+
+def pairs_in(cases: Iterable[Case]) -> set[Pair]:
+    return {pair for case in cases for pair in combinations(case._asdict().items(), 2)}
+
+
+def test_each_kind_of_policy_has_a_row_for_each_of_its_fields() -> None:
+    expected = {
+        Policy(kind.name, field)
+        for kind in POLICY_KINDS
+        for field in ("to", "from", "rules", "default")
+        if (kind.single if field == "default" else getattr(kind, f"has_{field}"))
+    }
+    assert set(POLICIES) == BEHAVIOURS.keys() == expected
+    assert {each.kind for each in POLICIES} == {name for name, kind in KINDS.items() if kind.is_policy}
+
+
+def test_each_kind_of_destination_has_a_row() -> None:
+    assert REAL_KINDS - {"MeshHTTPRoute"} <= set(Destination)
+
+
+def test_each_value_has_a_case() -> None:
+    used = {value for case in covering.pairs(with_kuma=True) for value in case}
+    assert {value for values in DIMENSIONS.values() for value in values} - used == NOT_BUILT, REMEDY
+
+
+@pytest.mark.parametrize("with_kuma", [False, True])
+def test_each_valid_pair_is_covered(with_kuma: bool) -> None:
+    """Without the library: for each pair that no case has, a search through all other values finds no valid case."""
+    cases, without = covering.pairs(with_kuma=with_kuma), NOT_BUILT if with_kuma else NOT_BUILT | OF_KUMA
+    assert not [case for case in cases for rule in RULES if rule.matches(case)]
+    named = ([(name, each) for each in values if each not in without] for name, values in DIMENSIONS.items())
+    all_pairs = {pair for one, other in combinations(named, 2) for pair in product(one, other)}
+    missing = [
+        pair for pair in sorted(all_pairs - pairs_in(cases)) if covering.completed(dict(pair), without)
+    ]
+    assert not missing, REMEDY
+
+
+def test_the_search_finds_the_pairs_that_are_valid() -> None:
+    for pair in sorted(pairs_in(covering.pairs(with_kuma=True)[::20])):
+        case = covering.completed(dict(pair), NOT_BUILT)
+        assert case is not None and pair in pairs_in([case])
+        assert not any(rule.matches(case) for rule in RULES)
+
+
+def test_each_unsupported_combination_is_written_in_the_run() -> None:
+    tried = set(covering.witnesses().values())
+    assert not [rule.reason for rule in RULES if rule.says and not rule.example and rule not in tried]
+
+
+@pytest.mark.parametrize("name", BROKEN)
+def test_a_broken_build_patches_what_exists(name: str) -> None:
+    apply(BROKEN[name].patches).close()
