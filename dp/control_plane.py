@@ -45,19 +45,22 @@ FEATURES = (
 )
 # The runner renews its token, and Envoy's next stream has the new one.
 RENEWAL_FEATURE = "feature-token-renewal"
+DNS_FEATURE = "feature-embedded-dns"
 # Only if the host redirects its traffic: Kuma's control plane would take that for granted.
-REDIRECTION_FEATURES = ("feature-embedded-dns", "feature-transparent-proxy-in-dataplane-metadata")
+REDIRECTION_FEATURE = "feature-transparent-proxy-in-dataplane-metadata"
 
 
 class Bootstrap(NamedTuple):
     """What the control plane answers. config: Envoy's bootstrap (YAML). address: the proxy's own, as others reach it.
 
     applications: those whose metrics `Mesh.metrics` publishes, as the fields of dp.metrics.endpoint.Application.
+    networking: the part of the Dataplane's that concerns redirection; None from Kuma and earlier releases.
     """
 
     config: bytes
     address: str = ""
     applications: Sequence[Mapping[str, Any]] = ()
+    networking: Mapping[str, Any] | None = None
 
 
 # Where distributions keep the certificates of public CAs: Debian, Fedora, SUSE, RHEL, Alpine.
@@ -124,10 +127,12 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["adminPort"] = options.admin_port
     if options.readiness_port:
         request["readinessPort"] = options.readiness_port
-    if options.redirection is not None:
-        request["features"] = [*FEATURES, *REDIRECTION_FEATURES]
-        request["dataplaneConfig"] = redirection_of(options)
+    if options.may_resolve_names:
+        request["features"].append(DNS_FEATURE)
         request["dnsPort"] = options.dns_port
+    if options.redirection is not None and options.overrides_dataplane:
+        request["features"].append(REDIRECTION_FEATURE)
+        request["dataplaneConfig"] = redirection_of(options)
     if options.cache_dir is not None or can_read_token(envoy_version):
         request["features"].append(RENEWAL_FEATURE)
     if options.otel:
@@ -372,6 +377,8 @@ def _decoded(content: bytes) -> Bootstrap:
         config = base64.b64decode(document["bootstrap"])
         sidecar = document.get("kumaSidecarConfiguration") or {}
         applications = (sidecar.get("metrics") or {}).get("aggregate") or ()
-        return Bootstrap(config, (sidecar.get("networking") or {}).get("address") or "", applications)
+        address = (sidecar.get("networking") or {}).get("address") or ""
+        networking = sidecar.get("dataplaneNetworking")
+        return Bootstrap(config, address, applications, None if networking is None else dict(networking))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise BootstrapRefused(f"bootstrap: the control plane sent an invalid answer: {error}") from None

@@ -26,6 +26,7 @@ TOKEN_FILE_BYTES_MAX = 64 << 10
 
 # Of a ZoneIngress that names none; Kuma's documentation promises it.
 INGRESS_PORT = 10001
+DNS_PORT = 15053
 _TOKEN = re.compile(r"[!-~][ -~]*")
 _VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
 
@@ -37,7 +38,10 @@ class Options:
     drain_time_set: whether the user set a drain time. refusals_s: how long the runner retries with a refused token.
     keep_envoy: whether Envoy goes on if the runner is killed, for the next runner.
     cache_dir: for the last configuration (dp/cache), None to keep none. cache_key_file: None for one in it.
-    redirection: how the host redirects its traffic, None if it does not. dns_port: 0 without a DNS server.
+    redirection: how the host redirects its traffic, None if it does not. dns_port: 0 without a DNS server. Both are
+    by the command line alone until dp/transparent_proxy/resolution.py has completed them. It reads what the user set:
+    redirection_documents (files), redirection_variables and given_dns_port. overrides_dataplane: whether the control
+    plane is to use the ports of `redirection` instead of the Dataplane's.
     token: as it was given. token_file, join_token_file: absolute paths, or "". state_dir: for the renewed token.
     access_log_dir: absolute path of the directory in which policies may write logs; "" to leave it to the settings.
     access_log_bytes: the limit of each file of access logs, 0 for none.
@@ -73,7 +77,11 @@ class Options:
     cache_dir: Path | None = None
     cache_key_file: Path | None = None
     redirection: Settings | None = None
-    dns_port: int = 15053
+    dns_port: int = DNS_PORT
+    redirection_documents: Sequence[Mapping[str, Any]] = ()
+    redirection_variables: Mapping[str, str] = field(default_factory=dict)
+    given_dns_port: int | None = None
+    overrides_dataplane: bool = True
     readiness_port: int | None = None
     access_log_bytes: int = 100 << 20
     probe_port: int = 0
@@ -87,6 +95,12 @@ class Options:
     def current_token_path(self) -> Path:
         """The file with the token to present, which dp/credentials replaces."""
         return self.work_dir / TOKEN
+
+    @property
+    def may_resolve_names(self) -> bool:
+        """Whether the proxy is redirected, or its stored Dataplane may say so at any time."""
+        is_stored = self.resource is None and self.proxy_type == SIDECAR
+        return self.redirection is not None or (is_stored and bool(self.dns_port))
 
     def current_token(self) -> str:
         """The token to present now; the given one if no runner has written that file."""

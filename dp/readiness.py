@@ -27,6 +27,15 @@ class Readiness:
     refusal: str = ""
     problem: str | None = None
 
+    def is_live(self) -> bool:
+        """Whether Envoy has opened its listeners, and goes on serving."""
+        if self.envoy is None or self.is_stopping:
+            return False
+        try:
+            return request(self.envoy, "GET", "/ready", timeout_s=TIMEOUT_S).status == 200
+        except Failed:
+            return False
+
     def answer(self, asked: Request) -> Answer:
         """Envoy's own state, unless the runner knows better."""
         if asked.path.partition("?")[0] != "/ready":

@@ -1,4 +1,4 @@
-"""What the runner tells the control planes itself: its goodbye, and a cache that it cannot write (ADR 66).
+"""What the runner tells the control planes itself: its goodbye (ADR 66), and problems of its host.
 
 The response says whether the proxy gets traffic. cp/dp_server/runner_reports.py has the protocol.
 """
@@ -78,11 +78,20 @@ class NotRecorded(Exception):
 
 
 class Reports:
-    """The reports of one runner. cache_error: returns why the cache cannot be written, or ""."""
+    """The reports of one runner.
 
-    def __init__(self, options: Options, cache_error: Callable[[], str] = str) -> None:
+    cache_error: returns why the cache cannot be written, or "". redirection_error: the same for redirected traffic.
+    """
+
+    def __init__(
+        self,
+        options: Options,
+        cache_error: Callable[[], str] = str,
+        redirection_error: Callable[[], str] = str,
+    ) -> None:
         self._options = options
         self._cache_error = cache_error
+        self._redirection_error = redirection_error
         self._context = tls_context(options)
         self._addresses = list(options.cp_addresses)
 
@@ -106,18 +115,18 @@ class Reports:
         return False
 
     async def watch(self, admin: Admin, on_problem: Callable[[str], None]) -> None:
-        """Report the cache's error, and ask what Envoy's rejections mean for its traffic, until cancelled.
+        """Report the host's problems, and ask what Envoy's rejections mean for its traffic, until cancelled.
 
         on_problem: called with the reason why the proxy is not ready, or with "", once that is known.
         """
         await self._explain_start(admin)
-        told, problem, failures, pause_s = ("", ""), "", 0, 0.0
+        told, problem, failures, pause_s = ("", "", ""), "", 0, 0.0
         while True:
             await asyncio.sleep(pause_s)
             pause_s = max(pause_s, CHECK_S)
             try:
                 _, rejected = await admin.request("GET", REJECTED)
-                news = (rejected.strip(), self._cache_error())
+                news = (rejected.strip(), self._cache_error(), self._redirection_error())
                 if news != told or problem:
                     async with asyncio.timeout(ASK_S):
                         recorded = await self._report(goodbye=False)
@@ -161,6 +170,7 @@ class Reports:
             raise NotRecorded("its Envoy was started by an earlier release", may_succeed=False) from None
         body = {"proxyType": options.proxy_type, "mesh": options.mesh, "name": options.name, "secret": secret}
         report = {**body, "goodbye": goodbye, "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200]}
+        report["redirectionError"] = re.sub("[^ -~]", "?", self._redirection_error())[:300]
         waiting, errors = list(self._addresses), list[NotRecorded]()
         asked: set[asyncio.Task[Recorded | NotRecorded]] = set()
         try:

@@ -31,6 +31,7 @@ from dp.http.server import serving, tcp_socket
 from dp.logs import files as access_log_files
 from dp.options import Options
 from dp.readiness import Readiness
+from dp.redirection import Redirection
 from dp.reports import Reports
 from dp.services import services
 from dp.workdir import work_dir
@@ -94,11 +95,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         log_path = directory / log_file.NAME
         launcher = Launcher(options, directory, stack.enter_context(log_file.opened(log_path)))
         await stack.enter_async_context(launcher)
-        dns = None
-        if options.redirection is not None:
-            from dp.dns.service import answering  # which others need not load
-
-            dns = await stack.enter_async_context(answering(options, directory, readiness))
+        redirection = await stack.enter_async_context(Redirection(options, directory, readiness))
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
             stack.enter_context(serving(probed, readiness.answer))
@@ -112,7 +109,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         async def fetch() -> Bootstrap:
             await credential.start()
             stack.callback(asyncio.ensure_future(credential.run()).cancel)
-            return await launcher.bootstrap(cache.bootstrap if cache else None)
+            return await launcher.bootstrap(redirection.declare, cache.bootstrap if cache else None)
 
         fetching = asyncio.ensure_future(fetch())
         await _first_of(fetching, stopping)
@@ -120,15 +117,16 @@ async def _serve(options: Options, signals: Signals) -> None:
             fetching.cancel()
             return
         bootstrap = fetching.result()
+        await redirection.confirm()
         address, config = admin_address(bootstrap.config), parsed(bootstrap.config)
         if cache is not None:
             config = await stack.enter_async_context(relay.relaying(cache, bootstrap, options))
-        async with services(options, directory, bootstrap, address, dns):
+        async with services(options, directory, bootstrap, address, redirection):
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))
             admin, report = Admin(address), partial(setattr, readiness, "refusal")
             refusal = watch_refusals(log_path, admin, credential.remedy, report)
-            reports = Reports(options, lambda: cache.error if cache else "")
+            reports = Reports(options, lambda: cache.error if cache else "", lambda: redirection.problem)
             watching = asyncio.ensure_future(reports.watch(admin, partial(setattr, readiness, "problem")))
             stack.callback(watching.cancel)
             start = partial(launcher.start, config)

@@ -27,9 +27,9 @@ from dp.http.server import serving, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors
 from dp.logs.pipe import reading
 from dp.options import Options
+from dp.redirection import Redirection
 
 if TYPE_CHECKING:
-    from dp.dns.server import DnsServer
     from dp.metrics.service import Metrics
 
 log = logging.getLogger("raftmesh.dp")
@@ -41,13 +41,9 @@ STEM_CHARS_MAX: Final = 98
 
 @contextlib.asynccontextmanager
 async def services(
-    options: Options, directory: Path, bootstrap: Bootstrap, admin: Address, dns: DnsServer | None
+    options: Options, directory: Path, bootstrap: Bootstrap, admin: Address, redirection: Redirection
 ) -> AsyncIterator[None]:
-    """Run them inside the block. Raises BadInput if the host's redirection does not fit."""
-    if options.redirection is not None:
-        from dp.transparent_proxy.record import check_user
-
-        check_user()
+    """Run them inside the block."""
     stem = f"{options.name}-{options.mesh}"
     async with contextlib.AsyncExitStack() as stack:
         collectors = Collectors()
@@ -59,7 +55,7 @@ async def services(
         def make() -> Metrics:
             from dp.metrics.service import Metrics
 
-            return Metrics(admin, bootstrap, dns, collectors, redirected=options.redirection is not None)
+            return Metrics(admin, bootstrap, redirection, collectors)
 
         metrics = _WhenNeeded(make)
         listening = unix_socket(_socket(directory, f"kuma-mh-{stem}"))
@@ -72,10 +68,9 @@ async def services(
             stack.callback(forwarder.close)
             receivers[OTEL_PATH] = forwarder.update
         stack.push_async_callback(metrics.close)  # before the forwarder closes: there is a last push
-        if dns is not None:
-            from dp.dns.service import receiver
-
-            receivers[NAMES_PATH] = receiver(dns, directory)
+        if redirection.options.may_resolve_names and options.dns_port:
+            receivers[NAMES_PATH] = redirection.receive_names
+        stack.callback(asyncio.ensure_future(redirection.run()).cancel)
         config = asyncio.ensure_future(DynamicConfig(_socket(directory, SOCKET_STEM), receivers).run())
         stack.callback(config.cancel)
         yield

@@ -169,10 +169,12 @@ class Bootstrap:
             fail_over=bool(request.cp_addresses),
             metadata=metadata_of(request),
         )
-        sidecar = {
+        sidecar: dict[str, Any] = {
             "networking": {"corefileTemplate": None, "address": resource.spec.networking.address},
             "metrics": {"aggregate": list(self._applications(resource))},
         }
+        if proxy_type == SIDECAR and request.cp_addresses is not None:  # our own runner
+            sidecar["dataplaneNetworking"] = _redirected_networking(resource.spec.networking)
         return BootstrapResponse(self._rereading(build(parameters), request), sidecar)
 
     # --- identity of the proxy -----------------------------------------------------------------
@@ -379,6 +381,19 @@ def _validated(document: Mapping[str, Any], kind: str, mesh: str | None, name: s
     if errors:
         raise BootstrapError(422, "; ".join(f"{error.field}: {error.reason}" for error in errors))
     return resource
+
+
+def _redirected_networking(networking: Any) -> dict[str, Any]:
+    """The part of a Dataplane's networking that dp/transparent_proxy/resolution.py reads."""
+    inbounds = [{"port": each.port, "servicePort": each.service_port} for each in networking.inbound]
+    if (proxying := networking.transparent_proxying) is None:
+        return {"inbound": inbounds}
+    section = {
+        "redirectPortInbound": proxying.redirect_port_inbound,
+        "redirectPortOutbound": proxying.redirect_port_outbound,
+        "ipFamilyMode": proxying.ip_family_mode,
+    }
+    return {"inbound": inbounds, "transparentProxying": section}
 
 
 def _service(resource: Resource, proxy_type: str) -> str:

@@ -36,12 +36,15 @@ from xds.config_source import Admission, NodeInfo, StreamRefused
 from xds.server.stream_admission import Bucket
 
 TIMEOUT_S = 5.0
-# Writes of `cacheError` per second and worker. A goodbye needs no limit: an Envoy has only one.
+# Writes of errors per second and worker. A goodbye needs no limit: an Envoy has only one.
 CACHE_WRITES_PER_S = 10
 
 
 class Report(msgspec.Struct, frozen=True, rename="camel"):
-    """proxyType, mesh, name: of the proxy. cacheError: why the runner cannot write its cache; "" if it can."""
+    """proxyType, mesh, name: of the proxy. cacheError: why the runner cannot write its cache; "" if it can.
+
+    redirectionError: why redirected traffic of its host fails, with the remedy.
+    """
 
     proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
     mesh: Annotated[str, msgspec.Meta(max_length=253)]
@@ -49,6 +52,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
     secret: Annotated[str, msgspec.Meta(min_length=32, max_length=256)]
     goodbye: bool = False
     cache_error: Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[ -~]*\Z")] = ""
+    redirection_error: Annotated[str, msgspec.Meta(max_length=300, pattern=r"\A[ -~]*\Z")] = ""
 
 
 class RunnerReports:
@@ -98,12 +102,14 @@ class RunnerReports:
                     409, "the proxy's newest recorded stream is not that of this runner's Envoy"
                 )
             state = "goodbye" if report.goodbye else last.state
-            wanted = replace(last, state=state, cache_error=report.cache_error)
+            wanted = replace(
+                last, state=state, cache_error=report.cache_error, redirection_error=report.redirection_error
+            )
             if wanted == last:
                 return last
             if state == last.state and not self._cache_writes.take(time.monotonic()):
-                raise BootstrapError(503, "cacheError: too many runners report one; retry")
-            cause = "proxy reported on its cache" if state == last.state else "proxy said goodbye"
+                raise BootstrapError(503, "too many runners report an error; retry")
+            cause = "proxy reported on its host" if state == last.state else "proxy said goodbye"
             write, guard = newest_replaced(insight, wanted)
             index = (await self._store.submit(Txn((write,), (guard,), ACTOR, request_id(), cause))).index
         raise TimeoutError

@@ -89,7 +89,11 @@ def continued(
         last.id == stream.id or (last.run_id == stream.run_id and (last.run_id or may_listen))
     ):  # the same Envoy
         return replace(
-            stream, state=last.state, refused_ports=last.refused_ports, cache_error=last.cache_error
+            stream,
+            state=last.state,
+            refused_ports=last.refused_ports,
+            cache_error=last.cache_error,
+            redirection_error=last.redirection_error,
         )
     # An Envoy that starts beside one that serves must not take that one's traffic away.
     is_served = last is not None and not last.disconnect_time and not last.state

@@ -66,7 +66,9 @@ class Cache:
             self.resources.clear()
             log.warning("cache: %s: %s; this start needs a control plane", self._path, error)
             return
-        self.bootstrap = Bootstrap(head["config"].encode(), head["address"], head["applications"])
+        self.bootstrap = Bootstrap(
+            head["config"].encode(), head["address"], head["applications"], head.get("networking")
+        )
         self.changed_s = head["changed"]
 
     # --- the stream of Envoy ----------------------------------------------------------------------

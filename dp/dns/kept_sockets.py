@@ -10,23 +10,49 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from typing import Final
 
 from dp.dns.server import listening_sockets
+from dp.errors import Busy
 
 FIRST: Final = 3
 _KEEP: Final = b"FDSTORE=1\nFDNAME=dns"
+_FORGET: Final = b"FDSTOREREMOVE=1\nFDNAME=dns"
 
 
-def dns_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:
-    """A socket for UDP and one for TCP at each address: those of the runner before, or new ones. Raises Busy."""
-    former = [each for each in _inherited() if each.getsockname()[1] == port]
-    has = {each.getsockname()[0] for each in former}
-    made = listening_sockets([address for address in addresses if address not in has], port)
-    if made:
-        _keep(made)
-    return [*former, *made]
+class KeptSockets:
+    """sockets: one for UDP and one for TCP at each address; at first those of the runner before."""
+
+    def __init__(self) -> None:
+        self.sockets = list(_inherited())
+
+    def bind(self, wanted: Set[tuple[str, int]]) -> None:
+        """Have sockets at exactly these addresses and ports. Raises Busy after it has bound all that it can."""
+        needless = [each for each in self.sockets if each.getsockname()[:2] not in wanted]
+        self.sockets = [each for each in self.sockets if each not in needless]
+        for each in needless:
+            each.close()
+        if needless:
+            _notify(_FORGET, ())
+        unkept, errors = list(self.sockets) if needless else [], []
+        for address, port in sorted(wanted - {each.getsockname()[:2] for each in self.sockets}):
+            try:
+                made = listening_sockets([address], port)
+            except Busy as error:
+                errors.append(error)
+            else:
+                self.sockets += made
+                unkept += made
+        if unkept:
+            _notify(_KEEP, unkept)
+        if errors:
+            raise errors[0]
+
+    def close(self) -> None:
+        """Close them here; systemd keeps its copies."""
+        for each in self.sockets:
+            each.close()
 
 
 def _inherited() -> Iterator[socket.socket]:
@@ -36,11 +62,11 @@ def _inherited() -> Iterator[socket.socket]:
             yield socket.socket(fileno=descriptor)
 
 
-def _keep(sockets: Sequence[socket.socket]) -> None:
+def _notify(message: bytes, sockets: Sequence[socket.socket]) -> None:
     """Without systemd, or if it refuses, they end with the runner."""
     path = os.environ.get("NOTIFY_SOCKET", "")
     if not path:
         return
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.connect(f"\0{path[1:]}" if path.startswith("@") else path)
-        socket.send_fds(systemd, [_KEEP], [each.fileno() for each in sockets])
+        socket.send_fds(systemd, [message], [each.fileno() for each in sockets])

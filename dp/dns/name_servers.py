@@ -18,12 +18,19 @@ _SERVER = re.compile(r"^\s*nameserver\s+([^\s#;]+)", re.MULTILINE)
 class NameServers:
     """The name servers of resolv.conf, which is read again when it has changed. Its other settings are for clients."""
 
-    def __init__(self, path: str = "/etc/resolv.conf", clock: Callable[[], float] = time.monotonic) -> None:
+    PATH: Final = "/etc/resolv.conf"
+
+    def __init__(self, path: str = PATH, clock: Callable[[], float] = time.monotonic) -> None:
         self._path = Path(path)
         self._clock = clock
         self._checked_s = -CHECK_S
         self._seen = (0, 0)
         self._servers: list[str] = []
+
+    def use(self, path: str) -> None:
+        """Read this file from now on."""
+        if Path(path) != self._path:
+            self._path, self._checked_s = Path(path), -CHECK_S
 
     def current(self) -> list[str]:
         """Addresses in their order, as many as clients use."""

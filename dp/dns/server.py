@@ -12,6 +12,7 @@ import logging
 import socket
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from dp.dns.counts import Counts
@@ -38,6 +39,8 @@ CLIENTS_MAX: Final = 100
 SILENT_S: Final = 30.0
 # Queries that are answered before anything else of the runner has its turn.
 BATCH: Final = 32
+_IP_PKTINFO: Final = 8
+_ANCILLARY_BYTES: Final = 64
 
 
 class DnsServer:
@@ -58,6 +61,7 @@ class DnsServer:
         for each in sockets:
             each.setblocking(False)
             if each.type & socket.SOCK_DGRAM:
+                _report_destinations(each)
                 self._sockets.append(each)
                 loop.add_reader(each, self._read, each)
             else:
@@ -65,13 +69,18 @@ class DnsServer:
 
     def close(self) -> None:
         """Stop serving."""
+        self.stop_listening()
+        self._upstream.close()
+
+    def stop_listening(self) -> None:
+        """Close the sockets of `start`."""
         for each in self._sockets:
             asyncio.get_running_loop().remove_reader(each)
             each.close()
         self._sockets.clear()
         for server in self._servers:
             server.close()
-        self._upstream.close()
+        self._servers.clear()
 
     # --- answers -----------------------------------------------------------------------------------
 
@@ -115,9 +124,10 @@ class DnsServer:
     def _read(self, listening: socket.socket) -> None:
         for _ in range(BATCH):
             try:
-                query, client = listening.recvfrom(UDP_BYTES_MAX)
+                query, ancillary, _, client = listening.recvmsg(UDP_BYTES_MAX, _ANCILLARY_BYTES)
             except OSError:
                 return  # no further one
+            send = partial(_send, listening, client, ancillary)
             try:
                 question = question_of(query)
             except Invalid:
@@ -125,20 +135,18 @@ class DnsServer:
             else:
                 answer = self.answer(query, question)
                 if answer is None:
-                    self._forward(listening, query, question, client)
+                    self._forward(query, question, client, send)
             if answer is not None:
-                _send(listening, answer, client)
+                send(answer)
 
-    def _forward(self, listening: socket.socket, query: bytes, question: Question, client: Any) -> None:
+    def _forward(self, query: bytes, question: Question, client: Any, send: Callable[[bytes], None]) -> None:
         if self._upstream.has_sent(query, client):
             self._report(
                 question, "queries to the name server are redirected back; exclude the runner's user"
             )
-            _send(listening, response(query, question, code=SERVER_FAILURE), client)
+            send(response(query, question, code=SERVER_FAILURE))
         else:
-            self.forward(
-                query, question, lambda answer: _send(listening, fitting(query, question, answer), client)
-            )
+            self.forward(query, question, lambda answer: send(fitting(query, question, answer)))
 
     # --- TCP ---------------------------------------------------------------------------------------
 
@@ -176,10 +184,28 @@ class DnsServer:
         return await found
 
 
-def _send(listening: socket.socket, answer: bytes, client: Any) -> None:
-    """Send an answer; one for which there is no room is lost, and the client asks again."""
+def _report_destinations(listening: socket.socket) -> None:
+    """A socket for all addresses must answer from the one that was asked: redirection is undone only for that."""
+    address = listening.getsockname()[0]
+    if address == "0.0.0.0":
+        listening.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+    elif address == "::":
+        listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+
+
+def _send(
+    listening: socket.socket, client: Any, received: list[tuple[int, int, bytes]], answer: bytes
+) -> None:
+    """Send an answer; one for which there is no room is lost, and the client asks again.
+
+    received: the query's in_pktinfo or in6_pktinfo, whose address is used, and whose interface is left to routing.
+    """
+    source = [
+        (level, kind, bytes(4) + info[4:] if level == socket.IPPROTO_IP else info[:16] + bytes(4))
+        for level, kind, info in received
+    ]
     with contextlib.suppress(OSError):
-        listening.sendto(answer, client)
+        listening.sendmsg([answer], source, 0, client)
 
 
 def listening_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:

@@ -1,7 +1,4 @@
-"""The DNS server of a runner: where it listens, and the names that it keeps for its next start.
-
-It starts before the control plane is asked for anything: a host whose queries are redirected has no other.
-"""
+"""The DNS server of a runner: where it listens, and the names that it keeps for its next start."""
 
 from __future__ import annotations
 
@@ -9,17 +6,18 @@ import contextlib
 import logging
 import socket
 import time
-from collections.abc import AsyncIterator, Callable
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from dp.dns.kept_sockets import dns_sockets
+from dp.dns.kept_sockets import KeptSockets
 from dp.dns.name_servers import NameServers
 from dp.dns.server import DnsServer
 from dp.dns.table import read
 from dp.dns.upstream import Upstream
-from dp.options import Options
-from dp.readiness import Readiness
+from dp.transparent_proxy.record import Installed
+from dp.transparent_proxy.resolution import INSTALL, ports_of
+from dp.transparent_proxy.settings import Settings
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -27,36 +25,87 @@ NAMES_FILE: Final = "names.json"
 NAMES_S: Final = 15.0
 
 
-@contextlib.asynccontextmanager
-async def answering(
-    options: Options, directory: Path, readiness: Readiness
-) -> AsyncIterator[DnsServer | None]:
-    """Answer queries inside the block, at first with the names that were known when the runner stopped. None if the
-    host's traffic is not redirected, as no name leads anywhere then. Raises Busy if the port is in use."""
-    redirection = options.redirection
-    if not options.dns_port or redirection is None:
-        yield None
-        return
-    server = DnsServer(Upstream(NameServers(redirection.redirect.dns.resolv_config_path)))
-    kept = directory / NAMES_FILE
-    try:
-        server.table = read(kept.read_bytes())
-    except FileNotFoundError:
-        pass
-    except (OSError, ValueError) as error:
-        log.warning("DNS: %s: %s; names are unknown until the control plane sends them", kept, error)
-    is_ipv4 = redirection.ip_family_mode == "ipv4" or not _has_ipv6()
-    everywhere = bool(redirection.redirect.vnet.networks)
-    addresses = ["0.0.0.0", "::"] if everywhere else ["127.0.0.1", "::1"]
-    await server.start(dns_sockets(addresses[:1] if is_ipv4 else addresses, options.dns_port))
-    given_up_s = time.monotonic() + NAMES_S
-    readiness.awaits = lambda: (
-        "the names of the mesh" if not len(server.table) and time.monotonic() < given_up_s else ""
-    )
-    try:
-        yield server
-    finally:
-        server.close()
+class NameService:
+    """Answers at first with the names that were known when the runner stopped. directory: the work directory."""
+
+    def __init__(self, directory: Path) -> None:
+        self._name_servers = NameServers()
+        self.server = DnsServer(Upstream(self._name_servers))
+        self._path = directory / NAMES_FILE
+        self._started_s = time.monotonic()
+        self._sockets = KeptSockets()
+        self._has_ipv6 = _has_ipv6()
+        self._listening: set[tuple[str, int]] = set()
+        try:
+            self.server.table = read(self._path.read_bytes())
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError) as error:
+            log.warning(
+                "DNS: %s: %s; names are unknown until the control plane sends them", self._path, error
+            )
+
+    async def listen(self, settings: Settings, installed: Installed | None) -> None:
+        """Listen as the settings say, and also wherever the rules lead: else the host would lose all names.
+
+        Does nothing if it listens there already. Raises Busy if a port is in use; the others are served.
+        """
+        dns = settings.redirect.dns
+        ports, networks, path = {dns.port}, settings.redirect.vnet.networks, dns.resolv_config_path
+        ipv6 = settings.ip_family_mode != "ipv4"
+        if installed is not None and "dns" in ports_of(installed):
+            rules = installed.settings["redirect"]
+            ports.add(rules["dns"]["port"])
+            networks, ipv6 = rules["vnet"]["networks"], ipv6 or installed.has_ipv6
+            path = rules["dns"]["resolvConfigPath"] if path == NameServers.PATH else path
+        self._name_servers.use(path)
+        addresses = ["0.0.0.0", "::"] if networks else ["127.0.0.1", "::1"]
+        wanted = {(each, port) for each in addresses[: 1 + (ipv6 and self._has_ipv6)] for port in ports}
+        if wanted == self._listening:
+            return
+        self._listening = set()
+        self.server.stop_listening()
+        try:
+            self._sockets.bind(wanted)
+            self._listening = wanted
+        finally:
+            await self.server.start([each.dup() for each in self._sockets.sockets])
+
+    def close(self) -> None:
+        """Stop serving."""
+        self.server.close()
+        self._sockets.close()
+
+    def awaited(self) -> str:
+        """What the proxy lacks to be ready; "" if nothing."""
+        is_early = time.monotonic() < self._started_s + NAMES_S
+        return "the names of the mesh" if is_early and not len(self.server.table) else ""
+
+    def missed_server(self, installed: Installed) -> str:
+        """The message if resolv.conf names a server whose queries the rules do not redirect; else ""."""
+        if installed.name_servers is None:
+            return ""
+        for server in self._name_servers.current():
+            if str(ip_address(server.partition("%")[0])) not in installed.name_servers:
+                return (
+                    f"names of the mesh do not resolve through {server}, which resolv.conf names now; run {INSTALL} "
+                    "again, with --redirect-all-dns-traffic if it changes often"
+                )
+        return ""
+
+    def receive(self, body: bytes) -> None:
+        """Take the document with the names, and keep it for the next start. Raises ValueError for an invalid one."""
+        server = self.server
+        server.table = read(body)
+        if not any(server.counts.ready.counts):
+            server.counts.ready.add(time.monotonic() - self._started_s)
+        log.info("DNS: %d names of the mesh", len(server.table))
+        temporary = self._path.with_suffix(".new")
+        try:
+            temporary.write_bytes(body)
+            temporary.replace(self._path)
+        except OSError as error:
+            log.warning("DNS: %s: %s; names will be unknown after a restart", self._path, error.strerror)
 
 
 def _has_ipv6() -> bool:
@@ -64,23 +113,3 @@ def _has_ipv6() -> bool:
         probe.bind(("::1", 0))
         return True
     return False
-
-
-def receiver(server: DnsServer, directory: Path) -> Callable[[bytes], None]:
-    """Takes the document with the names, and keeps it for the next start. It raises ValueError for an invalid one."""
-    path = directory / NAMES_FILE
-    started_s = time.monotonic()
-
-    def receive(body: bytes) -> None:
-        server.table = read(body)
-        if not any(server.counts.ready.counts):
-            server.counts.ready.add(time.monotonic() - started_s)
-        log.info("DNS: %d names of the mesh", len(server.table))
-        temporary = path.with_suffix(".new")
-        try:
-            temporary.write_bytes(body)
-            temporary.replace(path)
-        except OSError as error:
-            log.warning("DNS: %s: %s; names will be unknown after a restart", path, error.strerror)
-
-    return receive

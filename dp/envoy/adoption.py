@@ -34,22 +34,26 @@ class Running:
     request: str
     address: str = ""
     applications: Sequence[Mapping[str, Any]] = ()
+    networking: Mapping[str, Any] | None = None
 
     def bootstrap(self, directory: Path) -> Bootstrap:
         """The bootstrap with which it was started."""
-        return Bootstrap((directory / "bootstrap.yaml").read_bytes(), self.address, self.applications)
+        config = (directory / "bootstrap.yaml").read_bytes()
+        return Bootstrap(config, self.address, self.applications, self.networking)
 
 
 def request_id(request: Mapping[str, Any]) -> str:
     """Identifies a bootstrap request. Ports that were free at the time do not count, nor does the token."""
-    left_out = ("adminPort", "readinessPort", "dataplaneToken", "dataplaneTokenPath")
+    left_out = ("adminPort", "readinessPort", "dnsPort", "dataplaneToken", "dataplaneTokenPath")
     text = json.dumps({key: value for key, value in request.items() if key not in left_out}, sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()
 
 
 def record(directory: Path, pid: int, request: str, bootstrap: Bootstrap) -> None:
     """Record the Envoy that runs now."""
-    found = Running(pid, started_at(pid), request, bootstrap.address, list(bootstrap.applications))
+    found = Running(
+        pid, started_at(pid), request, bootstrap.address, list(bootstrap.applications), bootstrap.networking
+    )
     write_private(directory / FILE, json.dumps(asdict(found)).encode(), durable=False)
 
 

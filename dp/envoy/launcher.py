@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import IO, Any, Protocol
 
-from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached
+from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
 from dp.envoy.adoption import Adopted, left_running, record, request_id
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
 from dp.envoy.reconnection import reconnecting_soon
@@ -25,6 +25,13 @@ log = logging.getLogger("raftmesh.dp")
 
 # A control plane that responds later has a problem, and the Dataplane may have one, too.
 PROMPT_S = 1.0
+
+Declare = Callable[[Mapping[str, Any] | None], Options]
+
+
+def _overrides(options: Options) -> object:
+    """What a bootstrap request says about the ports for redirected traffic."""
+    return redirection_of(options) if options.redirection and options.overrides_dataplane else None
 
 
 class Process(Protocol):
@@ -62,28 +69,36 @@ class Launcher:
         if self._loaded is not None:
             await self._loaded.stop()
 
-    async def bootstrap(self, cached: Bootstrap | None = None) -> Bootstrap:
+    async def bootstrap(self, declare: Declare, cached: Bootstrap | None = None) -> Bootstrap:
         """The bootstrap of a control plane, or that of the Envoy that goes on. Raises RunnerError.
 
-        cached: for the case that no control plane answers.
+        declare: returns the options for a Dataplane's networking. cached: for the case that no control plane answers.
         """
         self._version = envoy_version(self._binary)
-        if self._options.keep_envoy:
-            relayed = {"relayed": True} if self._options.cache_dir else {}
-            self._request = request_id(bootstrap_request(self._options, "", self._version) | relayed)
         running = left_running(self._directory)
+        known = running or cached
+        self._use(declare(known.networking if known else None))
         if running is not None and self._options.keep_envoy and running.request == self._request:
             log.info("envoy: process %d goes on, which a former runner started", running.pid)
             self._adopted = Adopted(running.pid)
             self._bootstrap = running.bootstrap(self._directory)
             return self._bootstrap
         fetched = await fetch_or_cached(self._options, self._version, cached) if cached else None
-        fetched = fetched or await self._fetched()
+        fetched, asked = fetched or await self._fetched(), self._options
+        self._use(declare(fetched.networking))
+        if fetched is not cached and _overrides(self._options) != _overrides(asked):
+            fetched = await self._fetched()  # the stored Dataplane was not known before
         self._bootstrap = fetched._replace(config=faster(fetched.config))
         if running is not None:
             await Adopted(running.pid).stop()
         write_bootstrap(self._directory, self._bootstrap.config)
         return self._bootstrap
+
+    def _use(self, options: Options) -> None:
+        self._options = options
+        if options.keep_envoy:
+            relayed = {"relayed": True} if options.cache_dir else {}
+            self._request = request_id(bootstrap_request(options, "", self._version) | relayed)
 
     async def _fetched(self) -> Bootstrap:
         """The control plane's answer. If there is none, the fault may be in the Dataplane: BadInput names it."""

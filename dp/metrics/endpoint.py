@@ -71,7 +71,7 @@ def published(body: bytes) -> Published:
 
 @dataclass(slots=True)
 class Endpoint:
-    """envoy: its admin interface. host: the proxy's own address. redirected: whether this host redirects its
+    """envoy: its admin interface. host: the proxy's own address. is_redirected: whether this host redirects its
     traffic.
 
     aggregated: the applications of `Mesh.metrics`. own: the metrics of the runner.
@@ -80,7 +80,7 @@ class Endpoint:
     envoy: Address
     host: str
     version: str
-    redirected: bool = False
+    is_redirected: Callable[[], bool] = bool
     aggregated: Sequence[Application] = ()
     own: Callable[[], Iterable[Family]] = lambda: ()
     published: Published = field(default_factory=Published)
@@ -125,7 +125,9 @@ class Endpoint:
         sources = [(self.envoy, stats, "Envoy")]
         for each in applications:
             host = each.address or self.host
-            address = Address(host=host, port=each.port, source=pass_address(host) if self.redirected else "")
+            address = Address(
+                host=host, port=each.port, source=pass_address(host) if self.is_redirected() else ""
+            )
             sources.append((address, f"/{each.path.lstrip('/')}", each.name or f"port {each.port}"))
         with ThreadPoolExecutor(min(len(sources), SOURCES_AT_ONCE)) as threads:
             return list(threads.map(lambda source: _fetch(source[0], source[1], source[2], headers), sources))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,32 +14,24 @@ from dp.metrics.endpoint import Application, Endpoint, published
 from dp.metrics.families import Family, Sample
 from dp.metrics.names import name_metrics
 from dp.metrics.push import Collector, Pushes, collectors_of
+from dp.redirection import Redirection
 from dp.versions import installed
-
-if TYPE_CHECKING:
-    from dp.dns.server import DnsServer
 
 
 class Metrics:
-    """envoy: its admin interface. dns: None if there is none. redirected: whether the host redirects its traffic."""
+    """envoy: its admin interface."""
 
     def __init__(
-        self,
-        envoy: Address,
-        bootstrap: Bootstrap,
-        dns: DnsServer | None,
-        collectors: Collectors,
-        *,
-        redirected: bool,
+        self, envoy: Address, bootstrap: Bootstrap, redirection: Redirection, collectors: Collectors
     ) -> None:
         version = installed("raftmesh")
         self._endpoint = Endpoint(
             envoy,
             host=bootstrap.address,
             version=version,
-            redirected=redirected,
+            is_redirected=lambda: redirection.options.redirection is not None,
             aggregated=msgspec.convert(list(bootstrap.applications), list[Application]),
-            own=lambda: _own_metrics(dns, collectors),
+            own=lambda: _own_metrics(redirection, collectors),
         )
         self._pushes = Pushes(self._endpoint)
         self._forwarded = Pushes(self._endpoint)
@@ -64,8 +55,8 @@ class Metrics:
         await self._pushes.close()
 
 
-def _own_metrics(dns: DnsServer | None, collectors: Collectors) -> Iterator[Family]:
+def _own_metrics(redirection: Redirection, collectors: Collectors) -> Iterator[Family]:
     dropped = Sample("kuma_dp_access_log_dropped_total", {}, collectors.dropped)
     yield Family(dropped.name, "counter", "Access log entries that no collector got.", [dropped])
-    if dns is not None:
-        yield from name_metrics(dns)
+    if redirection.names is not None:
+        yield from name_metrics(redirection.names.server)

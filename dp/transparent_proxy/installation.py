@@ -13,7 +13,7 @@ import pwd
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -116,10 +116,12 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
     servers = name_servers(dns.resolv_config_path) if dns.enabled else []
     _check_firewalld(settings)
     uninstall(settings)
+    families = []
     try:
         for family in FAMILIES[settings.ip_family_mode]:
             try:
                 _install(settings, uid, servers, family)
+                families.append(family)
             except CannotInstall as error:
                 if family == "ipv4":
                     raise
@@ -129,7 +131,17 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
     except BaseException:
         uninstall(settings)
         raise
-    record.write(settings, uid)
+    record.write(record.Installed(_document(settings, uid), "ipv6" in families, _asked(settings)))
+
+
+def _document(settings: Settings, uid: int) -> dict[str, Any]:
+    return dict(msgspec.to_builtins(msgspec.structs.replace(settings, kuma_dp_user=str(uid))))
+
+
+def _asked(settings: Settings) -> list[str] | None:
+    """The name servers whose queries are redirected; None if the rules name none."""
+    dns = settings.redirect.dns
+    return name_servers(dns.resolv_config_path) if dns.enabled and not dns.capture_all else None
 
 
 def _check_firewalld(settings: Settings) -> None:
@@ -213,8 +225,11 @@ def filters(settings: Settings, family: Family) -> Iterable[Filter]:
 
 
 def is_installed(settings: Settings, uid: int) -> bool:
-    """Whether rules with these settings are in place."""
-    return record.matches(settings, uid) and any(each.has_ours for each in filters(settings, "ipv4"))
+    """Whether rules with these settings are in place, for the present name servers."""
+    found = record.read()
+    if found is None or (found.settings, found.name_servers) != (_document(settings, uid), _asked(settings)):
+        return False
+    return any(each.has_ours for each in filters(settings, "ipv4"))
 
 
 def uninstall(settings: Settings) -> bool:

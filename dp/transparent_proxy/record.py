@@ -1,44 +1,67 @@
 """What is installed until the next boot, so that the runner and the rules agree.
 
-/run/raftmesh/transparent-proxy-NETWORK.json  the settings; NETWORK is the inode of the network namespace
+/run/raftmesh/transparent-proxy-NETWORK.json  the settings, and `host`; NETWORK is the inode of the network namespace
+
+Each runner reads it, so this module imports little.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import socket
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
-import msgspec
-
-from dp.errors import BadInput
-from dp.transparent_proxy.settings import Settings
 from raftstore.private_files import write_private
 
 DIRECTORY: Final = Path("/run/raftmesh")
+_SO_NETNS_COOKIE: Final = 71
 
 
-def path(namespace: str = "/proc/self/ns/net") -> Path:
+class Installed(NamedTuple):
+    """settings: as in a settings file, with a UID as `kumaDPUser`. has_ipv6: whether IPv6 is redirected.
+
+    name_servers: those whose queries are redirected; None if all are, or if an earlier release did not record them.
+    published_ports: TCP ports of this host that other rules forward (DNAT) before ours see them.
+    """
+
+    settings: Mapping[str, Any]
+    has_ipv6: bool = True
+    name_servers: Sequence[str] | None = None
+    published_ports: Sequence[int] = ()
+
+    @property
+    def uid(self) -> int:
+        """The user whose traffic is not redirected."""
+        return int(self.settings["kumaDPUser"])
+
+
+def path(namespace: str = "/proc/thread-self/ns/net") -> Path:
     """Of the record for a network namespace."""
     return DIRECTORY / f"transparent-proxy-{os.stat(namespace).st_ino}.json"
 
 
-def write(settings: Settings, uid: int) -> None:
-    """Record the settings, with the UID instead of the user's name."""
+def write(installed: Installed) -> None:
+    """Record what was installed."""
+    host = installed._asdict() | {"cookie": _cookie()}
+    document = {**host.pop("settings"), "host": host}
     DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
-    write_private(path(), _encoded(settings, uid), mode=0o644, durable=False)
+    DIRECTORY.chmod(0o755)  # whatever the umask: the proxy's user reads it
+    write_private(path(), json.dumps(document).encode(), mode=0o644, durable=False)
 
 
-def matches(settings: Settings, uid: int) -> bool:
-    """Whether these are the settings that are installed."""
+def read() -> Installed | None:
+    """What is installed; None if nothing is, or if another program installed it."""
     try:
-        return path().read_bytes() == _encoded(settings, uid)
-    except OSError:
-        return False
-
-
-def _encoded(settings: Settings, uid: int) -> bytes:
-    return msgspec.json.encode(msgspec.structs.replace(settings, kuma_dp_user=str(uid)))
+        settings = json.loads(path().read_bytes())
+    except (OSError, ValueError):
+        return None
+    host = settings.pop("host", {"has_ipv6": settings["ipFamilyMode"] != "ipv4"})
+    if "cookie" in host and host["cookie"] != _cookie():
+        return None  # of a deleted namespace that had the same inode
+    return Installed(settings, **{name: host[name] for name in Installed._fields if name in host})
 
 
 def remove() -> None:
@@ -46,14 +69,10 @@ def remove() -> None:
     path().unlink(missing_ok=True)
 
 
-def check_user() -> None:
-    """Raises BadInput if rules are installed that exempt another user: Envoy's requests would come back to it."""
+def _cookie() -> str:
+    """Identifies this network namespace until the next boot; "" before Linux 5.14."""
     try:
-        installed = msgspec.json.decode(path().read_bytes(), type=Settings)
-    except (OSError, msgspec.MsgspecError):
-        return
-    if installed.kuma_dp_user != str(os.geteuid()):
-        raise BadInput(
-            f"this host's traffic is redirected, except that of the UID {installed.kuma_dp_user}; run the proxy as "
-            f"that user, or install the redirection with --kuma-dp-user {os.geteuid()}"
-        )
+        with socket.socket(socket.AF_UNIX) as probe:
+            return probe.getsockopt(socket.SOL_SOCKET, _SO_NETNS_COOKIE, 8).hex()
+    except OSError:
+        return ""

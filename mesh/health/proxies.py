@@ -25,7 +25,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     caller: its name as the source of traffic. calls: the destinations that its resource names.
     services, unready_services: those in its tags, and those of them without a ready inbound.
     ports, unready_ports: of its inbounds. tags: its labels and tags, each as `name=value`.
-    cache_error: why its runner cannot write its cache.
+    cache_error: why its runner cannot write its cache. redirection_error: why redirected traffic of its host fails.
     """
 
     type: str
@@ -49,6 +49,7 @@ class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
     ports: tuple[int, ...] = ()
     unready_ports: tuple[int, ...] = ()
     cache_error: str = ""
+    redirection_error: str = ""
 
     def serves(self, service: str) -> bool:
         """Whether it is connected, and ready for traffic to one of its services."""
@@ -79,6 +80,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
         certificate_expires=certificate.certificate_expiration_time or "",
         rejections=rejections,
         cache_error=stream.cache_error if is_connected else "",
+        redirection_error=stream.redirection_error if is_connected else "",
         **of_kind,
     )
 

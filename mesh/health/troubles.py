@@ -94,6 +94,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "
         "configuration, or not at all, if no control plane answers",
     ),
+    "redirection-broken": (
+        "error",
+        "do this on the proxy's machine; the runner's log lists all such problems",
+    ),
     "removal-held": (
         "warning",
         "restore its connection to the control plane; if it is gone, delete it, or all silent ones with "
@@ -235,6 +239,8 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Trouble]:
         yield trouble(
             "cache-not-written", subject, "has a runner that cannot write its cache", proxy.cache_error
         )
+    if proxy.redirection_error:
+        yield trouble("redirection-broken", subject, "has a broken redirection", proxy.redirection_error)
     if expires := proxy.certificate_expires:
         try:
             end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)

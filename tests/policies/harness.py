@@ -30,6 +30,8 @@ from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import command_line, envoy_version, find_envoy
 from dp.options import Options
 from dp.ports import free_ports
+from dp.readiness import Readiness
+from dp.redirection import Redirection
 from dp.services import services
 from dp.workdir import work_dir, write_bootstrap
 from mesh.proxies.types import TYPE_OF_KIND
@@ -305,7 +307,9 @@ class World:
         directory = self._stack.enter_context(work_dir(options.work_dir))
         config = write_bootstrap(directory, bootstrap.config)
         address = admin_address(bootstrap.config)
-        beside = services(options, directory, bootstrap, address, dns=None)
+        beside = services(
+            options, directory, bootstrap, address, Redirection(options, directory, Readiness())
+        )
         await self._stack.enter_async_context(beside)
         proxy = Proxy(name, options.work_dir, Admin(address))
         await self._stack.enter_async_context(running(command_line(binary, config, options), proxy))

@@ -117,12 +117,16 @@ class Supervisor:
     def kill(self) -> None:
         """kill -9, after it has given its sockets away."""
         assert self._process is not None
-        if not self._kept:
-            self._notified.settimeout(10)
-            message, self._kept, _, _ = socket.recv_fds(self._notified, 1024, 16)
-            assert b"FDSTORE=1" in message
         self._process.kill()
         self._process.wait()
+        self._notified.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                message, given, _, _ = socket.recv_fds(self._notified, 1024, 16)
+                while b"FDSTOREREMOVE=1" in message and self._kept:
+                    os.close(self._kept.pop())
+                self._kept += given
+        assert self._kept
 
     def stop(self) -> None:
         """SIGTERM, and wait for the end."""

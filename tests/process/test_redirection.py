@@ -61,7 +61,11 @@ asyncio.run(main())
 
 
 class Site:
-    """A control plane, and two hosts: the client calls the server."""
+    """A control plane, and two hosts: the client calls the server. Only their Dataplanes say that they are redirected.
+
+    The client's proxy has its Dataplane in a file, and starts before the rules are installed. The server's is started
+    by name, after rules that lead to other ports than its Dataplane names.
+    """
 
     def __init__(self, directory: Path, client: Host, server: Host) -> None:
         self.directory = directory
@@ -83,12 +87,16 @@ class Site:
         os.chown(directory / "work", PROXY_UID, PROXY_UID)
         tags = {"kuma.io/service": "backend" if host is self.server else "web", "kuma.io/protocol": "http"}
         networking = {"address": host.address, "inbound": [{"port": 80, "servicePort": 8080, "tags": tags}]}
+        networking["transparentProxying"] = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
         document = {"type": "Dataplane", "mesh": "default", "name": host.name, "networking": networking}
         (directory / "dataplane.yaml").write_text(yaml.safe_dump(document))
-        command = python("cp.cli", "dp", "run", "--transparent-proxy", "--keep-envoy", "--concurrency", "1")
+        command = python("cp.cli", "dp", "run", "--keep-envoy", "--concurrency", "1")
         command += ["--cp-address", f"https://{SWITCH}:5678", "--drain-time", "0s"]
         command += ["--ca-cert-file", str(self.directory / "data" / "tls" / "server.pem")]
-        command += ["--dataplane-file", str(directory / "dataplane.yaml")]
+        if host is self.server:
+            command += ["--name", host.name]
+        else:
+            command += ["--dataplane-file", str(directory / "dataplane.yaml")]
         command += ["--dataplane-token-file", str(directory / "token"), "--work-dir", str(directory / "work")]
         return Supervisor(directory, host.command(*command, uid=PROXY_UID))
 
@@ -96,6 +104,9 @@ class Site:
         await self.control_plane.start()
         await self.application.start()
         await self.resolver.start()
+        options = ["--redirect-all-dns-traffic", "--redirect-dns-port", "16053"]
+        options += ["--exclude-inbound-ports", "8080", "--exclude-outbound-ports", str(EXCLUDED_PORT)]
+        await asyncio.to_thread(self.server.redirect, *options, "--redirect-inbound-port", "16006")
         async with Api() as api:
             await until("the control plane is ready", lambda: api.ready(CONTROL_PLANE))
             mesh = {"type": "Mesh", "name": "default", "mtls": MTLS, "meshServices": {"mode": "Exclusive"}}
@@ -108,10 +119,15 @@ class Site:
                 path = self.directory / name / "token"
                 path.touch(mode=0o600)
                 path.write_text(token)
+                if name == self.server.name:
+                    await api.put(CONTROL_PLANE, f"/meshes/default/dataplanes/{name}", document)
                 proxy.start()
-        excluded = ["--exclude-inbound-ports", "8080", "--exclude-outbound-ports", str(EXCLUDED_PORT)]
-        for host in (self.client, self.server):
-            await asyncio.to_thread(host.redirect, "--redirect-all-dns-traffic", *excluded)
+
+        async def is_live() -> bool:
+            return all("envoy is live" in proxy.log() for proxy in self.proxies.values())
+
+        await until("both proxies are live", is_live)
+        await asyncio.to_thread(self.client.redirect, *options)
 
         async def is_reached() -> bool:
             return (await asyncio.to_thread(self.client.get, BACKEND))[0] == 200
@@ -190,6 +206,15 @@ async def test_an_application_needs_no_change(site: Site) -> None:
     assert (await asyncio.to_thread(fetched, f"http://{server.address}:8080/"))[0] == 200
     for host in (OUTSIDE, SWITCH, f"[{SWITCH_V6}]"):
         assert await get(f"http://{host}:{PORT}/") == (200, "outside"), host
+
+
+async def test_the_rules_win_over_a_stored_dataplane(site: Site) -> None:
+    async def resolves() -> bool:
+        return (await asyncio.to_thread(site.server.get, BACKEND))[0] == 200
+
+    await until("the server has the names of the mesh", resolves)
+    assert await asyncio.to_thread(site.server.get, f"http://{OUTSIDE}:{PORT}/") == (200, "outside")
+    assert "redirectPortInbound: 15006 has no effect" in site.proxies[site.server.name].log()
 
 
 async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_application(site: Site) -> None:

@@ -8,8 +8,9 @@ import logging
 import os
 import sys
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Any
 
 from cp.cli.processes import dp_host
 from cp.cli.processes.dp_flags import VARIABLES, add_flags, env
@@ -18,6 +19,7 @@ from dp.envoy.process import ENVOY_LOG_LEVELS
 from dp.errors import BadInput, RunnerError, Unwritable
 from dp.options import (
     DATAPLANE_FILE_BYTES_MAX,
+    DNS_PORT,
     TOKEN_FILE_BYTES_MAX,
     Options,
     check_addresses,
@@ -30,9 +32,6 @@ from dp.otel.environment import Variables, variables_in
 from dp.runner import run
 from mesh.formats.durations import parse_s
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
-
-if TYPE_CHECKING:
-    from dp.transparent_proxy.settings import Settings
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -57,20 +56,31 @@ def variables_without_effect(environ: Mapping[str, str]) -> list[str]:
     return sorted(found)
 
 
-def _redirection(args: argparse.Namespace) -> Settings | None:
-    """How this host redirects its traffic; None if it does not."""
+def _with_redirection(options: Options, args: argparse.Namespace) -> Options:
+    """Add what the command line says about redirection; the runner completes it (dp/redirection.py)."""
     paths = args.transparent_proxy_config or list(
         filter(None, [env("DATAPLANE_RUNTIME_TRANSPARENT_PROXY_CONFIG")])
     )
+    if args.dns_port is not None and not 0 <= args.dns_port <= 65535:
+        raise BadInput(f"--dns-port {args.dns_port}: must be between 0 and 65535")
+    is_disabled = args.dns_enabled == "false" or args.dns_port == 0
+    variables = {name: value for name, value in os.environ.items() if "_TRANSPARENT_PROXY_" in name}
+    options = replace(
+        options,
+        dns_port=0 if is_disabled else args.dns_port or DNS_PORT,
+        given_dns_port=args.dns_port,
+        redirection_variables=variables,
+    )
     if not args.transparent_proxy and not paths:
-        return None
+        return options
     from dp.transparent_proxy.settings import from_environment, merged, read_file
 
-    documents = [
+    documents: list[dict[str, Any]] = [
         read_file(read_limited(path, DATAPLANE_FILE_BYTES_MAX, "--transparent-proxy-config").decode(), path)
         for path in paths
     ]
-    return merged([*documents, from_environment(os.environ)])
+    settings = merged([*documents, from_environment(variables)])
+    return replace(options, redirection=settings, redirection_documents=documents)
 
 
 def _otel_variables() -> Variables:
@@ -127,7 +137,7 @@ def options_from(args: argparse.Namespace) -> Options:
     ca_cert = env("CONTROL_PLANE_CA_CERT").encode() or None
     if args.ca_cert_file:
         ca_cert = read_limited(args.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file")
-    return Options(
+    options = Options(
         cp_addresses=check_addresses(args.cp_address),
         name=name,
         mesh=mesh,
@@ -153,8 +163,6 @@ def options_from(args: argparse.Namespace) -> Options:
         cache_dir=_cache_dir(args),
         cache_key_file=Path(args.cache_key_file) if args.cache_key_file else None,
         keep_envoy=args.keep_envoy,
-        redirection=_redirection(args),
-        dns_port=0 if args.dns_enabled == "false" else args.dns_port,
         readiness_port=args.readiness_port,
         access_log_bytes=max(args.access_log_size, 0) << 20,
         probe_port=args.application_probe_proxy_port,
@@ -162,6 +170,7 @@ def options_from(args: argparse.Namespace) -> Options:
         metrics_cert_path=args.metrics_cert_path,
         metrics_key_path=args.metrics_key_path,
     )
+    return _with_redirection(options, args)
 
 
 def _token(args: argparse.Namespace) -> str:

@@ -191,7 +191,11 @@ def _add_state_flags(parser: argparse.ArgumentParser) -> None:
 
 def _add_service_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--transparent-proxy", action="store_true", help="this host's traffic is redirected to the proxy")
+    add(
+        "--transparent-proxy",
+        action="store_true",
+        help="this host's traffic is redirected to the proxy, even if the Dataplane does not say so",
+    )
     add(
         "--transparent-proxy-config",
         action="append",
@@ -210,9 +214,9 @@ def _add_service_flags(parser: argparse.ArgumentParser) -> None:
         "--dns-port",
         "--dns-proxy-port",
         type=int,
-        default=env("DNS_PROXY_PORT", "15053"),
+        default=env("DNS_PROXY_PORT") or None,
         metavar="PORT",
-        help="the port of the DNS server (default: 15053)",
+        help="the port of the DNS server (default: where the rules lead, else 15053)",
     )
     add(
         "--readiness-port",

@@ -88,7 +88,7 @@ class DiscoverySubscription(Model):
     interrupted: set with it, so that a replica of release 0.1.0 does not delete the proxy either.
     state: why the proxy takes no traffic; refusedPorts: those at which Envoy does not listen, because it rejected their
     configuration (mesh/proxies/serving.py). runId: identifies one Envoy process of `raftmesh dp run`. cacheError: why
-    that runner cannot write its cache.
+    that runner cannot write its cache. redirectionError: why redirected traffic of its host fails.
     """
 
     id: str = ""
@@ -104,6 +104,7 @@ class DiscoverySubscription(Model):
     refused_ports: tuple[UInt32, ...] = ()
     run_id: str = ""
     cache_error: str = ""
+    redirection_error: str = ""
 
 
 class MtlsInsight(Model):

@@ -132,9 +132,9 @@ async def ask(port: int, asked: bytes, host: str = LOOPBACK) -> bytes:
         return await asyncio.wait_for(loop.sock_recv(client, 4096), 30)
 
 
-async def ask_by_tcp(port: int, *asked: bytes) -> list[bytes]:
+async def ask_by_tcp(port: int, *asked: bytes, host: str = LOOPBACK) -> list[bytes]:
     """The answers to queries on one connection."""
-    reader, writer = await asyncio.open_connection(LOOPBACK, port)
+    reader, writer = await asyncio.open_connection(host, port)
     found = []
     for each in asked:
         writer.write(len(each).to_bytes(2, "big") + each)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from dp.dns.kept_sockets import FIRST
 from dp.dns.service import NAMES_FILE
-from tests.dp.dns.queries import LOOPBACK, NAMES, addresses, ask, ask_by_tcp, query
+from tests.dp.dns.queries import NAMES, addresses, ask, ask_by_tcp, query
 
 # As systemd does: the sockets have the first free numbers, and the program is told its own process.
 PASS_ON = """
@@ -23,6 +23,7 @@ for number, given in enumerate(sys.argv[1].split(",")):
 os.environ |= {{"LISTEN_PID": str(os.getpid()), "LISTEN_FDS": str(number + 1)}}
 os.execv(sys.executable, [sys.executable, *sys.argv[2:]])
 """
+HOST = "127.0.0.1"
 REDIRECTED = {"redirect": {"dns": {"enabled": True}}}
 
 
@@ -59,14 +60,14 @@ async def test_queries_wait_while_the_runner_restarts(tmp_path: Path) -> None:
     asked = query("web.mesh")
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp,
-        socket.create_server((LOOPBACK, 0)) as tcp,
+        socket.create_server((HOST, 0)) as tcp,
     ):
         udp.bind(tcp.getsockname())
         port = tcp.getsockname()[1]
         async with runner(tmp_path, [udp, tcp]):
-            assert addresses(await ask(port, asked), asked) == ["240.0.0.1"]
-        by_udp = asyncio.ensure_future(ask(port, asked))
-        by_tcp = asyncio.ensure_future(ask_by_tcp(port, asked))
+            assert addresses(await ask(port, asked, host=HOST), asked) == ["240.0.0.1"]
+        by_udp = asyncio.ensure_future(ask(port, asked, host=HOST))
+        by_tcp = asyncio.ensure_future(ask_by_tcp(port, asked, host=HOST))
         await asyncio.sleep(0)
         async with runner(tmp_path, [udp, tcp]):
             await asyncio.wait([by_udp, by_tcp])

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from dp.errors import BadInput
 from dp.transparent_proxy import programs, record
 from dp.transparent_proxy.checks import proxy_listens
 from dp.transparent_proxy.installation import install, uninstall
 from dp.transparent_proxy.nftables import TABLE
 from dp.transparent_proxy.programs import CannotInstall
+from dp.transparent_proxy.resolution import wrong_user
 from dp.transparent_proxy.settings import merged
 from dp.transparent_proxy.ssh import ssh_tests
 from tests.packet_filters import needs_redirection
@@ -179,12 +179,11 @@ def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
         proxy_listens(settings, 0)
         with pytest.raises(CannotInstall, match="the proxy has the UID 0"):
             proxy_listens(settings, PROXY_UID)
-    record.check_user()
+    assert not wrong_user(record.read(), 0)
     install(settings, PROXY_UID, [])
-    with pytest.raises(BadInput, match=f"UID {PROXY_UID}"):
-        record.check_user()
+    assert f"UID {PROXY_UID}" in wrong_user(record.read(), 0)
+    assert not wrong_user(record.read(), PROXY_UID)
     uninstall(settings)
-    record.check_user()
     assert not record.path().exists()
 
 

@@ -110,18 +110,7 @@ class DataplaneFacts:
 
     def redirected(self, reported: Redirect | None) -> DataplaneFacts:
         """The facts with the redirection that the runner reports, which takes precedence over the Dataplane."""
-        if reported is None:
-            return self
-        known = self.redirection or TransparentProxy(0, 0, True)
-        return replace(
-            self,
-            redirection=replace(
-                known,
-                inbound_port=reported.inbound_port,
-                outbound_port=reported.outbound_port,
-                ipv6=reported.ipv6,
-            ),
-        )
+        return self if reported is None else replace(self, redirection=_reported(self.redirection, reported))
 
     @property
     def is_zone_proxy(self) -> bool:
@@ -235,6 +224,23 @@ def _outbound(outbound: Any) -> OutboundFacts:
         return OutboundFacts(address, outbound.port, tags=pairs(outbound.tags))
     return OutboundFacts(
         address, outbound.port, kind=ref.kind, name=ref.name, labels=pairs(ref.labels), ref_port=ref.port
+    )
+
+
+def is_redirected(networking: Any, reported: Redirect | None) -> bool:
+    """Whether a proxy has listeners for redirected traffic, by its Dataplane's networking and its runner's report."""
+    found = _reported(_transparent(networking.transparent_proxying), reported)
+    return found is not None and bool(found.outbound_port)
+
+
+def _reported(declared: TransparentProxy | None, reported: Redirect | None) -> TransparentProxy | None:
+    if reported is None:
+        return declared
+    return replace(
+        declared or TransparentProxy(0, 0, True),
+        inbound_port=reported.inbound_port,
+        outbound_port=reported.outbound_port,
+        ipv6=reported.ipv6,
     )
 
 

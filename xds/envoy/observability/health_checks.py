@@ -11,6 +11,7 @@ from mesh import naming
 from mesh.proxies.service_checks import ServiceCheck, service_checks
 from xds.envoy.draft import Draft, socket_address
 from xds.envoy.inputs.client import Client
+from xds.envoy.inputs.dataplanes import is_redirected
 from xds.envoy.messages.cluster import source_address
 from xds.proto import duration, msg
 
@@ -39,7 +40,7 @@ def health_check_specifier(
     """
     checks = []
     if networking is not None:
-        transparent = client.redirect is not None or networking.transparent_proxying is not None
+        transparent = is_redirected(networking, client.redirect)
         services = service_checks(networking).values()
         checks = [
             _envoy(client, defaults),

@@ -1,0 +1,140 @@
+"""Keeps a runner in step with the redirection of its host, which may be installed before or after it starts.
+
+dp/transparent_proxy/resolution.py decides. Envoy keeps the ports of its start; the DNS server follows the rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from dp.errors import BadInput, Busy
+from dp.options import Options
+from dp.readiness import Readiness
+from dp.transparent_proxy import record
+from dp.transparent_proxy.resolution import disagreements, overridden, ports_of, resolve, wrong_user
+
+if TYPE_CHECKING:
+    from dp.dns.service import NameService
+
+log = logging.getLogger("raftmesh.dp")
+
+CHECK_S: Final = 0.5
+# While something is wrong. Listing the sockets of a busy host takes long.
+DIAGNOSE_S: Final = 3.0
+# Assumed of a stored Dataplane for which the control plane sends names, without saying more.
+_REDIRECTED: Final = {"transparentProxying": {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}}
+
+
+class Redirection:
+    """options: the given ones with the resolved redirection. names: None until the proxy is known to be redirected.
+
+    problem: what breaks traffic on this host, with the remedy; "" if nothing does.
+    """
+
+    def __init__(self, given: Options, directory: Path, readiness: Readiness) -> None:
+        self.options = self._given = given
+        self.names: NameService | None = None
+        self.problem = ""
+        self._directory, self._readiness = directory, readiness
+        networking = (given.resource or {}).get("networking")
+        self._networking: Mapping[str, Any] = networking if isinstance(networking, Mapping) else {}
+        self._dns_error = ""
+
+    async def __aenter__(self) -> Redirection:
+        """Answer DNS queries before the control plane is asked for anything: the host may have no other server.
+
+        Raises BadInput; Busy if the runner's flags ask for a DNS server whose port is in use.
+        """
+        self.declare(None)
+        await self.follow_rules()
+        if self._dns_error and self._given.redirection is not None:
+            raise Busy(self._dns_error)
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        if self.names is not None:
+            self.names.close()
+
+    def declare(self, networking: Mapping[str, Any] | None) -> Options:
+        """Return the options for a Dataplane with this `networking`; None: as before. Raises BadInput."""
+        self._networking = self._networking if networking is None else networking
+        self.options = resolve(self._given, self._networking, record.read(), os.geteuid())
+        return self.options
+
+    async def confirm(self) -> None:
+        """Check the settings with which Envoy is about to start. Raises BadInput."""
+        if self.options.redirection is not None and (message := wrong_user(record.read(), os.geteuid())):
+            raise BadInput(message)
+        for message in overridden(self.options, self._networking):
+            log.warning("%s", message)
+        await self.follow_rules()
+
+    def receive_names(self, body: bytes) -> None:
+        """Take the control plane's document with the names of the mesh. Raises ValueError.
+
+        Only a redirected proxy gets one. Its stored Dataplane may have changed, or Kuma's control plane serves it.
+        """
+        if self.options.redirection is None:
+            self.declare({**self._networking, **_REDIRECTED})
+        if self.options.redirection is not None:
+            self._name_service().receive(body)
+
+    def _name_service(self) -> NameService:
+        if self.names is None:
+            from dp.dns.service import NameService  # which other proxies need not load
+
+            self.names = NameService(self._directory)
+            self._readiness.awaits = self.names.awaited
+        return self.names
+
+    async def follow_rules(self) -> None:
+        """Let the DNS server listen where the settings say, and where the rules that are installed now lead."""
+        if self.options.redirection is None or not self.options.dns_port:
+            return
+        installed, before = record.read(), self._dns_error
+        try:
+            await self._name_service().listen(self.options.redirection, installed)
+            self._dns_error = ""
+        except Busy as error:
+            self._dns_error = str(error)
+            if self._dns_error != before:
+                log.error("%s", error)
+
+    async def run(self) -> None:
+        """Follow the rules, and keep `problem` up to date, until cancelled. Envoy must have been started."""
+        clock, checked, due_s = asyncio.get_running_loop().time, None, 0.0
+        found: list[str] = []
+        while True:
+            await asyncio.sleep(CHECK_S)
+            await self.follow_rules()
+            installed = record.read()
+            if installed is None:
+                checked, found = None, []
+            elif (installed != checked or found) and clock() >= due_s:
+                due_s = clock() + DIAGNOSE_S
+                if (diagnosed := await asyncio.to_thread(self._diagnose, installed)) is not None:
+                    checked, found = installed, diagnosed
+            problems = [*found, *self._dns_problems(installed)]
+            if self.problem != (problem := problems[0] if problems else ""):
+                self.problem = problem
+                for each in problems:
+                    log.error("redirection: %s", each)
+
+    def _diagnose(self, installed: record.Installed) -> list[str] | None:
+        """None while Envoy starts or stops, and so does not listen."""
+        from dp.transparent_proxy.checks import listening
+
+        if not self._readiness.is_live():
+            return None
+        ports = {each.port for each in listening()}
+        return list(disagreements(self.options, self._networking, installed, ports, os.geteuid()))
+
+    def _dns_problems(self, installed: record.Installed | None) -> list[str]:
+        if installed is None or self.names is None or "dns" not in ports_of(installed):
+            return []
+        return list(filter(None, [self._dns_error, self.names.missed_server(installed)]))

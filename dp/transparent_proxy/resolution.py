@@ -1,0 +1,153 @@
+"""The settings of redirection with which a proxy runs, from all places that declare them (ADR 76).
+
+For each setting, the later source wins: the defaults, the Dataplane's `transparentProxying`, the installed rules, and
+the runner's own files, variables and flags.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from dp.options import Options
+from dp.transparent_proxy.record import Installed
+from mesh.proxies.types import SIDECAR
+
+if TYPE_CHECKING:
+    from dp.transparent_proxy.settings import Settings
+
+Json = Mapping[str, Any]
+_FIELDS: Final = {"inbound": "redirectPortInbound", "outbound": "redirectPortOutbound"}
+INSTALL: Final = "`raftmesh install transparent-proxy`"
+
+
+def resolve(given: Options, networking: Json, installed: Installed | None, uid: int) -> Options:
+    """Return the options with the redirection that applies; `given` itself if the proxy is not redirected.
+
+    networking: of the Dataplane, as far as it is known. uid: of the runner. Raises BadInput for invalid settings.
+    """
+    declared = _declared(networking)
+    has_section = isinstance(networking.get("transparentProxying"), Mapping)
+    is_exempt = installed is not None and installed.uid == uid
+    if given.redirection is None and not (declared or (has_section and is_exempt)):
+        return given
+    from dp.transparent_proxy.settings import from_environment, merged  # which other proxies need not load
+
+    if given.redirection is None and declared:  # as the control plane reads it
+        declared["redirect"].setdefault("inbound", {"enabled": False})
+    own = [*given.redirection_documents, from_environment(given.redirection_variables)]
+    own += [{"redirect": {"dns": {"port": given.given_dns_port}}}] if given.given_dns_port else []
+    settings = merged([declared, _of_rules(installed), *own])
+    is_left_to_dataplane = given.redirection is None and bool(declared)
+    overrides = not is_left_to_dataplane or _listeners(settings) != _listeners(merged([declared]))
+    dns_port = settings.redirect.dns.port if given.dns_port else 0
+    return replace(given, redirection=settings, dns_port=dns_port, overrides_dataplane=overrides)
+
+
+def _declared(networking: Json) -> dict[str, Any]:
+    """What the Dataplane sets, as in a settings file; nothing unless it has a port for outbound traffic."""
+    section = networking.get("transparentProxying")
+    if not isinstance(section, Mapping) or not _port(section, "outbound"):
+        return {}
+    redirect = {flow: {"port": port} for flow in _FIELDS if (port := _port(section, flow))}
+    family = "ipv4" if section.get("ipFamilyMode") == "IPv4" else "dualstack"
+    return {"redirect": redirect, "ipFamilyMode": family}
+
+
+def _port(section: Json, flow: str) -> int:
+    """0 if it is missing, or invalid, which the control plane reports."""
+    text = str(section.get(_FIELDS[flow]))
+    return int(text) if len(text) <= 5 and text.isdecimal() and int(text) <= 65535 else 0
+
+
+def _of_rules(installed: Installed | None) -> Json:
+    if installed is None:
+        return {}
+    rules = installed.settings["redirect"]
+    redirect = {flow: {key: rules[flow][key] for key in ("enabled", "port")} for flow in _FIELDS}
+    redirect |= {
+        "dns": {key: rules["dns"][key] for key in ("port", "resolvConfigPath")},
+        "vnet": rules["vnet"],
+    }
+    return {"redirect": redirect, "ipFamilyMode": "dualstack" if installed.has_ipv6 else "ipv4"}
+
+
+def _listeners(settings: Settings) -> tuple[int, int, str]:
+    """Where Envoy listens for redirected traffic."""
+    inbound, outbound = settings.redirect.inbound, settings.redirect.outbound
+    return inbound.enabled * inbound.port, outbound.enabled * outbound.port, settings.ip_family_mode
+
+
+def overridden(options: Options, networking: Json) -> Iterator[str]:
+    """Yield a message for each port of the Dataplane that has no effect, because another source wins."""
+    if options.redirection is None or not _declared(networking):
+        return
+    for flow, field in _FIELDS.items():
+        declared = _port(networking["transparentProxying"], flow)
+        used = getattr(options.redirection.redirect, flow).port
+        if declared and declared != used:
+            yield (
+                f"networking.transparentProxying.{field}: {declared} has no effect, because this host's rules or the "
+                f"runner's settings name port {used}; set it to {used}"
+            )
+
+
+def ports_of(installed: Installed) -> dict[str, int]:
+    """The ports to which the rules lead, by `inbound`, `outbound` and `dns`, if that traffic is redirected."""
+    rules = installed.settings["redirect"]
+    ports = {flow: rules[flow]["port"] for flow in (*_FIELDS, "dns") if rules[flow]["enabled"]}
+    return ports | ({"dns": rules["dns"]["port"]} if rules["vnet"]["networks"] else {})
+
+
+def wrong_user(installed: Installed | None, uid: int) -> str:
+    """The message if the rules exempt another user, so that Envoy's requests would come back to it; else ""."""
+    if installed is None or installed.uid == uid:
+        return ""
+    return (
+        f"this host's traffic is redirected, except that of the UID {installed.uid}; run the proxy as that user, or "
+        f"install the redirection with --kuma-dp-user {uid}"
+    )
+
+
+def disagreements(
+    options: Options, networking: Json, installed: Installed, listening: Container[int], uid: int
+) -> Iterator[str]:
+    """Yield what breaks traffic because a running proxy and the rules disagree, each with its remedy.
+
+    options: with which Envoy was started. listening: the TCP ports of this host that have a listener.
+    """
+    settings, ports = options.redirection, ports_of(installed)
+    if settings is None and (installed.uid != uid or options.proxy_type != SIDECAR):
+        return
+    if message := wrong_user(installed, uid):
+        yield message
+    for flow in _FIELDS:
+        if flow in ports and ports[flow] not in listening:
+            remedy = (
+                "start the proxy with --transparent-proxy, or run `raftmesh uninstall transparent-proxy`"
+                if settings is None
+                else f"restart the proxy with this port, or give {INSTALL} --redirect-{flow}-port "
+                f"{getattr(settings.redirect, flow).port}"
+            )
+            yield f"{flow} traffic is redirected to port {ports[flow]}, where nothing listens; {remedy}"
+    if settings is None:
+        return
+    if installed.has_ipv6 and settings.ip_family_mode == "ipv4":
+        yield (
+            "IPv6 is redirected, but the proxy listens only for IPv4; restart it without ipFamilyMode, or give "
+            f"{INSTALL} --ip-family-mode ipv4"
+        )
+    if "dns" in ports and not options.dns_port and ports["dns"] not in listening:
+        yield (
+            f"DNS queries are redirected to port {ports['dns']}, but the runner's DNS server is disabled; remove "
+            "--dns-enabled=false and --dns-port 0"
+        )
+    inbounds = [each for each in networking.get("inbound") or () if isinstance(each, Mapping)]
+    own = {str(each.get(key)) for each in inbounds for key in ("port", "servicePort")}
+    for port in installed.published_ports:
+        if str(port) in own:
+            yield (
+                f"port {port} of an inbound is forwarded by DNAT, past the proxy and mTLS; give {INSTALL} "
+                f"--protect-inbound-ports {port}"
+            )
