@@ -59,6 +59,12 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
     kind, mesh = stored.kind, stored.mesh
     if kind in _ONLY_AT_GATEWAYS and elements(policy, "to") and not reader.list("MeshGateway", mesh):
         yield "no-builtin-gateway", "has no effect in `to`, which only applies to builtin gateways"
+    by_tags = any(each["targetRef"]["kind"] != "Mesh" for each in elements(policy, "from"))
+    if kind == "MeshFaultInjection" and by_tags and stored.origin == "zone" and _has_ingress(reader, mesh):
+        yield (
+            "tags-of-other-zones",
+            "has no effect on clients in zones without a MeshFaultInjection: they send no tags",
+        )
     inbounds, listeners = _selected(reader, stored, policy)
     for field in ("from", "rules", "to"):
         for index, entry in enumerate(islice(elements(policy, field), ENTRIES_MAX)):
@@ -78,6 +84,10 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
                 continue
             if protocols and not any(protocols & fit for fit in settings.values()):
                 yield "other-protocol", f"{where}: {what} the protocol {', '.join(sorted(protocols))}"
+
+
+def _has_ingress(reader: Reader, mesh: str) -> bool:
+    return bool(reader.list("ZoneIngress", "") or reader.list("MeshZoneAddress", mesh))
 
 
 def _has(entry: Mapping[str, Any], path: str) -> bool:

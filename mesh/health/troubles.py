@@ -79,6 +79,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
     "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),
+    "tags-of-other-zones": (
+        "warning",
+        "write it on Global, or use `rules` with the SPIFFE IDs of the clients",
+    ),
     "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
     "tags-ignored": ("warning", "restart it with a token from raftmesh generate dataplane-token -f FILE"),
     "resource-ignored": (

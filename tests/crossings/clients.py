@@ -16,9 +16,10 @@ import grpclib.client
 import h2.config
 import h2.connection
 import h2.events
+import h2.exceptions
 from google.protobuf.wrappers_pb2 import StringValue
 from grpclib.const import Status
-from grpclib.exceptions import GRPCError, StreamTerminatedError
+from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
 
 from tests.crossings.applications import CALL_HEADER, GREETING, GRPC_METHOD, INSTANCE_HEADER, Call
 from tests.crossings.dimensions import Protocol
@@ -32,6 +33,8 @@ SILENT = -1
 """The status of a call without any reaction."""
 PATIENCE_S = 5.0
 STREAMED = 3
+# h2 takes the response that follows a draining listener's GOAWAY for an error.
+_BROKEN = (OSError, aiohttp.ClientError, StreamTerminatedError, ProtocolError, h2.exceptions.ProtocolError)
 
 # The inverse of gRPC's mapping of HTTP statuses. It maps 429, 502, 503 and 504 to UNAVAILABLE.
 _HTTP_STATUSES = {
@@ -74,7 +77,7 @@ async def send(
                 response = await _CLIENTS[protocol](host, connection, named)
     except TimeoutError:
         response = Response(SILENT)
-    except (OSError, aiohttp.ClientError, StreamTerminatedError) as error:
+    except _BROKEN as error:
         response = Response(CLOSED, detail=repr(error))
     return replace(response, took_s=time.monotonic() - began)
 

@@ -9,6 +9,7 @@ from mesh.health.troubles import unenforced_policies
 from tests.cp.write.test_lost_identities import planned
 from tests.cp.write.test_unenforced_denials import ALL, BANK, BY_LABEL, PROXY, gateway
 from tests.identity.documents import Document, mesh, of_mesh, sidecar
+from tests.xds.envoy.worlds import view_of
 
 PORTS = [
     {"name": name, "port": 80 + at, "appProtocol": name} for at, name in enumerate(("http", "grpc", "tcp"))
@@ -66,3 +67,14 @@ def test_a_setting_that_fits_nothing_is_reported(policy: Document, code: str) ->
 def test_a_policy_for_gateways_is_reported_in_a_mesh_without_any() -> None:
     made = planned([mesh(), sidecar("db")], PutOp(to("MeshFaultInjection", ALL, FAULT)))
     assert "only applies to builtin gateways" in made.results[0].warnings[0]
+
+
+@pytest.mark.parametrize(("origin", "is_warned"), [("zone", True), ("global", False)])
+def test_faults_of_a_zone_by_tags_are_reported_if_other_zones_can_call(origin: str, is_warned: bool) -> None:
+    entry = {"targetRef": {"kind": "MeshSubset", "tags": {"team": "a"}}, "default": FAULT}
+    policy = of_mesh(
+        "MeshFaultInjection", "f", targetRef=ALL | {"proxyTypes": ["Sidecar"]}, **{"from": [entry]}
+    )
+    address = of_mesh("MeshZoneAddress", "public", address="192.0.2.1", port=10001)
+    view = view_of([mesh(), address, policy | {"labels": {"kuma.io/origin": origin}}])
+    assert [each.code for each in unenforced_policies(view)] == ["tags-of-other-zones"] * is_warned

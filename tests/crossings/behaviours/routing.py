@@ -82,14 +82,17 @@ async def load_balancing(scene: Scene) -> None:
     await switches(scene, spec, observe, "one instance", ", ".join(sorted(_names(spread))), spread)
 
 
-def _checks(protocol: Protocol, probe: Call) -> dict[str, Any]:
+def _checks(protocol: Protocol, host: str, probe: Call) -> dict[str, Any]:
     """A MeshHealthCheck whose probes are this call."""
     request = f"GET / HTTP/1.1\r\nHost: probe\r\nConnection: close\r\n{CALL_HEADER}: {probe.text()}\r\n\r\n"
     line = request if protocol is Protocol.WEBSOCKET else f"{probe.text()}\n"
     checks: dict[str, Any] = {
         "http": {
             "path": "/health",
-            "requestHeadersToAdd": {"add": [{"name": CALL_HEADER, "value": probe.text()}]},
+            "requestHeadersToAdd": {
+                "add": [{"name": CALL_HEADER, "value": probe.text()}],
+                "set": [{"name": "host", "value": host}],
+            },
         },
         "grpc": {"serviceName": probe.text()},
         "tcp": {"send": line, "receive": ["200 "]},
@@ -104,7 +107,7 @@ async def health_check(scene: Scene) -> None:
     protocol, spread = scene.case.protocol, scene.spread
     if spread is not None:
         sick, *well = sorted(_names(spread))
-        spec = scene.spec(_checks(protocol, Call(fails_at=sick)), target=spread)
+        spec = scene.spec(_checks(protocol, spread.host, Call(fails_at=sick)), target=spread)
         await switches(
             scene, spec, partial(_answering, scene), ", ".join(well), ", ".join([sick, *well]), spread
         )
@@ -118,10 +121,12 @@ async def health_check(scene: Scene) -> None:
         return "refused" if is_refused and not attempts(target, call) else outcome(response)
 
     passing, failing = Call(), Call(fails_at=EVERYWHERE)
-    await scene.write(scene.spec(_checks(protocol, passing)))
+    await scene.write(scene.spec(_checks(protocol, scene.target.host, passing)))
     await sees(scene, "with probes that pass", partial(observe, passing), (scene.target, SERVED))
     await scene.remove()
-    await switches(scene, scene.spec(_checks(protocol, failing)), partial(observe, failing), "refused")
+    await switches(
+        scene, scene.spec(_checks(protocol, scene.target.host, failing)), partial(observe, failing), "refused"
+    )
 
 
 async def passthrough(scene: Scene) -> None:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from tests.crossings.dimensions import By, OtherZone, Protocol, Proxy, Written
 from tests.crossings.dimensions import Destination as To
 from tests.crossings.dimensions import Identity as Id
@@ -10,6 +13,12 @@ from tests.crossings.rules import Rule, but, fields, impossible, kinds, unsuppor
 
 _BYTES = {each for each in Protocol if each.declared == "tcp"}
 _AT_GATEWAYS = kinds("MeshFaultInjection", "MeshRateLimit") & fields("to")
+# Each of these puts the instances of the destination into another zone.
+_FAR: tuple[Mapping[str, Any], ...] = (
+    {"path": {Via.INGRESS, Via.EGRESS, Via.ZONE_DATAPLANES}},
+    {"destination": {To.OTHER_ZONE}},
+    {"other_zone": but(OtherZone.RAFTMESH)},
+)
 _BALANCING = kinds("MeshLoadBalancingStrategy")
 _BY_INGRESS = "In another zone, the ingress chooses the instance; only a cookie shows the caller's choice."
 _HTTP_ONLY = "A gateway's listener is HTTP also for gRPC, so it takes the settings for `http`."
@@ -44,6 +53,31 @@ RULES: tuple[Rule, ...] = (
         policy=kinds("MeshAccessLog"),
         written={Written.PRODUCER},
     ),
+    *(
+        unsupported(
+            "Clients send their tags only if their own zone has a MeshFaultInjection.",
+            says="they send no tags",
+            policy=kinds("MeshFaultInjection") & fields("from"),
+            written={Written.ZONE},
+            **far,
+        )
+        for far in _FAR
+    ),
+    unsupported(
+        "Load balancing cannot name an external service; one for the whole mesh applies to it.",
+        says="'MeshExternalService' is not supported",
+        policy=_BALANCING,
+        destination={To.EXTERNAL},
+        path=but(Via.BUILTIN_GATEWAY),
+    ),
+    impossible(
+        "A builtin gateway takes the settings of requests by listener or route, and a producer can name neither.",
+        policy=kinds(
+            "MeshHTTPRoute", "MeshLoadBalancingStrategy", "MeshRetry", "MeshTCPRoute", "MeshTimeout"
+        ),
+        path={Via.BUILTIN_GATEWAY},
+        written={Written.PRODUCER},
+    ),
     unsupported(
         "Routes of a builtin gateway select it as a MeshGateway, not as a Dataplane.",
         says="is not supported",
@@ -72,11 +106,7 @@ RULES: tuple[Rule, ...] = (
         destination={To.OTHER_MESH},
         protocol={Protocol.GRPC},
     ),
-    impossible(
-        _BY_INGRESS, policy=_BALANCING, protocol=_BYTES, path={Via.INGRESS, Via.EGRESS, Via.ZONE_DATAPLANES}
-    ),
-    impossible(_BY_INGRESS, policy=_BALANCING, protocol=_BYTES, destination={To.OTHER_ZONE}),
-    impossible(_BY_INGRESS, policy=_BALANCING, protocol=_BYTES, other_zone=but(OtherZone.RAFTMESH)),
+    *(impossible(_BY_INGRESS, policy=_BALANCING, protocol=_BYTES, **far) for far in _FAR),
     impossible(
         "Only redirected traffic can leave the mesh through a proxy.",
         policy=kinds("MeshPassthrough"),

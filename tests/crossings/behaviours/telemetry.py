@@ -20,7 +20,7 @@ from tests.crossings.behaviours.judge import (
     switches,
 )
 from tests.crossings.clients import CLOSED, ask, send
-from tests.crossings.dimensions import Protocol
+from tests.crossings.dimensions import Destination, Path, Protocol
 from tests.crossings.scene import Scene, Target
 
 METRICS_PORT = 5671
@@ -85,11 +85,14 @@ async def trace(scene: Scene) -> None:
         "backends": [{"type": "Zipkin", "zipkin": {"url": url}}],
         "tags": [{"name": "team", "literal": "crossings"}],
     }
+    spec = scene.spec(config)
+    if (scene.case.destination, scene.case.path) == (Destination.EXTERNAL, Path.ZONE_DATAPLANES):
+        spec["targetRef"] = {"kind": "Mesh"}  # the egress reports these requests
     runner = web.ServerRunner(web.Server(collect, access_log=None), shutdown_timeout=0.1)
     await runner.setup()
     try:
         await web.SockSite(runner, listening).start()
-        await switches(scene, scene.spec(config), observe, "traced")
+        await switches(scene, spec, observe, "traced")
     finally:
         await runner.cleanup()
 

@@ -77,8 +77,3 @@ class Outbound(msgspec.Struct, frozen=True, cache_hash=True):
     def resource(self) -> bool:
         """Whether the destination is a resource, not a set of tags."""
         return self.route_config.startswith("kri_")
-
-    @property
-    def external(self) -> bool:
-        """Whether the destination is outside the mesh, where servers have their own host names."""
-        return self.route_config.startswith("kri_extsvc_")

@@ -14,7 +14,7 @@ from xds.envoy.draft import Draft, duration, named, seconds, wrapped
 from xds.envoy.inputs.facts import Pairs
 from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster
-from xds.envoy.messages.routes import header_option
+from xds.envoy.messages.routes import HOST, header_option
 from xds.envoy.model.external_service import External
 from xds.envoy.model.outbound import Backend
 from xds.envoy.percent import number
@@ -102,9 +102,12 @@ def _http(config: Any, protocol: str, tags: Pairs) -> Draft:
         draft["codec_client_type"] = "HTTP2"
     headers = [header_option(TAGS_HEADER, tags_header(tags), append=True)] if tags else []
     added = config.request_headers_to_add
-    if added is not None:
-        headers += [each for header in added.add or () for each in _headers(header, append=True)]
-        headers += [each for header in added.set or () for each in _headers(header, append=False)]
+    for given, append in ((added.add, True), (added.set, False)) if added is not None else ():
+        for header in given or ():
+            if header.name == HOST:  # among the other headers, it makes Envoy refuse the cluster
+                draft["host"] = header.value
+            else:
+                headers += _headers(header, append=append)
     if headers:
         draft["request_headers_to_add"] = headers
     if config.expected_statuses:

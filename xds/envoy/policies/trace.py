@@ -37,8 +37,8 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
 
 
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
-    """Add tracing of requests to a destination. The egress reports those that leave the mesh."""
-    if outbound.source is not None and not outbound.external:
+    """Add tracing of requests to a destination."""
+    if outbound.source is not None:
         _edit(draft, outbound.proxy, outbound.source, f"OUTBOUND_{outbound.service}")
 
 

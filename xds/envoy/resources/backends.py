@@ -285,6 +285,13 @@ def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str
     return _zone_egress_ids(profile.mesh)
 
 
+def is_traced_by_egress(ctx: Context, profile: Profile, facts: Destination) -> bool:
+    """Whether requests to a destination leave through an egress that is a Dataplane, to which a MeshTrace applies."""
+    if facts.kind != "MeshExternalService":
+        return False
+    return _egress_ids(ctx, profile, facts) not in (None, _zone_egress_ids(profile.mesh))
+
+
 def _is_direct(ctx: Context, profile: Profile, facts: Destination) -> bool:
     """Whether a client may connect to an external service, and neither the mesh nor the service demands an egress."""
     settings, service = mesh_facts(ctx, profile.mesh), ctx.get(facts.kind, facts.mesh, facts.name)

@@ -22,7 +22,14 @@ from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.model.outbound import Outbound
 from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.policies import LISTENER_KINDS, ROUTE_KINDS, accesslog
-from xds.envoy.resources.backends import Backends, Item, Profile, cluster_name, service_protocol
+from xds.envoy.resources.backends import (
+    Backends,
+    Item,
+    Profile,
+    cluster_name,
+    is_traced_by_egress,
+    service_protocol,
+)
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
 from xds.types import LISTENER, ROUTE
 
@@ -100,7 +107,7 @@ def outbound_items(
         routes=found,
         splits=splits,
         configs=policy_config.only(policies, LISTENER_KINDS),
-        proxy=profile.proxy,
+        proxy=() if profile.proxy and is_traced_by_egress(ctx, profile, facts) else profile.proxy,
         source=_source(profile, policies, found),
         client_tags=profile.client_tags,
         kafka=profile.kafka and port.protocol == "kafka",

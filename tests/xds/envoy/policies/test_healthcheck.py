@@ -117,3 +117,10 @@ def test_endpoints_of_other_zones_are_dropped_at_once_when_they_are_removed() ->
     world = Sidecar(to("MeshHealthCheck", CONF), everywhere)
     assert world.cluster("default_api___mzsvc_80")["ignoreHealthOnHostRemoval"]
     assert "ignoreHealthOnHostRemoval" not in world.cluster(HTTP_CLUSTER)
+
+
+def test_a_host_header_is_the_host_of_the_probe() -> None:
+    conf = {"http": {"requestHeadersToAdd": {"set": [{"name": "host", "value": "shop.test"}]}}}
+    http = checked(conf, HTTP_CLUSTER)["httpHealthCheck"]
+    assert http["host"] == "shop.test"
+    assert "host" not in [each["header"]["key"] for each in http["requestHeadersToAdd"]]

@@ -81,3 +81,13 @@ def test_no_backend_no_spans() -> None:
 )
 def test_envoy_accepts(backend: dict[str, Any], tmp_path: Path) -> None:
     traced(backend, tags=TAGS, sampling={"overall": 50}).validate(tmp_path)
+
+
+def test_a_request_to_an_external_service_is_traced() -> None:
+    match = {"type": "HostnameGenerator", "port": 80, "protocol": "http"}
+    bank = policy(
+        "MeshExternalService", "bank", match=match, endpoints=[{"address": "192.0.2.1", "port": 80}]
+    )
+    bank["status"] = {"vip": {"ip": "242.0.0.1"}}
+    sidecar = Sidecar(bank, policy("MeshTrace", "t", default={"backends": [ZIPKIN]}))
+    assert "tracing" in sidecar.manager("outbound:242.0.0.1:80")

@@ -182,3 +182,15 @@ def test_envoy_accepts(tmp_path: Path) -> None:
     for name, of_mesh in (("client", "other"), ("edge-1", "default")):
         (tmp_path / name).mkdir()
         validate(config(world(), name, of_mesh), tmp_path / name)
+
+
+def test_a_route_applies_to_the_gateway_of_another_mesh() -> None:
+    redirect = {"type": "RequestRedirect", "requestRedirect": {"hostname": "elsewhere.test"}}
+    rule = {"matches": [{"path": {"type": "Exact", "value": "/old"}}], "default": {"filters": [redirect]}}
+    spec = {"to": [{"targetRef": {"kind": "MeshService", "name": "edge"}, "rules": [rule]}]}
+    found = client([*world(), {"type": "MeshHTTPRoute", "mesh": "other", "name": "r", "spec": spec}])
+    (name,) = outbounds(found)
+    manager = found[LISTENER][name]["filterChains"][0]["filters"][0]["typedConfig"]
+    redirected, other = manager["routeConfig"]["virtualHosts"][0]["routes"]
+    assert redirected["redirect"]["hostRedirect"] == "elsewhere.test"
+    assert other["route"]["cluster"] in found[CLUSTER]

@@ -218,3 +218,9 @@ def test_a_permissive_mesh_also_takes_plain_traffic_and_foreign_tls() -> None:
     ]
     assert ["transportSocket" in chain for chain in found["filterChains"]] == [False, False, True]
     assert [each["name"] for each in found["listenerFilters"]] == ["envoy.filters.listener.tls_inspector"]
+
+
+def test_a_permissive_tcp_inbound_does_not_wait_for_a_silent_client() -> None:
+    settings = {"mtls": MTLS | {"backends": [MTLS["backends"][0] | {"mode": "PERMISSIVE"}]}}
+    assert listener({}, settings=settings)["continueOnListenerFiltersTimeout"] is True
+    assert "continueOnListenerFiltersTimeout" not in listener({}, settings={"mtls": MTLS})

@@ -521,3 +521,9 @@ def test_a_trace_has_a_span_for_the_request_into_the_mesh() -> None:
     tracing = manager(config(found))["tracing"]
     assert tracing["spawnUpstreamSpan"] is True
     assert tracing["provider"]["typedConfig"]["splitSpansForRequest"] is True
+
+
+def test_a_tcp_listener_does_not_wait_for_the_client_to_speak() -> None:
+    routes = [route("MeshTCPRoute", [{"default": REFS}])]
+    (found,) = config(documents({"port": 3306, "protocol": "TCP"}, routes=routes))[LISTENER].values()
+    assert "listenerFilters" not in found
