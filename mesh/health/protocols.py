@@ -68,6 +68,8 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
     inbounds, listeners = _selected(reader, stored, policy)
     for field in ("from", "rules", "to"):
         for index, entry in enumerate(islice(elements(policy, field), ENTRIES_MAX)):
+            if field == "to" and listeners == {"tcp"} and _has(entry, "default.idleTimeout"):
+                yield "idle-at-gateway", f"has no effect in to[{index}].default.idleTimeout at a TCP listener"
             settings = {path: fit for path, fit in _SETTINGS[kind].items() if _has(entry, path)}
             if not settings:
                 continue

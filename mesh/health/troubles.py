@@ -83,6 +83,7 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "write it on Global, or use `rules` with the SPIFFE IDs of the clients",
     ),
+    "idle-at-gateway": ("warning", "select the gateway's Dataplanes, and set idleTimeout in `rules`"),
     "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
     "tags-ignored": ("warning", "restart it with a token from raftmesh generate dataplane-token -f FILE"),
     "resource-ignored": (

@@ -78,3 +78,9 @@ def test_faults_of_a_zone_by_tags_are_reported_if_other_zones_can_call(origin: s
     address = of_mesh("MeshZoneAddress", "public", address="192.0.2.1", port=10001)
     view = view_of([mesh(), address, policy | {"labels": {"kuma.io/origin": origin}}])
     assert [each.code for each in unenforced_policies(view)] == ["tags-of-other-zones"] * is_warned
+
+
+def test_an_idle_timeout_for_the_destinations_of_a_tcp_listener_is_reported() -> None:
+    edge = gateway() | {"conf": {"listeners": [{"port": 3306, "protocol": "TCP"}]}}
+    made = planned([mesh(), edge], PutOp(to("MeshTimeout", ALL, {"idleTimeout": "1s"}, AT_GATEWAY)))
+    assert [each.code for each in unenforced_policies(made.view)] == ["idle-at-gateway"]

@@ -82,8 +82,8 @@ async def switches(
     other = None if target else neighbour(scene)
     target = target or scene.target
     await scene.write(spec)
-    await sees(
-        scene, "with the policy", observe, (target, on), *([(other, off)] if other else []), (target, on)
-    )
+    # The policy is seen before and after the neighbour's calls, so it was in force during them.
+    spared = [(other, off), (target, on)] if other else []
+    await sees(scene, "with the policy", observe, (target, on), *spared)
     await scene.remove()
     await sees(scene, "after its deletion", observe, (target, off))

@@ -79,6 +79,13 @@ RULES: tuple[Rule, ...] = (
         written={Written.PRODUCER},
     ),
     unsupported(
+        "A TCP listener of a builtin gateway takes its idle timeout from `rules`.",
+        says="idleTimeout at a TCP listener",
+        policy=kinds("MeshTimeout") & fields("to"),
+        path={Via.BUILTIN_GATEWAY},
+        protocol=_BYTES,
+    ),
+    unsupported(
         "Routes of a builtin gateway select it as a MeshGateway, not as a Dataplane.",
         says="is not supported",
         policy=kinds("MeshHTTPRoute", "MeshTCPRoute"),

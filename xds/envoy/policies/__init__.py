@@ -56,7 +56,9 @@ LISTENER_KINDS = frozenset({"MeshLoadBalancingStrategy", "MeshAccessLog", "MeshT
 ROUTE_KINDS = frozenset({"MeshLoadBalancingStrategy", "MeshAccessLog", "MeshTimeout", "MeshRetry"})
 """Kinds that can have a config for one MeshHTTPRoute."""
 
-GATEWAY_KINDS = frozenset({"MeshAccessLog", "MeshFaultInjection", "MeshRateLimit", "MeshRetry"})
+GATEWAY_KINDS = frozenset(
+    {"MeshAccessLog", "MeshFaultInjection", "MeshLoadBalancingStrategy", "MeshRateLimit", "MeshRetry"}
+)
 """Kinds whose `to` configures listeners of gateways."""
 
 GATEWAY_ROUTE_KINDS = frozenset({"MeshRateLimit"})
@@ -98,6 +100,7 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
 
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Apply the policies for a port of a gateway to its listener."""
+    loadbalancing.edit_gateway_listener(draft, listener)
     accesslog.edit_gateway_listener(draft, listener)
     trace.edit_gateway_listener(draft, listener)
     faultinjection.edit_gateway_listener(draft, listener)

@@ -13,6 +13,7 @@ from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.routes import Route
 from xds.envoy.model.external_service import External
+from xds.envoy.model.gateway import GatewayListener
 from xds.envoy.model.outbound import Backend, Outbound
 from xds.envoy.percent import number
 
@@ -86,7 +87,16 @@ def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
 
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     """Set the hash policy of connections, which can only use the source address."""
-    if any(policy.type in ("Connection", "SourceIP") for policy in _hash_policies(outbound.configs)):
+    _edit_proxies(draft, outbound.configs)
+
+
+def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
+    """Set the hash policy of the connections to a port of a gateway."""
+    _edit_proxies(draft, listener.to_configs)
+
+
+def _edit_proxies(draft: Draft, configs: KindConfigs) -> None:
+    if any(policy.type in ("Connection", "SourceIP") for policy in _hash_policies(configs)):
         for proxy in hcm.tcp_proxies(draft):
             proxy["hash_policy"] = [{"source_ip": {}}]
 

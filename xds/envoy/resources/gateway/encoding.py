@@ -48,13 +48,15 @@ class Host(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """What a route configuration of a gateway depends on. tags: of the gateway. secure: served with TLS only."""
+    """What a route configuration of a gateway depends on. tags: of the gateway. secure: served with TLS only.
+    sends_tags: some server may inject faults by the tags of its clients."""
 
     name: str
     hosts: tuple[Host, ...]
     tags: Pairs
     secure: bool = False
     latency: bool = False
+    sends_tags: bool = False
 
 
 @derivation
@@ -75,6 +77,8 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
         "ignore_port_in_host_matching": True,
         "validate_clusters": wrapped(False),
     }
+    if value.sends_tags:  # Envoy applies the removal above after the headers of routes
+        draft["request_headers_to_add"] = [{"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}]
     if value.latency:
         latency.hide(draft)
     return encode(ROUTE, value.name, serialized(hcm.ROUTES, draft))

@@ -154,7 +154,14 @@ class _Planner:
             return replace(listener, splits=tuple(self._splits(entries))), items
         route_configs = []
         for hostname, hosts in self._hosts(listener, entries):
-            value = Routes(f"{name}:{hostname}", hosts, self.facts.tags, listener.secure, self.client.latency)
+            value = Routes(
+                f"{name}:{hostname}",
+                hosts,
+                self.facts.tags,
+                listener.secure,
+                self.client.latency,
+                bool(self.profile.client_tags),
+            )
             route_configs.append((hostname, value.name))
             items.append(Item(ROUTE, value.name, gateway_routes.query(value)))
         return replace(listener, route_configs=tuple(route_configs)), items

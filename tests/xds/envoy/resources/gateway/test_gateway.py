@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from tests.certificates import make_certificate
 from tests.xds.envoy.envoy_check import validate
-from tests.xds.envoy.worlds import MTLS, dataplane, mesh, mesh_service, node, rendered, view_of
+from tests.xds.envoy.worlds import MTLS, dataplane, mesh, mesh_service, node, policy, rendered, view_of
 from xds.engine import Engine
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -527,3 +527,20 @@ def test_a_tcp_listener_does_not_wait_for_the_client_to_speak() -> None:
     routes = [route("MeshTCPRoute", [{"default": REFS}])]
     (found,) = config(documents({"port": 3306, "protocol": "TCP"}, routes=routes))[LISTENER].values()
     assert "listenerFilters" not in found
+
+
+def test_a_tcp_listener_hashes_the_address_of_the_client() -> None:
+    hashed = {"hashPolicies": [{"type": "Connection", "connection": {"sourceIP": True}}]}
+    sticky = policy("MeshLoadBalancingStrategy", "s", to=[{"targetRef": {"kind": "Mesh"}, "default": hashed}])
+    routes = [route("MeshTCPRoute", [{"default": REFS}]), sticky]
+    (found,) = config(documents({"port": 3306, "protocol": "TCP"}, routes=routes))[LISTENER].values()
+    assert found["filterChains"][0]["filters"][0]["typedConfig"]["hashPolicy"] == [{"sourceIp": {}}]
+
+
+def test_a_gateway_sends_its_tags_if_faults_depend_on_them() -> None:
+    fault = {"http": [{"abort": {"httpStatus": 500, "percentage": 100}}]}
+    entry = {"targetRef": {"kind": "MeshSubset", "tags": TAGS}, "default": fault}
+    faults = policy("MeshFaultInjection", "f", targetRef={"kind": "Dataplane"}, from_=[entry])
+    routes = [route("MeshHTTPRoute", HTTP_RULES), faults]
+    (found,) = config(documents({"port": 80, "protocol": "HTTP"}, routes=routes))[ROUTE].values()
+    assert "&kuma.io/service=edge&" in found["requestHeadersToAdd"][0]["header"]["value"]
