@@ -115,7 +115,8 @@ class ZoneConnection:
             sent=sending.sent if sending is not None else 0,
             received=receiving.received if receiving is not None else 0,
             withheld=sending.withheld if sending is not None else 0,
-            refused=len(copies.refused) if copies is not None else 0,
+            refused=(len(copies.refused) if copies is not None else 0)
+            + (sending.refused if sending is not None else 0),
             problems=tuple(problems[:PROBLEMS_MAX]),
             held=copies.summary() if copies is not None else held,
         )

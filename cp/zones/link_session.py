@@ -263,7 +263,7 @@ class LinkSession:
             sent=link.sending.sent,
             received=link.receiving.received,
             withheld=link.sending.withheld,
-            refused=len(link.copies.refused),
+            refused=len(link.copies.refused) + link.sending.refused,
             problems=tuple(islice(self._problems(link), PROBLEMS_MAX)),
             held=link.copies.summary(),
         )

@@ -13,6 +13,8 @@ Rules, each of which prevents lost resources at the peer or here:
 - Later responses have only differences. One response per kind is unanswered at any time; what changes meanwhile is sent
   in the next one.
 - What was sent counts as delivered, also if the peer refused it. It is sent again when it changes, or on a new call.
+- A refusal does not say which resources of the response it means, and the peer has stored the others. So the halves of
+  a refused response are sent once more, until each refused resource is known.
 
 What the peer has is not kept: it is the conversion of the view at the time of the last response. Only for resources
 that have changed since, that view is remembered.
@@ -28,7 +30,7 @@ from kds.kuma.encoding import Encoded, Encoder, response
 from kds.kuma.messages import MESSAGE_BYTES_MAX, DeltaRequest, parse
 from kds.kuma.node import receiver_of
 from kds.kuma.steps import Steps
-from kds.link_status import Problem
+from kds.link_status import Problem, bounded
 from kds.port import CallRefused
 from kds.rules.outgoing import OutgoingRules
 from kds.rules.receiver import Receiver, Withheld
@@ -38,7 +40,10 @@ from mesh.view import Changes, View
 
 # Room for the other fields of a response.
 _HEAD_BYTES = 64 << 10
-_REFUSED_NAMES_MAX = 3
+# Once this many resources of a kind are known to be refused, all of a refused response count as refused.
+_SOUGHT_MAX = 100
+# Kuma puts this line before each resource whose name is taken.
+_FILLER = "user error"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,13 +69,16 @@ class Counters:
 @dataclass(slots=True)
 class _Subscription:
     """One kind. has: what the peer says it has, until the first response. changed: the views in which the peer knows
-    the resources that have changed since. names: of the unanswered response, for error messages."""
+    the resources that have changed since. unanswered: the resources of the last response, by name. suspects: parts of
+    refused responses. refused: the peer's reason, by name. refusal: concerns no single resource."""
 
     has: Mapping[str, str] | None
     nonce: int = 0
     sent_at: float = 0.0
     changed: dict[ResourceKey, View] = field(default_factory=dict)
-    names: tuple[str, ...] = ()
+    unanswered: dict[str, Encoded] = field(default_factory=dict)
+    suspects: list[dict[str, Encoded]] = field(default_factory=list)
+    refused: dict[str, str] = field(default_factory=dict)
     counters: Counters = field(default_factory=Counters)
     refusal: Problem | None = None
 
@@ -166,13 +174,20 @@ class AnsweringSession:
         """Note an ACK or NACK. Returns whether it is one of the last response."""
         if not known.nonce or request.response_nonce not in ("", str(known.nonce)):
             return False
-        known.nonce = 0
-        if request.HasField("error_detail"):
-            known.counters.rejected += 1
-            known.refusal = Problem(kind, "", ", ".join(known.names), request.error_detail.message, "peer")
-        else:
+        sent, known.unanswered, known.nonce = list(known.unanswered.items()), {}, 0
+        if not request.HasField("error_detail"):
             known.counters.acknowledged += 1
             known.refusal = None
+            return True
+        known.counters.rejected += 1
+        lines = bounded("", "", "", request.error_detail.message)[3].splitlines()
+        reason = "; ".join(line for line in lines if line != _FILLER)
+        if not sent:
+            known.refusal = Problem(kind, "", "deletions", reason, "peer")
+        elif len(sent) == 1 or len(known.refused) >= _SOUGHT_MAX:
+            known.refused.update((name, reason) for name, _ in sent)
+        else:
+            known.suspects += [dict(sent[len(sent) // 2 :]), dict(sent[: len(sent) // 2])]
         return True
 
     # --- responses -----------------------------------------------------------------------
@@ -184,10 +199,10 @@ class AnsweringSession:
             return
         for kind in kinds:
             known = self._subscriptions[kind]
-            if known.nonce or (known.has is None and not known.changed):
+            if known.nonce:
                 continue
             if known.has is None:
-                found = self._differences(known, view, rule)
+                found = self._differences(known, view, rule) or _next_suspects(known)
             else:
                 found = self._everything(kind, known, view, rule)
             if found is not None:
@@ -256,7 +271,10 @@ class AnsweringSession:
     ) -> Send:
         self._nonce += 1
         known.nonce, known.sent_at = self._nonce, now
-        known.names = tuple(resource.name for resource in resources[:_REFUSED_NAMES_MAX])
+        known.unanswered = {resource.name: resource for resource in resources}
+        for outdated in filter(None, (known.refused, *known.suspects)):
+            for name in (*known.unanswered, *removed):
+                outdated.pop(name, None)
         known.counters.sent += 1
         self.sent += len(resources) + len(removed)
         nonce = str(self._nonce)
@@ -274,11 +292,19 @@ class AnsweringSession:
     def withheld(self) -> int:
         return len(self._unusable())
 
+    @property
+    def refused(self) -> int:
+        """The number of resources that the peer has refused; a kind that it does not get at all counts as one."""
+        return sum(len(known.refused) + (known.refusal is not None) for known in self._subscriptions.values())
+
     def problems(self) -> Iterator[Problem]:
-        """What the peer does not get, and what it refused last of each kind."""
-        for known in self._subscriptions.values():
+        """What the peer has refused, and what it does not get."""
+        for kind, known in self._subscriptions.items():
             if known.refusal is not None:
                 yield known.refusal
+            for wire_name, reason in known.refused.items():
+                name, _, mesh = wire_name.rpartition(".")
+                yield Problem(kind, mesh, name, reason, "peer")
         for key, reason in self._unusable().items():
             yield Problem(*key, reason)
 
@@ -294,3 +320,10 @@ class AnsweringSession:
         """The number of unanswered responses, and the age of the oldest in seconds."""
         sent = [known.sent_at for known in self._subscriptions.values() if known.nonce]
         return len(sent), now - min(sent, default=now)
+
+
+def _next_suspects(known: _Subscription) -> tuple[list[Encoded], list[str]] | None:
+    while known.suspects:
+        if part := known.suspects.pop():
+            return list(part.values()), []
+    return None

@@ -105,7 +105,7 @@ def _path(zone: str, last: str = "") -> str:
 
 
 def status(args: argparse.Namespace) -> int:
-    """Exit status 1 if a link needs attention: it is not connected, waits, or holds differences."""
+    """Exit status 1 if a link needs attention: it is not connected, waits, holds differences or has refusals."""
     client = client_of(args)
     links = [client.call("GET", _path(args.zone)).body] if args.zone else all_items(client, "/zone-links")
     if args.output != "table":
@@ -184,6 +184,8 @@ def warnings(link: Document) -> Iterator[str]:
         yield str(link["lastError"])
     elif link["connected"] and link.get("notice"):
         yield str(link["notice"])
+    if link["refused"]:
+        yield f"{link['refused']} resources were refused; `raftmesh zone status {link['zone']}` has the reasons"
     if kinds := sorted({each["kind"] for _, held in zone_confirm.sides(link) for each in held}):
         yield (
             f"differences of {', '.join(kinds)} are held; if they are intended, run "

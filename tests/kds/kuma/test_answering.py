@@ -91,10 +91,39 @@ def test_a_refused_resource_is_sent_again_only_when_it_changes() -> None:
     assert problem.name.startswith("a-")
     assert side.put(B) == ["MeshTimeout b"]
     assert side.receive("MeshTimeout", "2") == []
+    assert side.session.refused == 1, "it is still missing there"
     assert side.put(changed("a")) == ["MeshTimeout a"]
     assert not list(side.session.problems())
     counters = side.session.counters["MeshTimeout"]
     assert (counters.sent, counters.acknowledged, counters.rejected) == (3, 1, 1)
+
+
+@pytest.mark.parametrize("invalid", ["c", "af", "abcdefg"])
+def test_the_refused_resources_of_a_response_are_found(invalid: str) -> None:
+    side = Global(MESH, *(resource("MeshTimeout", name) for name in "abcdefg"))
+    responses, nonce = side.receive("MeshTimeout"), 0
+    while responses:
+        nonce += 1
+        is_refused = not set(invalid).isdisjoint(responses[0].split()[1:])
+        responses = side.receive(
+            "MeshTimeout", str(nonce), refused="user error\nis odd" if is_refused else ""
+        )
+        assert nonce < 14
+    assert side.session.refused == len(invalid)
+    found = sorted((each.name[0], each.mesh, each.reason) for each in side.session.problems())
+    assert found == [(name, "default", "is odd") for name in invalid]
+    side.delete(resource("MeshTimeout", invalid[0]))
+    assert side.session.refused == len(invalid) - 1
+
+
+def test_the_search_for_a_refused_resource_sends_nothing_that_is_outdated() -> None:
+    side = Global(MESH, A, B, C)
+    side.receive("MeshTimeout")
+    side.put(changed("a"))
+    side.delete(B)
+    assert side.receive("MeshTimeout", "1", refused="no") == ["MeshTimeout a -b"]
+    assert side.receive("MeshTimeout", "2") == ["MeshTimeout c"]
+    assert side.receive("MeshTimeout", "3") == []
 
 
 def test_a_refusal_without_a_nonce_is_not_a_new_subscription() -> None:

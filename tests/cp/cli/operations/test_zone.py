@@ -60,6 +60,9 @@ async def test_a_link_that_needs_attention(on_global: Api, cli: Cli) -> None:
     assert "raftmesh zone confirm east" in ran.err
     allowed = await cli("zone", "allow-deletions", "east", "--output", "json", api=on_global)
     assert json.loads(allowed.out) == {"confirmed": ["east"]}
+    ran = await cli("zone", "status", "east", api=on_global)
+    assert (ran.status, "zone confirm" in ran.err, "1 resources were refused" in ran.err) == (1, False, True)
+    await write_link(on_global)
     assert (await cli("zone", "status", "east", api=on_global)).status == 0
 
 
