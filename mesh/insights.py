@@ -94,7 +94,7 @@ def _mesh(reader: Reader, mesh: str) -> MeshInsight:
         resources=resources,
         dp_versions=DpVersions(kuma_dp=kuma_dp.stats(), envoy=envoy.stats()),
         mtls=MeshMtls(issued_backends=issued.stats(), supported_backends=supported.stats()),
-        services=_service_stat(service_insight(reader, mesh)),
+        services=None if _is_exclusive(reader, mesh) else _service_stat(service_insight(reader, mesh)),
     )
 
 
@@ -130,7 +130,10 @@ def _service_stat(insight: Resource) -> ServiceStat:
 
 
 def service_insight(reader: Reader, mesh: str) -> Resource:
-    """The ServiceInsight of a mesh: the services of its proxies, by name."""
+    """The ServiceInsight of a mesh: the services by tags of its proxies, by name.
+
+    A mesh that has only MeshServices has none but its delegated gateways, which get no MeshService.
+    """
     name = all_services_name(mesh)
     stored = reader.get("ServiceInsight", mesh, name)
     return stored or Resource(
@@ -140,11 +143,19 @@ def service_insight(reader: Reader, mesh: str) -> Resource:
 
 def _services(reader: Reader, mesh: str) -> dict[str, Service]:
     proxies: dict[str, list[tuple[Resource, Resource | None]]] = {}
+    is_exclusive = _is_exclusive(reader, mesh)
     for dataplane in reader.list("Dataplane", mesh):
+        if is_exclusive and not dataplane.spec.is_delegated_gateway:
+            continue
         insight = insight_of(dataplane, reader)
         for service in dataplane.spec.services:
             proxies.setdefault(service, []).append((dataplane, insight))
     return {service: _service(service, proxies[service]) for service in sorted(proxies)}
+
+
+def _is_exclusive(reader: Reader, mesh: str) -> bool:
+    stored = reader.get("Mesh", "", mesh)
+    return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
 
 
 def one_service(reader: Reader, mesh: str, service: str) -> Service | None:

@@ -570,7 +570,7 @@ OPERATIONS: dict[str, Spec] = {
                 "its statistics",
                 (
                     query("format", one_of("text", "json", "prometheus"), "(default: text)"),
-                    query("usedonly", FLAG, "only statistics that were ever updated"),
+                    query("usedonly", FLAG, "only statistics that were ever updated (default: true)"),
                 ),
             ),
             ("clusters", "its clusters", (query("format", one_of("text", "json"), "(default: text)"),)),

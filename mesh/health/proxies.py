@@ -9,11 +9,18 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from mesh.kinds.observability.insights import DiscoverySubscription, MtlsInsight, RejectedResource, Version
+from mesh.kinds.observability.insights import (
+    DiscoverySubscription,
+    DiscoverySubscriptionStatus,
+    MtlsInsight,
+    RejectedResource,
+    Version,
+)
 from mesh.proxies.serving import ClosedPorts, takes_traffic
 from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
 
 ProxyStatus = Literal["online", "degraded", "unready", "rejecting", "offline"]
+_NONE = ("", "0")
 
 
 class ProxySummary(Struct, frozen=True, rename="camel", kw_only=True):
@@ -60,7 +67,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
     """The row of a proxy. own_zone: for proxies that name no zone."""
     stream = _current_stream(insight)
     is_connected = bool(stream.connect_time and not stream.disconnect_time)
-    rejections = stream.status.rejections if stream.status and is_connected else ()
+    rejections = _rejections(stream.status) if stream.status and is_connected else ()
     version = stream.version or Version()
     certificate = getattr(insight and insight.spec, "mtls", None) or MtlsInsight()
     refused = ClosedPorts(ports=stream.refused_ports)
@@ -95,6 +102,16 @@ def _current_stream(insight: Resource | None) -> DiscoverySubscription:
     streams = insight.spec.subscriptions if insight is not None else ()
     candidates = [each for each in streams if each.connect_time and not each.disconnect_time] or streams
     return candidates[-1] if candidates else DiscoverySubscription()
+
+
+def _rejections(status: DiscoverySubscriptionStatus) -> tuple[RejectedResource, ...]:
+    """Kuma only counts responses. That proves a present rejection if none of a type was ever accepted."""
+    counted = {"Cluster": status.cds, "Endpoints": status.eds, "Listener": status.lds, "Routes": status.rds}
+    return status.rejections or tuple(
+        RejectedResource(name, "(all responses)", message="the log of its control plane has Envoy's reason")
+        for name, each in counted.items()
+        if each and each.responses_rejected not in _NONE and each.responses_acknowledged in _NONE
+    )
 
 
 def _of_zone_proxy(proxy: Resource) -> dict[str, Any]:

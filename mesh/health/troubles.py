@@ -14,6 +14,7 @@ from mesh.health.permissions import mismatches
 from mesh.health.proxies import ProxySummary
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
+from mesh.health.trust import untrusted
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.external_access import DIRECT, DIRECT_FROM, is_unreachable
@@ -57,6 +58,10 @@ CODES: dict[str, tuple[Severity, str]] = {
     "token-expiring": ("warning", _REPLACE),
     "certificate-expiring": ("warning", _RENEW),
     "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
+    "zone-not-trusted": (
+        "warning",
+        "run raftmesh mesh trust-zones on Global, or calls between the zones fail",
+    ),
     "policy-without-mtls": ("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),
     "denial-of-old-id": ("warning", "add the client's new SPIFFE ID to `deny`"),
     "policy-at-gateway": (
@@ -187,6 +192,16 @@ def unenforced_policies(reader: Reader) -> Iterator[Trouble]:
         others = (each for kind in sorted(protocols.KINDS) for each in reader.list(kind, mesh.name))
         for policy, code, message in (*mismatches(reader, mesh.name), *protocols.misfits(reader, others)):
             yield trouble(code, (*policy.key, policy.zone), message)
+
+
+def untrusted_zones(reader: Reader, zone: str) -> Iterator[Trouble]:
+    """The zones whose certificates other zones refuse. zone: the own one; "" on Global."""
+    for mesh in reader.list("Mesh"):
+        for other, domain in untrusted(reader, mesh.name, zone):
+            message = (
+                f"has proxies in zone {other} whose CA is not trusted by {'this' if zone else 'every'} zone"
+            )
+            yield trouble("zone-not-trusted", ("Mesh", mesh.name, mesh.name, other), message, domain)
 
 
 def failed_resources(reader: Reader) -> Iterator[Trouble]:

@@ -117,6 +117,8 @@ _FORBIDDEN: dict[str, tuple[str, ...]] = {
     "MeshGateway": ("mesh", "labels", "namespace", "section_name", "proxy_types"),
     "Dataplane": ("tags", "mesh", "proxy_types"),
 }
+UNRESOLVED_BACKEND = "kuma.io/unresolved-backend"
+"""In routes that Kuma makes of the Gateway API, the name of a backend that does not exist."""
 _DOCUMENT_NAMES = {"section_name": "sectionName", "proxy_types": "proxyTypes"}
 
 
@@ -133,7 +135,8 @@ def _names(ref: TargetRef | BackendRef, path: str) -> Errors:
     if ref.labels and ref.kind in (*_NAMED_OR_LABELLED, "Dataplane") and (ref.name or ref.namespace):
         both = "name and namespace" if ref.namespace or ref.kind == "Dataplane" else "name"
         yield FieldError(f"{path}.labels", f"either labels or {both} must be specified")
-    if ref.name and ref.kind != "Dataplane" and not _NAME.fullmatch(ref.name):
+    is_unresolved = isinstance(ref, BackendRef) and ref.name == UNRESOLVED_BACKEND
+    if ref.name and ref.kind != "Dataplane" and not is_unresolved and not _NAME.fullmatch(ref.name):
         text = "invalid characters: must consist of lower case alphanumeric characters, '-', '.' and '_'."
         yield FieldError(f"{path}.name", text)
 

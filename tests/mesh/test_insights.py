@@ -164,3 +164,12 @@ def test_everything_is_counted() -> None:
         "Secret": {"total": 1},
         "Zone": {"total": 1},
     }
+
+
+def test_a_mesh_with_only_mesh_services_has_no_services_by_tags_but_delegated_gateways() -> None:
+    exclusive = resource({"type": "Mesh", "name": "default", "meshServices": {"mode": "Exclusive"}})
+    view, _ = VIEW.with_changes(2, [(exclusive.key, exclusive)])
+    assert list(service_insight(view, "default").spec.services) == ["edge"]
+    assert mesh_insight(view, "default").spec.services is None
+    totals = {kind: each["total"] for kind, each in global_insight(view, NOW)["services"].items()}
+    assert totals == {"internal": 0, "external": 0, "gatewayBuiltin": 0, "gatewayDelegated": 1}

@@ -35,6 +35,7 @@ class Aspect:
 
 
 _FLAG = ("true", "false")
+_DEFAULTS = {"usedonly": "true"}  # as in Kuma
 ASPECTS = {
     "xds": Aspect("/config_dump", "VIEW_CONFIG_DUMP", {"include_eds": ("include_eds", _FLAG)}),
     "stats": Aspect(
@@ -118,7 +119,7 @@ def _query(request: web.Request, aspect: Aspect) -> dict[str, str]:
     """The query string for Envoy. Raises Problem."""
     query = {}
     for name, (envoys, allowed) in aspect.parameters.items():
-        value = request.query.get(name)
+        value = request.query.get(name, _DEFAULTS.get(name))
         if value is None or value == "false":
             continue
         if value == "" and allowed is _FLAG:

@@ -40,6 +40,7 @@ from mesh.health.troubles import (
     troubles_of,
     unenforced_policies,
     unreachable_external_services,
+    untrusted_zones,
 )
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
@@ -136,6 +137,7 @@ class _Handlers:
                 *(held_removals(view, topology, self._zone) if holds else ()),
                 *missing_identities(view, topology, on_global=config.mode == "global"),
                 *unenforced_policies(view),
+                *untrusted_zones(view, self._zone),
                 *(
                     unwritten_logs(view, topology, self._zone, config.defaults.access_log_dirs)
                     if self._zone

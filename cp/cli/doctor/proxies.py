@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -134,7 +135,7 @@ def _outbounds(client: Client, where: str, proxy: Json, services: list[Json]) ->
 
 def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[Finding]:
     def read() -> statistics.Statistics:
-        return statistics.parse(str(client.call("GET", f"{path}/stats").body))
+        return statistics.parse(str(client.call("GET", f"{path}/stats", params={"usedonly": "false"}).body))
 
     try:
         before = read() if during_s else None
@@ -145,7 +146,10 @@ def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[Fi
             "" if error.status in (401, 403) else "; let the replicas reach the --admin-port of its runner"
         )
         return [Finding(where, "requests", "error", f"cannot read Envoy's statistics: {error}{remedy}")]
-    failures = list(statistics.failures(where, now, before))
+    addresses: Mapping[str, str] = {}
+    with contextlib.suppress(CommandError):  # it needs a right of its own
+        addresses = statistics.applications(str(client.call("GET", f"{path}/clusters").body))
+    failures = list(statistics.failures(where, now, before, addresses))
     if not failures:
         period = f"in {during_s:g} s" if during_s else "since it started"
         failures = [Finding(where, "requests", "ok", f"Envoy counted no failure {period}")]

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from cp.cli.doctor.findings import Finding
+from mesh.naming import NO_DESTINATION_INBOUND
 
 Statistics = Mapping[str, int]
 
@@ -29,6 +30,10 @@ _REPLICAS = "ads_cluster|system_ads|system_reports|system_runner"
 # Envoy counts responses again by origin and zone.
 _AGAIN = r".*\.(?:internal|external|canary|retry|zone\.[^.]*\.[^.]*)\.upstream_rq_\w+$"
 _CLUSTER = rf"cluster\.(?!{_REPLICAS}|{_AGAIN})(.+)\."
+# Listeners that only the runner, probes and scrapers call. A runner also asks for documents that a proxy does not have.
+_OWN_LISTENERS = "_?kuma_|system_|probe_"
+# These clusters take their endpoints from each connection, are a check that should fail, or close connections.
+_WITHOUT_ENDPOINTS = f"passthrough|direct_access|envoy_draining|{NO_DESTINATION_INBOUND}|{_REPLICAS}"
 _OTHER_SIDE = "run `raftmesh doctor dataplane` for a proxy of that service"
 _SERVICES = "see `raftmesh inspect dataplanes`"
 
@@ -38,7 +43,7 @@ SYMPTOMS = (
         "application",
         _APPLICATION + "upstream_cx_connect_fail",
         "connections to the application at {} failed",
-        "start it, or correct serviceAddress and servicePort of the inbound",
+        "start it and let it listen there, or set serviceAddress and servicePort of the inbound",
     ),
     Symptom(
         "application",
@@ -58,12 +63,18 @@ SYMPTOMS = (
         "requests to {} got status 403",
         f"a MeshTrafficPermission may be missing: {_OTHER_SIDE}",
     ),
+    Symptom(
+        "inbound",
+        rf"cluster\.({NO_DESTINATION_INBOUND})\.upstream_cx_none_healthy",
+        "connections to ports without an inbound were closed",
+        "if they are wanted, add an inbound to the Dataplane",
+    ),
     Symptom("endpoints", _CLUSTER + "upstream_cx_none_healthy", "calls of {} found no endpoint", _SERVICES),
     Symptom(
         "network",
         _CLUSTER + "upstream_cx_connect_fail",
         "connections to {} failed",
-        "check that its proxies run, and that firewalls let this host reach their addresses",
+        "unless certificates are refused, check that its proxies run and that firewalls let this host reach them",
     ),
     Symptom(
         "timeout",
@@ -86,7 +97,10 @@ SYMPTOMS = (
     ),
     Symptom("destination", _CLUSTER + "upstream_rq_5xx", "requests to {} got status 5xx", _OTHER_SIDE),
     Symptom(
-        "route", r"http\.(.+)\.no_route", "requests at {} matched no route", "add a rule to the MeshHTTPRoute"
+        "route",
+        rf"http\.(?!{_OWN_LISTENERS})(.+)\.no_route",
+        "requests at {} matched no route",
+        "add a rule to the MeshHTTPRoute",
     ),
     Symptom(
         "rate limit",
@@ -99,6 +113,18 @@ SYMPTOMS = (
         r"http\.(.+)\.fault\.aborts_injected",
         "requests at {} were aborted on purpose",
         "delete the MeshFaultInjection",
+    ),
+    Symptom(
+        "configuration",
+        r"(?:cluster|listener)_manager\.(cds|lds)\.update_rejected",
+        "updates of {} were rejected",
+        "the log of its control plane has Envoy's reason",
+    ),
+    Symptom(
+        "mTLS",
+        _CLUSTER + r"ssl\.fail_verify_(?:error|san)",
+        "certificates of {} were refused",
+        "see `raftmesh mesh status`; between zones with a MeshIdentity, run `raftmesh mesh trust-zones` on Global",
     ),
     Symptom(
         "mTLS",
@@ -114,6 +140,12 @@ def parse(text: str) -> Statistics:
     return {name: int(value) for name, value in re.findall(r"^(\S{1,500}): (\d{1,20})$", text, re.MULTILINE)}
 
 
+def applications(clusters: str) -> Mapping[str, str]:
+    """Where Envoy looks for each application, by the name in its statistics; from a response of `/clusters`."""
+    pattern = r"^((?:localhost:|self_inbound_)[^:\s]{1,300})::(\S{1,300})::cx_total::"
+    return {name.replace(":", "_"): address for name, address in re.findall(pattern, clusters, re.MULTILINE)}
+
+
 def state(where: str, now: Statistics) -> Iterator[Finding]:
     """What the gauges say about the present."""
     if now.get("control_plane.connected_state") == 0:
@@ -125,13 +157,17 @@ def state(where: str, now: Statistics) -> Iterator[Finding]:
         yield Finding(where, "configuration", "error", f"{message}; {remedy}")
     for name, healthy in now.items():
         found = None if healthy else re.fullmatch(r"cluster\.(.+)\.membership_healthy", name)
-        # These clusters take their endpoints from each connection, or are a check that should fail.
-        if found and not re.search(f"passthrough|direct_access|envoy_draining|{_REPLICAS}", found[1]):
+        if found and not re.search(_WITHOUT_ENDPOINTS, found[1]):
             yield Finding(where, "endpoints", "warning", f"{found[1]} has no healthy endpoint; {_SERVICES}")
 
 
-def failures(where: str, now: Statistics, before: Statistics | None) -> Iterator[Finding]:
-    """The failures since `before`, as errors. Without it, those since Envoy started, as warnings: they may be old."""
+def failures(
+    where: str, now: Statistics, before: Statistics | None, addresses: Mapping[str, str]
+) -> Iterator[Finding]:
+    """The failures since `before`, as errors. Without it, those since Envoy started, as warnings: they may be old.
+
+    addresses: see `applications`.
+    """
     for name, value in now.items():
         earlier = (before or {}).get(name, 0)
         # A counter that has fallen began again at 0.
@@ -140,6 +176,7 @@ def failures(where: str, now: Statistics, before: Statistics | None) -> Iterator
         for symptom in SYMPTOMS:
             if found := re.fullmatch(symptom.pattern, name):
                 since = " since Envoy started" if before is None else ""
-                message = f"{count} {symptom.message.format(found[1])}{since}; {symptom.remedy}"
+                what = symptom.message.format(addresses.get(found[1], found[1]))
+                message = f"{count} {what}{since}; {symptom.remedy}"
                 yield Finding(where, symptom.name, "warning" if before is None else "error", message)
                 break

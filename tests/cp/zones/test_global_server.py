@@ -169,7 +169,9 @@ async def test_a_proxy_is_reached_through_its_zone(api: Api) -> None:
         await until(lambda: insight().kds_streams and insight().kds_streams.stats)
         answer = await api.get(f"/meshes/default/dataplanes/{name}/stats?format=json")
         assert (answer.status, answer.text) == (200, "stats of dp-1")
-        assert zone.asked == [(ResourceKey("Dataplane", "default", "dp-1"), "stats", {"format": "json"})]
+        assert zone.asked == [
+            (ResourceKey("Dataplane", "default", "dp-1"), "stats", {"format": "json", "usedonly": "true"})
+        ]
     await until(lambda: not insight().is_online)
     answer = await api.get(f"/meshes/default/dataplanes/{name}/stats")
     assert answer.status == 502

@@ -207,6 +207,7 @@ DEAD_ENDS: tuple[list[dict[str, Any]], ...] = (
     [LOST],
     [LOST, LOST],
     [NO_HTTP],
+    [{"kind": "MeshService", "name": "kuma.io/unresolved-backend"}],
     [{**ref, "weight": 0} for ref in REFS],
 )
 

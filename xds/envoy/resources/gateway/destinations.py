@@ -11,6 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context
 from xds.envoy.inputs.facts import Pairs
@@ -19,7 +20,6 @@ from xds.envoy.inputs.policy_sets import exactly
 from xds.envoy.messages.routes import Split
 from xds.envoy.resources.backends import Backends, Item, Profile, may_be_tag
 
-UNRESOLVED = "kuma.io/unresolved-backend"
 """A cluster that does not exist: the share of a missing destination is answered with 500."""
 
 ORIGIN = "gateway"
@@ -71,4 +71,8 @@ def _cluster(backends: Backends, origin: str, ref: Mapping[str, Any]) -> str:
     """The cluster of a backendRef. A service known by its tag keeps its cluster while no proxy offers it."""
     if cluster := backends.add_ref(origin, ref):
         return cluster
-    return backends.add_service(((SERVICE_TAG, ref.get("name") or ""),)) if may_be_tag(ref) else UNRESOLVED
+    return (
+        backends.add_service(((SERVICE_TAG, ref.get("name") or ""),))
+        if may_be_tag(ref)
+        else UNRESOLVED_BACKEND
+    )
