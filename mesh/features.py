@@ -33,6 +33,8 @@ class Feature(Enum):
     ZONE_LIMITS = 2, "limiting the addresses, meshes or secrets of a zone, or admitting it without a token,"
     # It knows nothing of these.
     SERVING_LABEL = 2, "the label raftmesh.io/serving"
+    # It does not send this secret, so Global would take it for another cluster.
+    ZONE_IDENTITY = 2, "the secret that binds the name of a zone to its cluster"
     # It does not know this kind.
     ZONE_SERVICES = 2, "the kind ZoneServices"
 

@@ -46,6 +46,7 @@ from kds.link_status import ALLOWED, STATUS, LinkStatus, link_of, newly_held, re
 from kds.port import CallRefused
 from mesh.backoff import Backoff
 from mesh.documents.codec import to_document
+from mesh.features import Feature
 from mesh.kinds.zone import ZoneInsight
 from mesh.resource import Resource, ResourceKey
 from raftstore.errors import StoreError
@@ -114,7 +115,8 @@ class ZoneSide:
             return None
         keys = (("Config", "", LINK), ("GlobalSecret", "", TOKEN))
         versions = tuple(found.version if (found := view.get(*key)) is not None else 0 for key in keys)
-        return versions, self._session is not None and self._session.needs_lists
+        needs_lists = self._session is not None and self._session.needs_lists
+        return versions, needs_lists, Feature.ZONE_IDENTITY.is_enabled(view)
 
     async def _lead(self, wanted: Hashable) -> None:
         """Connect, and report, as long as this replica leads and the link is wanted."""
@@ -143,7 +145,8 @@ class ZoneSide:
         clock = asyncio.get_running_loop().time
         backoff = Backoff(RETRY_S_MIN, RETRY_S_MAX)
         while True:
-            if self._live.view.get("GlobalSecret", "", CLUSTER_KEY) is None:
+            view = self._live.view
+            if Feature.ZONE_IDENTITY.is_enabled(view) and view.get("GlobalSecret", "", CLUSTER_KEY) is None:
                 await self._keep_secret(CLUSTER_KEY, secrets.token_hex(32), "the zone connects to Global")
             try:
                 target = await asyncio.to_thread(link_target, self._config, self._live.view)
