@@ -95,6 +95,8 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
     held, held_by_peer: what each side keeps until the operator confirms. peer_epoch: the restore epoch of this cluster
     with which the peer has compared its resources. notice: why Global takes nothing from this zone.
     roots: by mesh, the CA certificates (PEM) that the zone trusts while it holds the Mesh or its Secrets.
+    revoked: on Global, the zone's list of revoked zone tokens, as it first reported it in the restore epoch
+    `revoked_epoch`; empty once it holds no GlobalSecret (cp/restore/lost_revocations.py).
     """
 
     zone: str
@@ -122,6 +124,8 @@ class LinkStatus(Struct, frozen=True, rename="camel"):
     peer_epoch: int | None = None
     roots: dict[str, str] = {}
     notice: str = ""
+    revoked: str = ""
+    revoked_epoch: int = 0
 
 
 class Holder(Struct, frozen=True, rename="camel"):

@@ -17,8 +17,9 @@ from mesh.resource import Resource
 PERMISSIONS = "zone-link-permissions."  # + the zone's name
 # + the zone's name. Earlier releases wrote this instead: the zone needs no token, from any address.
 WITHOUT_TOKEN = "zone-link-without-token."
+ZONE_REVOCATIONS = "zone-token-revocations"
 # The GlobalSecrets that a zone needs.
-_OF_ZONE_TOKENS = ("zone-token-signing-key-", "zone-token-revocations")
+_OF_ZONE_TOKENS = ("zone-token-signing-key-", ZONE_REVOCATIONS)
 _REVOCATIONS = "dataplane-token-revocations-"
 
 
@@ -96,6 +97,12 @@ def permissions_of(reader: Reader, zone: str) -> Permissions:
     if reader.get("Config", "", WITHOUT_TOKEN + zone) is None:
         return permissions
     return msgspec.structs.replace(permissions, without_token=True)
+
+
+def permitted_at(reader: Reader, zone: str) -> int:
+    """The index of the log that last changed the permissions of a zone; 0 if it has the defaults."""
+    found = reader.get("Config", "", PERMISSIONS + zone)
+    return 0 if found is None else found.version
 
 
 @lru_cache(maxsize=1024)

@@ -11,11 +11,12 @@ anything to a zone for the first time, it finds out whether the zone has meshes:
 A zone without meshes is taken over at once. Any other one, and one that does not tell, is refused until the operator
 confirms. The result is a Config record, so all replicas know it, and a zone that is scaled to zero later stays refused.
 
-After a restore of Global (ADR 69), two more wait, because they cannot hold what is older than their own state:
+After a restore of Global (ADR 69), more zones wait:
 
 | the zone | gets nothing until |
 |---|---|
 | runs Kuma or an earlier release | the operator confirms. Global takes the resources of a zone of Kuma meanwhile |
+| reports that its permissions were changed after the backup | the operator confirms |
 | is new | Global has caught up with all other zones, or the operator confirms |
 """
 
@@ -32,8 +33,9 @@ from msgspec import Struct
 
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
-from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER
+from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
 from kds.link_status import TAKEOVER, epoch_of, is_current, link_of
+from kds.permissions import permitted_at
 from kds.port import CallRefused, LiveViews
 from kds.rules.outgoing import CLUSTER_ID
 from kds.submission import decided
@@ -148,6 +150,14 @@ def announced(reader: View, headers: Mapping[str, str]) -> Takeover:
     return Takeover("refused", "has meshes")
 
 
+def lost_permissions(view: View, zone: str, headers: Mapping[str, str]) -> str:
+    """The finding for a zone of raftmesh that knows of later permissions than this Global has; "" for any other."""
+    known = headers.get(PERMITTED_HEADER, "")[:20]
+    if known.isdecimal() and int(known) > permitted_at(view, zone):
+        return "had its permissions changed after that (`raftmesh zone allow`), so those here may be wider"
+    return ""
+
+
 async def first_lists(read: Callable[[], Awaitable[bytes | None]]) -> tuple[Takeover, list[bytes]]:
     """Read a zone's responses until it is known whether it has meshes. Returns that, and the responses.
 
@@ -213,8 +223,11 @@ class Takeovers:
         if (known := takeover_of(self._live.view, zone)) is None or not known.restored:
             await self.record(zone, NOT_LISTED)
 
-    async def note_restore(self, zone: str) -> None:
-        """Let a zone that cannot hold differences wait for the operator, if it is the first contact after a restore."""
+    async def note_restore(self, zone: str, why: str = "") -> None:
+        """Let a zone wait for the operator, if it is the first contact after a restore.
+
+        why: the finding; by default, that it cannot hold differences.
+        """
         while True:
             view, key = self._live.view, Key("Config", "", TAKEOVER + zone)
             known, stored = takeover_of(view, zone), view.get(*key)
@@ -225,7 +238,8 @@ class Takeovers:
                 or is_current(view, key.name)
             ):
                 return
-            found = confirmed(view, zone, restored=not _was_served(view, zone))
+            found = confirmed(view, zone, restored=bool(why) or not _was_served(view, zone))
+            found = msgspec.structs.replace(found, found=why)
             put = Put(
                 key, encode_value(Resource(*key, spec=ConfigSpec(config=msgspec.json.encode(found).decode())))
             )

@@ -4,7 +4,7 @@
 |---|---|
 | a valid zone token whose scope contains `cp`, for the name that it announces | yes |
 | no token | if `raftmesh zone allow NAME --without-token --from CIDR` allowed it, or the settings need no token |
-| any other token | no |
+| any other token, or one whose revocation a restore has lost (cp/restore/lost_revocations.py) | no |
 | anything, from an address outside the networks of that zone, if it has any | no |
 
 Zones of Kuma 2.14 can send neither a token nor a client certificate, so only their address tells them from a stranger.
@@ -22,6 +22,7 @@ from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, key_id, token_in
 from cp.proxy_lifecycle.registration import wall_time
+from cp.restore.lost_revocations import witness_against
 from cp.settings.schema import Config
 from cp.view.live import LiveView
 from cp.zones.link_target import expiry_of
@@ -116,6 +117,12 @@ class ZoneAdmission:
             claims = self._tokens.verify(self._live.view, ZONE, token, self._clock(), is_open=is_open)
         except InvalidToken as error:
             raise CallRefused("UNAUTHENTICATED", f"invalid zone token: {error}") from error
+        if witness := witness_against(self._live.view, zone, claims):
+            raise CallRefused(
+                "UNAUTHENTICATED",
+                f"zone {witness} reports that this token was revoked after the backup from which Global was restored; "
+                f"revoke it again, or if that is wrong, run `raftmesh zone take-over {zone}`",
+            )
         if claims.get("Zone") != zone:
             signed_for = str(claims.get("Zone", ""))[:NAME_CHARS_MAX]
             raise CallRefused(

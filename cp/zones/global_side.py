@@ -49,7 +49,7 @@ from kds.permissions import permissions_of
 from kds.port import CallRefused
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToZone
-from kds.takeover import CONFIRMED, Takeovers, announced, as_new, first_lists, why_refused
+from kds.takeover import CONFIRMED, Takeovers, announced, as_new, first_lists, lost_permissions, why_refused
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.view import View
 from raftstore.port import Store
@@ -129,8 +129,9 @@ class GlobalSide:
         """The link with a zone that runs raftmesh, for its event stream. Raises CallRefused."""
         with self._connected(call) as connection, self._holding(connection, call):
             await self._takeovers.record(call.zone, announced(self._live.view, call.headers))
-            if not call.log:
-                await self._takeovers.note_restore(call.zone)
+            lost = lost_permissions(self._live.view, call.zone, call.headers)
+            if lost or not call.log:
+                await self._takeovers.note_restore(call.zone, lost)
                 if self._takeovers.is_held(call.zone):
                     raise CallRefused("FAILED_PRECONDITION", why_refused(self._live.view, call.zone))
             notice = await self._claim(
@@ -199,6 +200,12 @@ class GlobalSide:
             for call in list(connection.calls):
                 self.readmit(call, connection)
             connection.end("UNAVAILABLE", "the permissions of the zone have changed; connect again")
+
+    def readmit_all(self) -> None:
+        """End the connections that would no longer be admitted."""
+        for connection in list(self.connections.values()):
+            for call in list(connection.calls):
+                self.readmit(call, connection)
 
     # --- connections ----------------------------------------------------------------------
 

@@ -23,6 +23,7 @@ from cp.zones.subscriptions import counted
 from kds.channel import CannotConnect, GlobalAddress, open_channel
 from kds.copy_writer import CopyWriter, Destination
 from kds.events import client as events
+from kds.events import position
 from kds.events.frames import ProtocolError
 from kds.events.link import Cluster, Link
 from kds.events.receiver import Superseded
@@ -108,6 +109,7 @@ class LinkSession:
             key=target.key,
             meshes=len(self._live.view.list("Mesh")),
             global_id=self._known_cluster(),
+            permitted=position.read(self._live.view, self._zone)[0].permitted,
         )
         self._address = address.url
         channel = await open_channel(address, f"raftmesh/{version()} kds")

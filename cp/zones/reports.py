@@ -20,6 +20,7 @@ from cp.proxy_lifecycle.registration import request_id, wall_time
 from cp.reconciliation.driver import ReconcilerDriver
 from cp.reconciliation.provisioning import ACTOR
 from cp.reconciliation.reconciler import Missing, Reconciler
+from cp.restore.lost_revocations import with_first_report
 from cp.settings.schema import Config
 from cp.view.live import LiveView
 from cp.zones.connection import ZoneConnection
@@ -34,6 +35,7 @@ from kds.link_status import (
     STATUS,
     LinkStatus,
     allowed,
+    epoch_of,
     link_of,
     newly_held,
     urgent,
@@ -134,6 +136,7 @@ class LinkReports:
             if before is not None and status.language == "events" and status.peer_epoch is None:
                 # The zone reports again what it holds when it has compared.
                 status = replace(status, held_by_peer=before.held_by_peer, roots=before.roots)
+            status = with_first_report(status, before, view)
         elif view.get("Zone", "", zone) is None or not (refusal or (before and before.connected)):
             return None
         elif before is None:
@@ -210,6 +213,7 @@ class Reporter:
         self._driver = ReconcilerDriver(self._reconciler, store, live)
         self._store = store
         self._live = live
+        self._witnesses: set[str] = set()  # zones that report revoked tokens
 
     def report(self, zone: str) -> None:
         """The state of a zone's link has changed."""
@@ -281,6 +285,16 @@ class Reporter:
                 self.side.follow_permissions(key.name.removeprefix(PERMISSIONS))
             elif key.kind == "Config" and key.name.startswith(HOLDER):
                 self.side.follow([key.name.removeprefix(HOLDER)])
+            elif key.kind == "Config" and key.name.startswith(STATUS) and epoch_of(view.index):
+                self._follow_revocations(key.name.removeprefix(STATUS), view)
+
+    def _follow_revocations(self, zone: str, view: View) -> None:
+        link = link_of(view, zone)
+        if link is None or not link.revoked:
+            self._witnesses.discard(zone)
+        elif zone not in self._witnesses:
+            self._witnesses.add(zone)
+            self.side.readmit_all()
 
     async def _members(self) -> dict[str, bool]:
         """The members, and whether they are connected, if this replica is the leader."""

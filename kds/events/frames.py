@@ -121,12 +121,14 @@ class Compare(Frame, frozen=True):
 
     restored: the sender's log is not the one that the position belongs to, or an older state of it; what differs is
     held (kds/rules/held_changes.py). current: the zones with which Global has caught up since its restore.
+    permitted: see Position.
     """
 
     id: int
     index: int
     restored: bool = False
     current: tuple[str, ...] = ()
+    permitted: int = 0
 
 
 class Digests(Frame, frozen=True):
@@ -166,12 +168,13 @@ class Compared(Frame, frozen=True):
 class Holding(Frame, frozen=True):
     """What the receiver holds. Sent when it has compared its resources with the sender's log, and after each change.
 
-    roots, notice: see LinkStatus.
+    roots, notice, revoked: see LinkStatus.
     """
 
     held: tuple[Held, ...] = ()
     roots: dict[str, str] = {}
     notice: str = ""
+    revoked: str = ""
 
 
 class Confirmed(Frame, frozen=True):

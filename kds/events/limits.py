@@ -56,3 +56,5 @@ QUESTIONS_MAX = 2_000
 PROBLEMS_MAX = 100
 # CA certificates that a zone reports with what it holds: those of about a hundred meshes.
 ROOTS_BYTES_MAX = 192 * KIB
+# The revoked zone tokens that it reports: several hundred.
+REVOKED_CHARS_MAX = 32 * KIB

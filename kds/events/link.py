@@ -136,6 +136,7 @@ class Link:
             peer_epoch=epoch_of(self._cluster.live.index) if holding is not None else None,
             roots=session.zone_roots,
             notice=holding.notice if holding is not None else "",
+            revoked=holding.revoked if holding is not None and self._is_global else "",
         )
 
     async def _become_current(self) -> None:

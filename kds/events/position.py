@@ -26,6 +26,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     incomplete: a comparison has begun, and not all differences are written.
     over_budget: events were refused for the zone's budget, so the next connection compares.
     held: differences that wait for the operator. behind: the sender has not caught up (kds/rules/held_changes.py).
+    permitted: in a zone, the index of Global's log that last changed the zone's permissions (kds/takeover.py).
     """
 
     cluster: str = ""
@@ -35,6 +36,7 @@ class Position(msgspec.Struct, frozen=True, omit_defaults=True):
     held: tuple[Held, ...] = ()
     over_budget: bool = False
     behind: bool = False
+    permitted: int = 0
 
 
 def key_of(zone: str) -> Key:

@@ -91,6 +91,7 @@ class Receiver:
         self._arrived = self._passed_on = Allowed()  # confirmed on Global: before and during its comparison
         self._allowed = Allowed()  # confirmed when the comparison began
         self._allowed_version = 0  # of the record of that
+        self._permitted = 0  # according to the last comparison that began
         self.hold = self.hold_type(from_global=not to_global)
         self._over_budget = False  # since the last comparison began
         self._last = 0  # the last event that was taken from the queue
@@ -253,6 +254,7 @@ class Receiver:
 
     def _begin_comparison(self, frame: frames.Compare, view: View) -> None:
         self._skipping = self._over_budget = False
+        self._permitted = frame.permitted
         # A confirmation is for the differences from one log, not from that of another restore.
         self._allowed = Allowed() if frame.restored else self._confirmed(view)
         record = view.get("Config", "", ALLOWED + self._zone)
@@ -313,9 +315,10 @@ class Receiver:
         self._last = index
         held = self.hold.summary()
         behind = self.hold.is_behind and bool(held)
-        return self._divided(
-            batch, Position(self._peer, index, self._releases, again, held, self._over_budget, behind)
+        after = Position(
+            self._peer, index, self._releases, again, held, self._over_budget, behind, self._permitted
         )
+        return self._divided(batch, after)
 
     def _is_enough(self) -> bool:
         """Whether the differences in the queue should be written: all of them at once, unless they are too many."""

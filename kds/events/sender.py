@@ -60,6 +60,7 @@ class Sender:
         self.position = 0
         self.last = self.acknowledged = 0
         self.sent = 0
+        self.permitted = 0  # see Position
         self.withheld: dict[ResourceKey, str] = {}
 
     def received(self, frame: Frame) -> None:
@@ -168,7 +169,7 @@ class Sender:
             self.comparisons, view, self._copy, with_status=self._with_status, may_end=self.may_end
         )
         self._current = self.current(view)
-        return [Compare(self.comparisons, view.index, restored, self._current)]
+        return [Compare(self.comparisons, view.index, restored, self._current, self.permitted)]
 
     def _compare(self, comparison: Comparison, now: float) -> list[Frame] | None:
         frames = comparison.next()

@@ -15,6 +15,7 @@ from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, Protocol
 from kds.events.limits import (
     BOOKMARK_S,
     PROBLEMS_MAX,
+    REVOKED_CHARS_MAX,
     ROOTS_BYTES_MAX,
     SILENCE_S,
     UNPROCESSED_BYTES_MAX,
@@ -23,7 +24,7 @@ from kds.events.limits import (
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
 from kds.link_status import CONFIRMED_FOR, TAKEOVER, Allowed, allowed, bounded
-from kds.permissions import PERMISSIONS, permissions_of
+from kds.permissions import ZONE_REVOCATIONS, permissions_of, permitted_at
 from kds.port import LiveViews
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
@@ -200,10 +201,9 @@ class Session:
                 self.sender.may_end = self.receiver.has_compared
             # The zone chooses its position. Older events would be filtered by older permissions, or have Secrets that
             # were deleted before the zone was taken over.
-            records = (
-                self._live.view.get("Config", "", each + self._zone) for each in (PERMISSIONS, TAKEOVER)
-            )
-            self.sender.oldest = max((each.version for each in records if each is not None), default=0)
+            takeover = self._live.view.get("Config", "", TAKEOVER + self._zone)
+            self.sender.permitted = permitted_at(self._live.view, self._zone)
+            self.sender.oldest = max(self.sender.permitted, takeover.version if takeover is not None else 0)
 
     def _news(self, receiver: Receiver) -> list[Frame]:
         """The frames about held differences that the peer does not have yet."""
@@ -212,7 +212,10 @@ class Session:
         if (receiver.is_settled or self.notice) and (told is None or told.held != receiver.held):
             meshes = () if self._is_global else sorted(receiver.hold.meshes())
             roots = {mesh: pem.decode(errors="replace") for mesh in meshes if (pem := self.roots(view, mesh))}
-            self._told_holding = frames.Holding(receiver.held, roots, self.notice)
+            is_held = not self._is_global and any(each.kind == "GlobalSecret" for each in receiver.held)
+            secret = view.get("GlobalSecret", "", ZONE_REVOCATIONS) if is_held else None
+            revoked = secret.spec.value()[-REVOKED_CHARS_MAX:].decode(errors="replace") if secret else ""
+            self._told_holding = frames.Holding(receiver.held, roots, self.notice, revoked)
             news.append(self._told_holding)
         if self._is_global and not self.notice and self.holding is not None:
             confirmed = allowed(view, self._zone, CONFIRMED_FOR)
@@ -237,7 +240,7 @@ class Session:
                 roots[mesh] = pem
         held = {each.kind: each.bounded() for each in frame.held if each.kind in KINDS}
         notice = "" if self._is_global else bounded("", "", "", frame.notice)[3]
-        return frames.Holding(tuple(held.values()), roots, notice)
+        return frames.Holding(tuple(held.values()), roots, notice, frame.revoked[-REVOKED_CHARS_MAX:])
 
     def _answered(self, sender: Sender, frame: Frame) -> None:
         if isinstance(frame, Applied):

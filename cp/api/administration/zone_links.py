@@ -181,6 +181,7 @@ def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
     problems = (*link.problems, *kept[:PROBLEMS_MAX])
     link = msgspec.structs.replace(link, withheld=link.withheld + len(kept), problems=problems)
     document: dict[str, Any] = msgspec.to_builtins(link)
+    del document["revoked"], document["revokedEpoch"]  # the value of a secret
     return document | {
         "allowedDeletions": allowed_deletions(view, link.zone),
         "permissions": msgspec.to_builtins(permissions_of(view, link.zone)),

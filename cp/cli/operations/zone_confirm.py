@@ -16,6 +16,7 @@ from urllib.parse import quote
 from cp.cli.client import Client
 from cp.cli.common import all_items, client_of, render
 from cp.cli.errors import CommandError
+from cp.cli.operations import zone_permissions
 from cp.cli.resources.rollback import add_confirmation_flag, confirmed
 from mesh.formats.durations import parse_s
 
@@ -65,6 +66,8 @@ def plan_lines(link: Document) -> Iterator[str]:
             yield from (f"    {line[:2]}{each['kind']} {line[2:]}" for line in lines)
             if (more := each["deleted"] + each.get("changed", 0) - len(lines)) > 0:
                 yield f"      and {more} more of the kind {each['kind']}"
+            if any("-token-revocations" in line for line in lines):
+                yield "      tokens that were revoked would be valid again; revoke them again first"
 
 
 # --- the commands ----------------------------------------------------------------------------
@@ -131,6 +134,9 @@ def _returns(
 
     if args.kinds and not {"Mesh", "Secret"} & set(args.kinds):
         return []
+    named = [each for each in every if each["zone"] == args.zone]
+    if not holding and any(each["awaitsTakeover"] and each["language"] == "events" for each in named):
+        return []  # once it is let in, it holds another CA by itself
     if not is_global:
         if not args.force and any(link.get("roots") and link["connected"] for link in holding):
             raise CommandError(
@@ -155,7 +161,11 @@ def _print_plan(
 ) -> None:
     out = sys.stdout if args.output == "table" else sys.stderr
     for link in links:
-        waits = [f"  {link['awaitsTakeover']}"] if link["zone"] in zones and link["awaitsTakeover"] else []
+        waits = [f"  {link['awaitsTakeover']}"] if link["awaitsTakeover"] else []
+        if waits and link["zone"] in zones:
+            waits += (f"  {line}" for line in zone_permissions.lines(link["permissions"]))
+        elif waits:
+            waits.append("  it goes on waiting until it is confirmed by name")
         if lines := [*waits, *plan_lines(link)]:
             print(f"zone {link['zone']}:", *lines, sep="\n", file=out)
     for each in returns:

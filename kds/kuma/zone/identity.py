@@ -11,6 +11,7 @@ KEY_HEADER = "cluster-key"
 LOG_HEADER = "cluster-log"
 MESHES_HEADER = "zone-meshes"
 GLOBAL_HEADER = "global-id"
+PERMITTED_HEADER = "zone-permitted"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -19,7 +20,8 @@ class ZoneIdentity:
     the settings as JSON, without secrets. token: a zone token, "" if Global needs none. cluster: the id of the zone's
     cluster. key: a secret of that cluster, by which a Global of raftmesh knows that a new leader is of the same zone.
     log: the identity of the cluster's log, which a restore changes (cp/zones/claims.py).
-    meshes, global_id: how many meshes the zone has, and the id of the Global that they are from (kds/takeover.py)."""
+    meshes, global_id: how many meshes the zone has, and the id of the Global that they are from (kds/takeover.py).
+    permitted: see kds.events.position.Position."""
 
     name: str
     instance: str = ""
@@ -31,6 +33,7 @@ class ZoneIdentity:
     log: str = ""
     meshes: int | None = None
     global_id: str = ""
+    permitted: int = 0
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:
@@ -49,4 +52,6 @@ class ZoneIdentity:
             pairs.append((LOG_HEADER, quote(self.log, safe="/")))
         if self.meshes is not None:
             pairs += [(MESHES_HEADER, str(self.meshes)), (GLOBAL_HEADER, quote(self.global_id, safe=""))]
+        if self.permitted:
+            pairs.append((PERMITTED_HEADER, str(self.permitted)))
         return (*pairs, ("authorization", f"Bearer {self.token}")) if self.token else tuple(pairs)

@@ -5,13 +5,20 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from chaos.stored_resources import resource, transaction_of
+from cp.auth.tokens import ZONE
+from cp.restore.lost_revocations import with_first_report
 from cp.zones import claims, zone_side
-from cp.zones.claims import is_connected, waiting_rival
+from cp.zones.claims import is_connected, may_own, waiting_rival
 from dp.ports import free_ports
-from kds.link_status import link_of
+from kds.events import position
+from kds.link_status import Held, Holder, LinkStatus, link_of
+from kds.permissions import ZONE_REVOCATIONS
 from kds.takeover import why_refused
+from mesh.features import FIRST, version_record
+from mesh.resource import Resource
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.service.in_memory import MemoryStore
@@ -19,6 +26,7 @@ from raftstore.state.records import State
 from tests.cp.cli.conftest import Cli, cli  # noqa: F401
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.zones.kuma_client import DATAPLANE, Zone, connected, until
+from tests.cp.zones.test_credentials import ISSUERS, zone_token
 from tests.cp.zones.test_zone_side import names, permission
 
 PERMISSIONS = "MeshTrafficPermission"
@@ -31,18 +39,21 @@ class Clusters:
         self._make_api = make_api
         (self._port,) = free_ports(1)
 
-    async def global_(self, store: MemoryStore | None = None) -> Api:
+    async def global_(self, store: MemoryStore | None = None, *, needs_tokens: bool = False) -> Api:
         return await self._make_api(
             store,
             RAFTMESH_MODE="global",
-            RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_TYPE="none",
+            **(ISSUERS if needs_tokens else {"RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_TYPE": "none"}),
             RAFTMESH_MULTIZONE_GLOBAL_KDS_GRPC_PORT=str(self._port),
         )
 
-    async def zone(self, name: str, store: MemoryStore | None = None) -> Api:
+    async def zone(self, name: str, store: MemoryStore | None = None, token: str = "") -> Api:
         address = f"grpc://127.0.0.1:{self._port}"
         return await self._make_api(
-            store, RAFTMESH_MULTIZONE_ZONE_NAME=name, RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=address
+            store,
+            RAFTMESH_MULTIZONE_ZONE_NAME=name,
+            RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=address,
+            **({"RAFTMESH_MULTIZONE_ZONE_KDS_AUTH_TOKEN_INLINE": token} if token else {}),
         )
 
 
@@ -116,6 +127,78 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
         assert (await cli("zone", "confirm", "--yes", api=top)).status == 0
         await until(lambda: names(east, PERMISSIONS) == names(new, PERMISSIONS) == {"wide", "anew"})
         await until(lambda: len(kuma.live.view.list(PERMISSIONS)) == 2)
+
+
+async def test_a_zone_waits_if_a_restored_global_has_lost_a_change_of_its_permissions(
+    clusters: Clusters,
+    cli: Cli,  # noqa: F811
+) -> None:
+    top = await clusters.global_()
+    await top.mesh()
+    east, west = await clusters.zone("east"), await clusters.zone("west")
+    await top.put("/zone-links/west/permissions", {"producerPolicies": True})
+    await until(lambda: view(east).list("Mesh") and position.read(view(west), "west")[0].permitted)
+    backup = top.store.state
+    await top.put("/zone-links/east/permissions", {"from": ["127.0.0.1"]})
+    await until(lambda: position.read(view(east), "east")[0].permitted)
+    await stopped(top)
+
+    top = await clusters.global_(restored(backup))
+    await allow(top, "anew")
+    await until(lambda: names(west, PERMISSIONS) and "permissions" in why_refused(view(top), "east"))
+    assert not names(east, PERMISSIONS)
+    assert "from any address" in (await cli("zone", "confirm", "east", "--yes", api=top)).out
+    await until(lambda: names(east, PERMISSIONS))
+
+
+async def test_a_restored_global_refuses_a_token_that_its_zones_know_to_be_revoked(
+    clusters: Clusters,
+    cli: Cli,  # noqa: F811
+) -> None:
+    top = await clusters.global_(needs_tokens=True)
+    await top.mesh()
+    await until(lambda: ZONE.exist(view(top)))
+    east, west = [await clusters.zone(name, token=zone_token(top, name)) for name in ("east", "west")]
+    await until(lambda: view(east).list("Mesh") and view(west).list("Mesh"))
+    backup = top.store.state
+    assert (await cli("revoke", "zone-token", "--name", "east", api=top)).status == 0
+    await until(lambda: view(west).get("GlobalSecret", "", ZONE_REVOCATIONS))
+    await stopped(top)
+
+    top = await clusters.global_(restored(backup), needs_tokens=True)
+    await until(lambda: (link := link_of(view(top), "east")) and "was revoked after" in link.last_error)
+    await allow(top, "anew")
+    await until(lambda: names(west, PERMISSIONS))
+    assert not names(east, PERMISSIONS)
+    assert "would be valid again" in (await cli("zone", "confirm", api=top)).out
+    assert (await cli("zone", "take-over", "east", "--yes", api=top)).status == 0  # west may lie
+    await until(lambda: names(east, PERMISSIONS))
+
+
+def test_only_the_first_report_of_a_zone_of_the_backup_counts() -> None:
+    after = RESTORE_EPOCH_GAP + 1
+    zones = [Resource("Zone", "", name, version=at) for name, at in (("old", 5), ("new", after))]
+    known = View.of(zones, after)
+    report = LinkStatus("old", peer_epoch=1, held_by_peer=(Held("GlobalSecret", 1, 2),), revoked="an-id")
+    first = with_first_report(report, LinkStatus("old"), known)
+    assert with_first_report(replace(report, revoked="another"), first, known).revoked == "an-id"
+    assert not with_first_report(replace(report, zone="new"), None, known).revoked
+    released = with_first_report(replace(report, held_by_peer=()), first, known)
+    assert not with_first_report(report, released, known).revoked
+
+
+async def test_a_zone_can_go_back_to_the_former_release_until_its_upgrade_is_finished(
+    clusters: Clusters,
+) -> None:
+    """That release sends no secret, so it would be refused if the name were bound to one."""
+    top, upgraded = await clusters.global_(), MemoryStore()
+    await top.mesh()
+    await upgraded.submit(transaction_of(version_record(FIRST)))
+    east = await clusters.zone("east", upgraded)
+    await until(lambda: view(east).list("Mesh"))
+    assert may_own(view(top), "east", Holder("127.0.0.1"))
+    await upgraded.submit(transaction_of(version_record()))
+    await until(lambda: not may_own(view(top), "east", Holder("127.0.0.1")))
 
 
 def ingress(*services: str) -> Any:
