@@ -16,27 +16,31 @@ from cp.proxy_lifecycle.connections import Connection, Connections
 from cp.reconciliation.waiting import Wakeup
 from cp.view.live import LiveView
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
-from mesh.proxies.mtls_rollout import PREFIX, token_of
+from mesh.naming import admin_name
+from mesh.proxies.mtls_rollout import OFF, PREFIX, STRICT, target, token_of
 from mesh.view import Changes, View
 from raftstore.types import Commit
+from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.protocol.blocking import Blocked
 from xds.protocol.ordering import SECURED
+from xds.protocol.session import Session
 from xds.server.stream import Stream
-from xds.types import SECRET
+from xds.types import CLUSTER, LISTENER, SECRET
 
 LOOK_S = 0.2
 # Streams that are checked in one event-loop iteration.
 SLICE = 100
+_ADMIN = (admin_name(), admin_name(unified=True))
 
 IsCurrent = Callable[[str, str], bool]
 """(mesh, name of a proxy) -> whether it has the certificate that it should have."""
 
 
 class _Switch(NamedTuple):
-    """The step of a switch of mTLS. When it is switched off, the authority may be gone."""
+    """The step of a switch of mTLS, and the position at which the switch ends."""
 
     token: str
-    needs_certificates: bool
+    target: int
 
 
 async def note_applied_steps(
@@ -60,7 +64,7 @@ async def note_applied_steps(
                 mesh.name: each for mesh in view.list("Mesh") if (each := transition_of(view, mesh.name))
             }
             switches = {
-                mesh.name: _Switch(token, mesh.spec.enabled_ca is not None)
+                mesh.name: _Switch(token, target(mesh.spec))
                 for mesh in view.list("Mesh")
                 if (token := token_of(view, mesh.name))
             }
@@ -98,11 +102,31 @@ def _note(
         for mesh, each in found.items()
         if (_only_adds_trust(each) or is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
     )
-    if (switch := switches.get(own)) and (not switch.needs_certificates or is_current(own, name)):
+    switch = switches.get(own)
+    if switch and (switch.target == OFF or is_current(own, name)):  # without mTLS, the CA may be gone
         tokens += (switch.token,)
-    if not set(tokens) <= set(connection.applied_steps) and has_applied(connection.stream):
-        connection.applied_steps = tokens
-        connections.report_soon(node.id)
+    if set(tokens) <= set(connection.applied_steps):
+        return
+    if not has_applied(connection.stream):
+        if switch is None or switch.token not in tokens or connection.held is None:
+            return
+        if switch.token in connection.applied_steps or not is_past(connection.stream.session, switch.target):
+            return
+        tokens = (switch.token,)
+    connection.applied_steps = tokens
+    connections.report_soon(node.id)
+
+
+def is_past(session: Session, position: int) -> bool:
+    """Whether a proxy that is held after a restore needs no step of a switch that ends at `position`, because it has
+    made that switch before. It is sent no step, and is released when the switch has ended."""
+    if position == OFF:
+        return {*session.versions(SECRET), *(session.differences(SECRET) or ())} <= {ADMIN_SECRET}
+    # Before servers become strict, it sends TLS; before clients may send plain text, it accepts that.
+    changes = session.differences(CLUSTER if position == STRICT else LISTENER)
+    return changes is not None and all(
+        change == "switched" or name in _ADMIN for name, change in changes.items()
+    )
 
 
 def _only_adds_trust(transition: Transition) -> bool:

@@ -11,7 +11,7 @@ from cp.cli.errors import CommandError
 from cp.cli.identity.beginnings import Replacement, rotation, to_identity
 from cp.cli.identity.obstacles import obstacles
 from cp.cli.identity.steps import MeshState, shared_trusts
-from cp.cli.identity.waiting import awaited
+from cp.cli.identity.waiting import awaited, held
 from mesh.kinds.security.transition import Side, Transition
 from tests.identity.documents import (
     DAY_S,
@@ -131,6 +131,14 @@ def test_a_zone_is_not_trusted_for_the_domain_of_another() -> None:
 def insight(*steps: str, mesh: str = "default", **stream: str) -> Document:
     subscription = {"id": "a/0/1", "status": {"appliedSteps": list(steps)}, **stream}
     return {"type": "DataplaneInsight", "mesh": mesh, "name": "web", "subscriptions": [subscription]}
+
+
+def test_a_proxy_that_is_held_after_a_restore_is_named() -> None:
+    step, document = Transition("rotate-ca", Side(), Side(), "trust", "now"), insight()
+    assert not held(state_of(document), step)
+    document["subscriptions"][0]["status"]["held"] = {"reason": "differs"}
+    assert held(state_of(document), step) == ["web"]
+    assert "held after a restore" in awaited(state_of(document), step)[0]
 
 
 def test_who_is_waited_for() -> None:

@@ -16,9 +16,10 @@ from cp.cli.identity import beginnings
 from cp.cli.identity.driver import TITLES, Driver, refuse_obstacles, title_of
 from cp.cli.identity.obstacles import renamings
 from cp.cli.identity.steps import Document, MeshState, aborted, document_of, operations, shared_trusts, undone
-from cp.cli.identity.waiting import awaited, fault_of
+from cp.cli.identity.waiting import awaited, fault_of, held
 from cp.cli.resources.documents import decode_document, read
 from cp.cli.resources.rollback import add_confirmation_flag, confirmed
+from cp.write.lost_identities import some_of
 from mesh.documents.codec import decode
 from mesh.formats.durations import parse_s
 from mesh.kinds.mesh import EXTERNAL_TYPES
@@ -185,6 +186,11 @@ def _first_step(
         return None
     _check_place(driver, state, transition)
     print(*_plan_lines(state, transition), sep="\n")
+    if not args.force and (names := held(state, transition)):
+        raise CommandError(
+            f"{some_of(names)}: held after a restore, and would be sent no step; "
+            "run `raftmesh cluster confirm` in their zone first"
+        )
     refuse_obstacles(state, transition)
     driver.write(state, transition, dry_run=True)
     return driver.write(state, transition) if confirmed(args) else None

@@ -8,6 +8,7 @@ from typing import Literal
 from cp.cli.identity.steps import MeshState, zone_trusts
 from cp.controllers.generators.proxies import one_behind
 from cp.proxy_lifecycle.presence import is_open, newest
+from cp.restore.witnesses import DIFFERS
 from cp.write.lost_identities import some_of
 from mesh.kinds.security.meshidentity import origin_name, origin_of
 from mesh.kinds.security.transition import Transition
@@ -22,6 +23,7 @@ from xds.envoy.inputs.endpoints import candidates, service_selector
 Ignored = Literal["none", "offline", "all"]
 """The proxies that are not waited for."""
 OFFLINE = "not connected, but perhaps still serving (--ignore-offline goes on without them)"
+HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in their zone"
 
 
 def awaited(state: MeshState, transition: Transition, ignored: Ignored = "none") -> list[str]:
@@ -38,6 +40,14 @@ def awaited(state: MeshState, transition: Transition, ignored: Ignored = "none")
             where = f" of zone {insight.zone}" if state.on_global else ""
             late.setdefault(reason, []).append(insight.display_name + where)
     return found + [f"{some_of(names)}: {reason}" for reason, names in late.items()]
+
+
+def held(state: MeshState, transition: Transition) -> list[str]:
+    """The connected proxies that keep a newer configuration after a restore. Repeating a transition does not release
+    them, because it creates another CA than they have."""
+    streams = ((each.display_name, newest(each)) for each in _insights(state, transition))
+    holds = ((name, each.status.held) for name, each in streams if each and is_open(each) and each.status)
+    return [name for name, hold in holds if hold is not None and hold.reason == DIFFERS]
 
 
 def fault_of(identity: Resource) -> str:
@@ -59,6 +69,8 @@ def _lateness(state: MeshState, transition: Transition, insight: Resource) -> st
     if status is None or transition.token not in status.applied_steps:
         if not is_open(stream):
             return OFFLINE
+        if status is not None and status.held is not None:
+            return HELD
         if status is not None and status.rejections:
             return "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
         return "not applied yet"

@@ -8,10 +8,12 @@ from typing import Any
 import pytest
 
 from chaos.fake_envoy import FakeEnvoy
+from cp.proxy_lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
 from cp.restore.hold import Facts, NewProxy, RunningProxy
 from cp.restore.witnesses import Witnesses
 from mesh.kinds.observability.insights import HeldChanges
+from mesh.proxies.mtls_rollout import OFF, PERMISSIVE, STRICT
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
@@ -134,6 +136,17 @@ def test_a_dead_endpoint_of_the_backup_does_not_replace_a_live_one() -> None:
     scaled = [*BASE, backend(2), insight("backend-2"), backend(3), insight("backend-3")]
     assert proxy.meets(scaled, has_waited=False), "more of them may be about to return"
     assert proxy.meets(scaled) is None and proxy.has_endpoint(3)
+
+
+def test_a_held_proxy_needs_no_step_of_a_switch_that_it_has_made() -> None:
+    proxy = Reconnected([*BASE, backend(1)])
+    secured = {SECRET: {"mesh_ca:secret:default": encode(SECRET, "mesh_ca:secret:default", b"")}}
+    step = {**derived([*BASE, backend(1)]), **secured, LISTENER: {}}
+    proxy.session.note(step, ())
+    assert is_past(proxy.session, OFF) and is_past(proxy.session, STRICT)
+    assert not is_past(proxy.session, PERMISSIVE), "its listeners may refuse plain text"
+    proxy.session.note(derived([*BASE, backend(1), TIMEOUT]), ())
+    assert not is_past(proxy.session, STRICT), "its clusters may send plain text"
 
 
 def gone(*numbers: int) -> list[Any]:
