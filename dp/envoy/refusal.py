@@ -81,7 +81,7 @@ async def watch_refusals(
             log.info("control plane: admits this proxy again")
             continue
         log.error(
-            "control plane: refuses this proxy, which gets no configuration and will be removed from the mesh: %s. "
+            "control plane: refuses this proxy, which gets no configuration and may lose its traffic: %s. "
             "To mend it, %s (Envoy's log is %s)",
             refusals.reason,
             remedy if _OF_TOKEN.search(refusals.reason) else "correct the Dataplane or its token",

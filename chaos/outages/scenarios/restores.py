@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from chaos.outages.clusters import POLL_S, Cluster
 from chaos.outages.promises import NeverBackwards
 from chaos.outages.proxies import Proxy
-from chaos.outages.rig import MESH, Rig, permission
+from chaos.outages.rig import MESH, STRICT_MTLS, Rig, permission
 from chaos.outages.traffic import request
 from chaos.outages.trial import scenario
 from chaos.trials import until
@@ -173,3 +173,37 @@ async def empty_start(rig: Rig) -> None:
     await cluster.raftmesh("cluster", "confirm", "--yes")
     await watch_until(rig, "nothing is held", lambda: is_released(cluster))
     await rig.traffic(web, "backend", backend)
+
+
+@scenario(NeverBackwards)
+async def restore_before_a_switch_of_mtls(rig: Rig) -> None:
+    """Backups lack a change to strict mTLS, and then the end of mTLS. Repeating each releases the proxies."""
+    cluster = await rig.cluster(size=1)
+    permissive = {**STRICT_MTLS, "backends": [{**STRICT_MTLS["backends"][0], "mode": "PERMISSIVE"}]}
+    await rig.mesh(cluster, mtls=permissive)
+    web = await rig.proxy(cluster, "web-1", calls=["backend"], start=False)
+    web.kuma_dp = os.environ.get("KUMA_DP", "")
+    _, backend = await asyncio.gather(web.start(), rig.proxy(cluster, "backend-1"))
+    await rig.traffic(web, "backend", backend)
+    log = cluster.replicas[0].log
+
+    async def switch(mtls: object) -> None:
+        logged = len(log())
+        await rig.mesh(cluster, mtls=mtls)
+
+        async def has_ended() -> bool:
+            return "all proxies follow the mode" in log()[logged:] and await is_released(cluster)
+
+        await watch_until(rig, f"mTLS is {mtls}", has_ended)
+        await rig.watch(2)
+
+    async def are_held() -> bool:
+        return await held(cluster) == {"web-1": "differs", "backend-1": "differs"}
+
+    for mtls in (STRICT_MTLS, permissive, None):
+        backup = await cluster.backup()
+        await switch(mtls)
+        await cluster.restore(backup)
+        await cluster.start()
+        await watch_until(rig, "both proxies are held", are_held)
+        await switch(mtls)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import shutil
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from chaos.commands import CommandFailed, run
@@ -94,6 +95,44 @@ async def rolling_upgrade_and_back(rig: Rig) -> None:
     await _is_refused(
         rig, cluster, first, former, ("has format 2", "snapshot format 2", "it uses protocol 2")
     )
+
+
+@scenario(VersionsAgree)
+async def zones_upgrade_and_back(rig: Rig) -> None:
+    """Two zones and then Global are upgraded; a zone, Global and the other zone go back; then Global is upgraded
+    first. After each step, changes must cross in both directions."""
+    former = await kit.former_build()
+    global_ = await rig.cluster("global", 1, {"mode": "global"}, start=False)
+    global_.replicas[0].program = former
+    await global_.start()
+    await rig.mesh(global_)
+    east, west = zones = [await rig.zone(name, global_, start=False) for name in ("east", "west")]
+    east.replicas[0].program = west.replicas[0].program = former
+    await asyncio.gather(east.start(), west.start())
+    web = await rig.proxy(east, "web-1", calls=["stock"], start=False)
+    stock, ingress = [await rig.proxy(west, name, start=False) for name in ("stock-1", "ingress-1")]
+    web.program = stock.program = ingress.program = former
+    await asyncio.gather(web.start(), stock.start(), ingress.start())
+    traffic = await rig.traffic(web, "stock", stock)
+
+    async def have_crossed(steps: int) -> bool:
+        path = f"/meshes/{MESH}/meshtrafficpermissions"
+        counts = [len(await each.names(path)) - 1 for each in (global_, *zones)]
+        return counts == [3 * steps, 2 * steps, 2 * steps]
+
+    for step, cluster in enumerate((west, east, global_, west, global_, east, global_, west, east), 1):
+        (replica,) = cluster.replicas
+        await replica.stop()
+        replica.program = THIS_BUILD if replica.program is former else former
+        await replica.start()
+        await global_.put(permission(f"step-{step}", {"other": "Allow"}))
+        own = permission(f"own-{step}", {"other": "Allow"}) | {"labels": {"kuma.io/origin": "zone"}}
+        await asyncio.gather(*(each.put(own) for each in zones))
+        await until(f"changes cross after step {step}", partial(have_crossed, step), START_S, POLL_S)
+        await rig.watch(6)
+    for cluster in (*zones, global_):
+        await cluster.raftmesh("cluster", "finish-upgrade")
+    await traffic.served_by(await rig.proxy(west, "stock-2"))
 
 
 @scenario(VersionsAgree, broken=ADMITS)

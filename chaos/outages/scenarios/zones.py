@@ -17,7 +17,7 @@ from chaos.trials import RigFailed, until
 CA = f"/meshes/{MESH}/secrets/{MESH}.ca-builtin-cert-ca"
 
 
-async def _two_zones(rig: Rig) -> tuple[Cluster, Cluster, Cluster]:
+async def two_zones(rig: Rig) -> tuple[Cluster, Cluster, Cluster]:
     global_ = await rig.cluster("global", 1, {"mode": "global"})
     await rig.mesh(global_)
     east, west = await asyncio.gather(rig.zone("east", global_), rig.zone("west", global_))
@@ -70,7 +70,7 @@ async def global_loses_a_permission(rig: Rig) -> None:
 async def global_is_restored(rig: Rig) -> None:
     """Global is restored from before a rotation of the CA and a narrowed permission; one zone returns 25 s later.
     Then the operator confirms the return to the old CA."""
-    global_, east, west = await _two_zones(rig)
+    global_, east, west = await two_zones(rig)
     web, stranger, stock, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["stock"]),
         rig.proxy(west, "stranger-1", calls=["stock"]),
@@ -114,7 +114,7 @@ async def global_is_restored(rig: Rig) -> None:
 )
 async def zone_is_copied(rig: Rig) -> None:
     """A second cluster has the settings of a zone, and waits while the real one restarts. Then the zone is restored."""
-    global_, east, west = await _two_zones(rig)
+    global_, east, west = await two_zones(rig)
     web, stock, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["stock"]), rig.proxy(west, "stock-1"), rig.proxy(west, "ingress-1")
     )
@@ -166,7 +166,7 @@ def _crowd(number: int) -> dict[str, Any]:
 @scenario(TenantsAreApart)
 async def many_sets_of_tags(rig: Rig) -> None:
     """One mesh of a zone has 20,000 sets of tags. A new service of another mesh is reached from the other zone."""
-    global_, east, west = await _two_zones(rig)
+    global_, east, west = await two_zones(rig)
     await rig.mesh(global_, "crowded")
     web, stock, _ = await asyncio.gather(
         rig.proxy(east, "web-1", calls=["stock", "late"]),

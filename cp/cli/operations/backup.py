@@ -180,6 +180,11 @@ def restore(args: argparse.Namespace) -> int:
     print(
         f"restored {header.records} records at index {header.index} into {args.data_dir} for {args.node_id}"
     )
+    print(
+        "Warning: tokens and signing keys that were revoked or deleted after the backup are valid again, and later "
+        "signing keys are lost; see docs/operations.md#tokens-after-a-restore.",
+        file=sys.stderr,
+    )
     if kept is not None:
         print(f"restored the server's certificate, which proxies trust, as {kept}")
         if args.tls_dir:
