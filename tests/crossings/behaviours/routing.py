@@ -11,7 +11,7 @@ from typing import Any
 from tests.crossings.applications import CALL_HEADER, EVERYWHERE, Call, serve
 from tests.crossings.behaviours.judge import SERVED, attempts, has_requests, outcome, sees, switches
 from tests.crossings.clients import CLOSED, Headers, ask, send
-from tests.crossings.dimensions import Path, Protocol
+from tests.crossings.dimensions import Line, Path, Protocol
 from tests.crossings.scene import Scene, Target
 
 CALLS = 6
@@ -130,7 +130,7 @@ async def health_check(scene: Scene) -> None:
 
 
 async def passthrough(scene: Scene) -> None:
-    """Of two servers outside the mesh, only the one that is listed is reached."""
+    """Of two servers outside the mesh, only the listed one is reached; without a policy both, and in 3.0 neither."""
     protocol, address = scene.case.protocol, scene.outside_address
     async with AsyncExitStack() as stack:
         ports = []
@@ -154,7 +154,8 @@ async def passthrough(scene: Scene) -> None:
         named = "mysql" if protocol is Protocol.SERVER_FIRST else protocol.declared
         match = {"type": "IP", "value": address, "port": ports[0], "protocol": named}
         spec = scene.spec({"passthroughMode": "Matched", "appendMatch": [match]})
-        await switches(scene, spec, observe, f"listed, {CLOSED}, {SERVED}", f"listed, unlisted, {SERVED}")
+        usual = "listed, unlisted" if scene.case.line is Line.V2 else f"{CLOSED}, {CLOSED}"
+        await switches(scene, spec, observe, f"listed, {CLOSED}, {SERVED}", f"{usual}, {SERVED}")
 
 
 async def proxy_patch(scene: Scene) -> None:

@@ -30,6 +30,12 @@ RULES: tuple[Rule, ...] = (
         policy=kinds("MeshFaultInjection", "MeshHTTPRoute", "MeshRetry"),
         protocol=_BYTES,
     ),
+    impossible(
+        "Faults for a whole proxy are for those of its ports that have requests.",
+        policy=kinds("MeshFaultInjection") & fields("from", "rules"),
+        protocol=_BYTES,
+        by=but(By.SECTION),
+    ),
     impossible("Only requests are traced.", policy=kinds("MeshTrace"), protocol=_BYTES),
     unsupported(
         "Faults and rate limits in `to` are only for builtin gateways.",

@@ -163,9 +163,11 @@ SPEAKS_FIRST: list[dict[str, Any]] = [
 
 def test_nobody_waits_for_clients_of_servers_that_speak_first() -> None:
     listener = config(restricted("Matched", SPEAKS_FIRST[0]))[LISTENER][OUTBOUND]
-    assert [found["filterDisabled"] for found in listener["listenerFilters"]] == [
-        {"destinationPortRange": {"start": 3306, "end": 3307}}
-    ] * 2
+    first, *inspectors = listener["listenerFilters"]
+    assert first["name"] == "envoy.filters.listener.original_dst"
+    port = {"destinationPortRange": {"start": 3306, "end": 3307}}
+    assert [found["filterDisabled"] for found in inspectors] == [port] * 2
+    assert listener["continueOnListenerFiltersTimeout"] is True
     assert listener["filterChains"][0]["name"] == "meshpassthrough_tcp_192.0.2.7_3306"
 
 

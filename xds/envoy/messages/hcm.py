@@ -26,6 +26,7 @@ GRPC_STATS_FILTER = "envoy.filters.http.grpc_stats"
 # Private networks: for Envoy's header rules, clients in them are internal.
 PRIVATE_NETWORKS = (("10.0.0.0", 8), ("192.168.0.0", 16), ("172.16.0.0", 12), ("127.0.0.1", 32))
 LOOPBACK = (("127.0.0.1", 32),)
+SILENT_CLIENT_S = 2
 
 
 def listener(name: str, address: str, port: int, direction: str) -> Draft:
@@ -110,6 +111,12 @@ def add_tls_inspector(draft: Draft) -> None:
     filters = draft.setdefault("listener_filters", [])
     if not any(found["name"] == TLS_INSPECTOR_FILTER for found in filters):
         filters.append(named(TLS_INSPECTOR_FILTER, TLS_INSPECTOR))
+
+
+def serve_silent_clients(draft: Draft) -> None:
+    """Let the inspectors take a client that sends nothing for one without TLS that waits for the server (ADR 74)."""
+    draft["listener_filters_timeout"] = seconds(SILENT_CLIENT_S)
+    draft["continue_on_listener_filters_timeout"] = True
 
 
 # --- editing -------------------------------------------------------------------------------------

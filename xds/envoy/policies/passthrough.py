@@ -20,6 +20,8 @@ from xds.envoy.model.transparent_proxy import HTTP_PROTOCOLS, SPEAKS_FIRST, Matc
 KIND = "MeshPassthrough"
 HTTP_INSPECTOR = "envoy.extensions.filters.listener.http_inspector.v3.HttpInspector"
 HTTP_INSPECTOR_FILTER = "envoy.filters.listener.http_inspector"
+ORIGINAL_DST = "envoy.extensions.filters.listener.original_dst.v3.OriginalDst"
+ORIGINAL_DST_FILTER = "envoy.filters.listener.original_dst"
 _PROTOCOLS = {"tls": 0, "tcp": 1, SPEAKS_FIRST: 1, "http": 2, "http2": 3, "grpc": 4}
 _TYPES = {"IP": 0, "CIDR": 2, "Domain": 4}
 _UNMATCHED_STATUS = 503
@@ -95,6 +97,7 @@ def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
     hcm.add_tls_inspector(draft)
     draft["listener_filters"].append(named(HTTP_INSPECTOR_FILTER, HTTP_INSPECTOR))
     _let_servers_speak_first(draft, matches)
+    hcm.serve_silent_clients(draft)  # those of the mesh's own services pass this listener, too
 
 
 def _fits(match: Match, ip_version: int) -> bool:
@@ -119,6 +122,8 @@ def _let_servers_speak_first(draft: Draft, matches: Iterable[Match]) -> None:
     rules = [{"destination_port_range": {"start": port, "end": port + 1}} for port in ports]
     for inspector in draft["listener_filters"]:
         inspector["filter_disabled"] = {"or_match": {"rules": rules}} if len(rules) > 1 else rules[0]
+    # Envoy would restore the original port after all other filters.
+    draft["listener_filters"].insert(0, named(ORIGINAL_DST_FILTER, ORIGINAL_DST))
 
 
 def _chains_by_address(matches: Iterable[Match]) -> Iterator[Draft]:

@@ -23,8 +23,6 @@ STREAM_IDLE_S = 3600
 ROUTE_IDLE_S = 1800
 REQUEST_S = 15
 TCP_IDLE_S = 3600
-# In permissive mode, a client that sends nothing for so long is taken for one without TLS that waits for the server.
-SILENT_CLIENT_S = 2
 
 
 @derivation
@@ -102,8 +100,7 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
         return [secured]
     hcm.add_tls_inspector(draft)
     if inbound.facts.protocol == "tcp":
-        draft["listener_filters_timeout"] = seconds(SILENT_CLIENT_S)
-        draft["continue_on_listener_filters_timeout"] = True
+        hcm.serve_silent_clients(draft)
     plain = copied(chain) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
     foreign = copied(chain) | {"filter_chain_match": {"transport_protocol": "tls"}}
     secured["filter_chain_match"] = {"transport_protocol": "tls", "application_protocols": ["kuma"]}
