@@ -29,8 +29,15 @@ YAML_VALUES_MAX = 400_000
 YAML_NUMBER_CHARS_MAX = 1_100
 # A host name has at most 253 characters, a SPIFFE ID 2,048; a template for them need not be longer.
 TEMPLATE_CHARS_MAX = 4_096
-# Regular expressions written by users; compiling takes about 10 us per character.
-REGEX_CHARS_MAX = 1_024
+# Regular expressions written by users. Within these limits RE2 compiles one in at most 50 ms, and in a sixth of the
+# memory that Envoy allows it.
+REGEX_CHARS_MAX = 8_192
+REGEX_UNICODE_CLASSES_MAX = 100
+REGEX_INSTRUCTIONS_MAX = 100_000
+# Of a name or of tags that raftmesh itself turns into a pattern: more than a certificate or a header can hold.
+REGEX_LITERAL_CHARS_MAX = 131_072
+# Units of work for all patterns of a MeshMetric, whose copies from other clusters are validated without a budget.
+REGEX_WORK_MAX = 200_000
 # Units of work (mesh/work) of one derivation, without those that it reads, and of one request: about two seconds.
 # The largest derivation of a mesh with 1,000 services needs a twentieth of it.
 WORK_MAX = 2_000_000

@@ -6,6 +6,7 @@ that it packs into an Any.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -15,6 +16,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from mesh.formats import regexes
 from xds import proto
 
 Rules = Mapping[str, Any]
@@ -27,6 +29,14 @@ _BOUNDS: tuple[tuple[str, str, Callable[[Any, Any], bool]], ...] = (
 )
 _HEADER_NAME = re.compile(r":?[0-9a-zA-Z!#$%&'*+\-.^_|~\x60]+")
 _CONTROL = re.compile(r"[\x00\n\r]")
+REGEX_MATCHERS = frozenset(
+    {
+        "envoy.type.matcher.v3.RegexMatcher",
+        "xds.type.matcher.v3.RegexMatcher",
+        "envoy.type.matcher.RegexMatcher",
+    }
+)
+"""The messages whose field `regex` Envoy compiles with RE2."""
 
 
 @cache
@@ -58,6 +68,35 @@ def violations(message: Message, *, partial: bool = False, path: str = "") -> It
             yield from (f"{at}: {fault}" for fault in _faults(rule, field, value, present, partial))
         if present and field.message_type is not None:
             yield from _nested(field, value, partial, at)
+    if descriptor.full_name in REGEX_MATCHERS:
+        yield from _regex(message, path)
+
+
+def _regex(matcher: Any, path: str) -> Iterator[str]:
+    if matcher.regex and (fault := regexes.fault(matcher.regex)):
+        yield f"{path}.regex: invalid regular expression ({fault}); {regexes.REMEDY}"
+        return
+    for field, limit in matcher.google_re2.ListFields():
+        if field.name == "max_program_size" and regexes.check(matcher.regex).instructions > limit.value:
+            yield f"{path}.googleRe2.maxProgramSize: the regular expression is larger; remove this field"
+
+
+def regex_matchers(message: Any) -> Iterator[Any]:
+    """Yield the RegexMatchers at any depth of a message, also those that are packed into an Any."""
+    name = message.DESCRIPTOR.full_name
+    if name in REGEX_MATCHERS:
+        yield message
+    elif name == "google.protobuf.Any":
+        with contextlib.suppress(proto.UnknownMessage, ValueError):
+            yield from regex_matchers(proto.unpack_any(message))
+    elif not name.startswith("google.protobuf."):
+        for field, value in message.ListFields():
+            if field.message_type is None:
+                continue
+            is_map = field.message_type.GetOptions().map_entry
+            for inner in value.values() if is_map else value if field.is_repeated else (value,):
+                if isinstance(inner, Message):
+                    yield from regex_matchers(inner)
 
 
 def _nested(field: Any, value: Any, partial: bool, path: str) -> Iterator[str]:

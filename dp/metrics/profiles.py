@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import Final
 
 import msgspec
 
 from dp.metrics.families import Family, Sample
 from dp.metrics.merging import CLUSTER, LISTENER
+from mesh.formats.regexes import searcher
 
 # The profile Basic: traffic, errors, and what dashboards show.
 _CONTAINED: Final = re.compile(
@@ -24,6 +26,7 @@ _WHOLE: Final = frozenset(f"envoy_cluster_membership_{state}" for state in ("deg
 _OWNERS: Final = (CLUSTER, LISTENER, "envoy_listener_address")
 _OWN_FIRST: Final = ("system_", "_", "tracing")
 _OWN: Final = frozenset({"ads_cluster", "access_log_sink"})
+_searcher: Final = lru_cache(maxsize=2_048)(searcher)
 
 
 class Selector(msgspec.Struct):
@@ -88,7 +91,7 @@ def _selects(selector: Selector, name: str) -> bool:
         return selector.match in name
     if selector.type == "Exact":
         return name == selector.match
-    return re.search(selector.match, name) is not None
+    return _searcher(selector.match)(name)
 
 
 def _is_basic(name: str) -> bool:

@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesh.admission import kuma_lines, labels, removed_forms, sizes
+from mesh.admission import kuma_lines, labels, patterns, removed_forms, sizes
 from mesh.admission.available_services import with_available_services, with_serving_kept
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, unreachable_outbounds, without_effect
@@ -105,6 +105,7 @@ def admit_document(
             *kuma_lines.warnings(document, resource, line),
             *(removed_forms.warnings(decoded) if line == "3.0" else ()),
             *without_effect(resource),
+            *patterns.warnings(resource),
             *selecting_by_tags(resource, before),
             *unreachable_outbounds(resource, before),
             *states_without_effect(decoded, resource, are_probed=control_plane.probes_services),

@@ -1,46 +1,119 @@
-"""Regular expressions in the syntax of RE2, which Kuma and Envoy use, checked with Python's parser.
+"""Regular expressions of users, compiled by RE2, the engine that Envoy uses (ADR 78).
 
-RE2 has no look-around and no back references, since their time is not bounded; Python lacks some of its classes.
+Envoy rejects a whole listener or route configuration for one pattern that RE2 does not compile. So a pattern is checked
+with `fault` when it is written, and passes through `for_envoy` when configuration is derived.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, NamedTuple
 
-from mesh.limits import REGEX_CHARS_MAX
+from mesh.limits import REGEX_CHARS_MAX, REGEX_INSTRUCTIONS_MAX, REGEX_UNICODE_CLASSES_MAX
+from mesh.work import spend
 
-_REPEATS_MAX = 1000
-_ESCAPED = re.compile(r"\\\\")
-_UNSUPPORTED = re.compile(r"\(\?(?:[=!>(#]|<[=!]|P=)|\\[1-9NUu]|[*+?}]\+|\\Z")
-# Flags do not matter for the syntax, and Python accepts fewer of them, and only at the start.
-_FLAGS = re.compile(r"\(\?(?:[imsU]+(?:-[imsU]+)?|-[imsU]+)([:)])")
-# Python needs milliseconds for each class with a range of such characters, and microseconds for others.
-_NOT_LATIN = re.compile(r"[^\x00-\xff]")
-_COUNT = re.compile(r"\{([0-9]+)(?:,([0-9]*))?\}")
-# What only RE2 has, and something similar that Python has: a class of Unicode, a POSIX class, the end of the text.
-_OWN = (
-    (re.compile(r"\\[pP](?:\{\^?\w+\}|[A-Z])"), "a"),
-    (re.compile(r"\[:\^?[a-z]+:\]"), "a"),
-    (re.compile(r"\\z"), "$"),
-)
+NOTHING = r"[^\s\S]"
+"""A valid pattern that matches no text."""
+
+REMEDY = "write it in the syntax of RE2, which has no look-around and no back references"
+
+_BYTES_PER_INSTRUCTION = 12  # of RE2's memory budget
+_UNICODE_CLASS_COST = 250  # units of work: such a class has hundreds of ranges
+_CACHED = 4_096
+_SPECIAL = re.compile(r"[\\.+*?()|\[\]{}^$]")
+# `\0` is the matched text, and `\\` a backslash. The patterns that raftmesh substitutes have no groups.
+_SUBSTITUTION = re.compile(r"(?:[^\\]|\\[0\\])*")
+
+
+class Checked(NamedTuple):
+    """fault: why the pattern is invalid, or "". instructions: the size of its program. work: the units of work
+    (mesh/work) that compiling it takes."""
+
+    fault: str
+    instructions: int = 0
+    work: int = 0
 
 
 def fault(pattern: str) -> str:
-    """Why a pattern is not a regular expression of RE2; "" if it is one."""
+    """Return why RE2 does not compile a pattern, or why it exceeds a limit; "" if it is valid. Raises Overrun."""
+    return check(pattern).fault
+
+
+def check(pattern: str) -> Checked:
+    """Compile a pattern within the limits. Raises Overrun."""
     if len(pattern) > REGEX_CHARS_MAX:
-        return f"must be at most {REGEX_CHARS_MAX} characters long, not {len(pattern)}"
-    text = _ESCAPED.sub("a", pattern)
-    if found := _UNSUPPORTED.search(text):
-        return f"{found.group()} is not supported by RE2"
-    for counts in _COUNT.findall(text):
-        if any(int(count) > _REPEATS_MAX for count in counts if count):
-            return f"at most {_REPEATS_MAX} repetitions are allowed"
-    text = _NOT_LATIN.sub("\xff", text)
-    text = _FLAGS.sub(lambda found: "(?:" if found[1] == ":" else "(?:)", text)
-    for own, similar in _OWN:
-        text = own.sub(similar, text)
+        return Checked(f"must be at most {REGEX_CHARS_MAX} characters long, not {len(pattern)}")
+    if (classes := pattern.lower().count(r"\p")) > REGEX_UNICODE_CLASSES_MAX:
+        return Checked(f"must have at most {REGEX_UNICODE_CLASSES_MAX} Unicode classes, not {classes}")
+    # The same work is counted whether or not the result is cached, so that all replicas agree.
+    checked = _check(pattern)
+    work = 20 + 2 * len(pattern) + _UNICODE_CLASS_COST * classes + checked.work
+    spend(work)
+    return checked._replace(work=work)
+
+
+def matcher_fault(pattern: str) -> str:
+    """Return `fault` for the pattern of one of Envoy's matchers, which must not be empty either."""
+    return fault(pattern) if pattern else "must not be empty"
+
+
+def for_envoy(pattern: str) -> str:
+    """Return the pattern for one of Envoy's matchers: itself if it is valid, otherwise NOTHING."""
+    return NOTHING if matcher_fault(pattern) else pattern
+
+
+def literal(text: str) -> str:
+    """Return a pattern that matches exactly this text."""
+    return _SPECIAL.sub(r"\\\g<0>", text)
+
+
+def is_substitution(text: str) -> bool:
+    """Return whether RE2 accepts a text as the replacement for a pattern without groups."""
+    return _SUBSTITUTION.fullmatch(text) is not None
+
+
+def substitution(text: str) -> str:
+    """Return a replacement that RE2 accepts: the text itself, or else with its backslashes taken literally."""
+    return text if is_substitution(text) else text.replace("\\", "\\\\")
+
+
+def searcher(pattern: str) -> Callable[[str], bool]:
+    """Return a function that tells in linear time whether a text contains a match. An invalid pattern has none."""
+    compiled = _compile(NOTHING if fault(pattern) else pattern)
+    return lambda text: compiled.search(text) is not None
+
+
+@lru_cache(maxsize=_CACHED)
+def _check(pattern: str) -> Checked:
+    import re2
+
+    size = work = 0
     try:
-        re.compile(text)
-    except (re.error, OverflowError, RecursionError) as error:
-        return str(error)
-    return ""
+        # Kuma's runner reads a pattern as UTF-8, and so may an older Envoy. Envoy 1.40 reads it as Latin-1.
+        for form in (pattern, pattern.encode()):
+            size = _compile(form).programsize
+            work += size // 3
+        return Checked("", size, work)
+    except UnicodeEncodeError:
+        return Checked("contains an unpaired surrogate")
+    except re2.error as error:
+        reason = error.args[0].decode(errors="replace")[:200]
+    finally:
+        re2.purge()  # its own cache would keep large programs
+    if reason.startswith("pattern too large"):
+        limit = f"compiles to more than about {REGEX_INSTRUCTIONS_MAX} instructions"
+        return Checked(limit, work=work + REGEX_INSTRUCTIONS_MAX // 3)
+    return Checked(reason, work=work)
+
+
+def _compile(pattern: str | bytes) -> Any:
+    import re2  # most commands and runners never need it
+
+    options = re2.Options()
+    options.log_errors = False
+    if isinstance(pattern, bytes):
+        options.encoding = re2.Options.Encoding.LATIN1
+    options.max_mem = REGEX_INSTRUCTIONS_MAX * _BYTES_PER_INSTRUCTION
+    return re2.compile(pattern, options)

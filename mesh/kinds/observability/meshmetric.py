@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
+from collections.abc import Iterator
 from typing import Literal
 
 import msgspec
 
 from mesh.errors import FieldError
+from mesh.formats import regexes
 from mesh.kinds import policy_checks
 from mesh.kinds.base import POLICY_KDS, Duration, Int32, Kind, Model, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import BackendResourceRef, OpenTelemetry, PolicyStatus, TargetRef
-from mesh.limits import REGEX_CHARS_MAX
+from mesh.limits import REGEX_WORK_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -120,10 +120,7 @@ def validate(resource: Resource, reader: Reader) -> Errors:
     spec: MeshMetric = resource.spec
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource))
     config, path = spec.default, "spec.default"
-    if config.sidecar is not None and config.sidecar.profiles is not None:
-        at = f"{path}.sidecar.profiles"
-        yield from _selectors(config.sidecar.profiles.exclude or (), f"{at}.exclude")
-        yield from _selectors(config.sidecar.profiles.include or (), f"{at}.include")
+    yield from _patterns(spec)
     for index, application in enumerate(config.applications or ()):
         if not 1 <= application.port <= 65535:
             yield FieldError(f"{path}.applications.application[{index}]", _PORT_FAULT)
@@ -131,23 +128,26 @@ def validate(resource: Resource, reader: Reader) -> Errors:
         yield from _backend(backend, f"{path}.backends.backend[{index}]")
 
 
-def _selectors(selectors: Sequence[Selector], path: str) -> Errors:
-    for index, selector in enumerate(selectors):
-        if selector.type != "Regex":
-            continue
-        if len(selector.match) > REGEX_CHARS_MAX:
-            reason = f"must be at most {REGEX_CHARS_MAX} characters long, not {len(selector.match)}"
-            yield FieldError(f"{path}[{index}].match", reason)
-        elif not _is_regex(selector.match):
-            yield FieldError(f"{path}[{index}].match", "invalid regex")
+def patterns(spec: MeshMetric) -> Iterator[tuple[str, str]]:
+    """Yield the field and the regular expression of each selector that has one."""
+    profiles = spec.default.sidecar.profiles if spec.default.sidecar is not None else None
+    for side in ("exclude", "include") if profiles is not None else ():
+        for index, selector in enumerate(getattr(profiles, side) or ()):
+            if selector.type == "Regex":
+                yield f"spec.default.sidecar.profiles.{side}[{index}].match", selector.match
 
 
-def _is_regex(pattern: str) -> bool:
-    try:
-        re.compile(pattern)
-    except (re.error, OverflowError, RecursionError):  # counts and nesting that are too large
-        return False
-    return True
+def _patterns(spec: MeshMetric) -> Errors:
+    left = REGEX_WORK_MAX
+    for path, pattern in patterns(spec):
+        checked = regexes.check(pattern)
+        if checked.fault:
+            yield FieldError(path, f"invalid regex: {checked.fault}; {regexes.REMEDY}")
+        if (left := left - checked.work) < 0:
+            yield FieldError(
+                path, "the regular expressions are too large in total; use fewer or simpler ones"
+            )
+            return
 
 
 def _backend(backend: Backend, path: str) -> Errors:

@@ -1,13 +1,11 @@
-"""Regular expressions that RE2 takes, and Python's parser would not, or the other way round."""
+"""Regular expressions are checked by RE2, whose syntax differs from Python's."""
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
-from mesh.formats.regexes import fault
-from tests.costs import cost_ratio
+from mesh.formats.regexes import NOTHING, fault, for_envoy, literal, searcher
+from mesh.work import Meter, metered
 
 
 @pytest.mark.parametrize(
@@ -31,18 +29,30 @@ def test_what_is_taken(pattern: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "pattern", ["[a", "*", "(", "(?=a)", "(?<!a)", r"(a)\1", "a++", "a{1001}", r"\u0041", "a" * 2_000]
+    "pattern", ["[a", "*", "(", "(?=a)", "(?<!a)", r"(a)\1", "a++", "a{1001}", r"\u0041", "a" * 9_000]
 )
 def test_what_is_refused(pattern: str) -> None:
     assert fault(pattern)
 
 
-@pytest.mark.parametrize("text", ["[\x01-\uffff]", "[\\u0001-\\uffff]"])
-def test_no_pattern_takes_long(text: str) -> None:
-    """Python takes milliseconds for each such class."""
+@pytest.mark.parametrize("pattern", [r"\pL{1000}", r"\pL" * 101])
+def test_a_pattern_that_takes_long_to_compile_is_refused(pattern: str) -> None:
+    assert fault(pattern)
 
-    def check(part: str, flags: str = "") -> None:
-        re.purge()
-        fault(flags + part * (1_000 // len(part)))
 
-    assert cost_ratio(lambda: check(text, "(?i)"), lambda: check("[\x01-\xfe]")) < 10
+def test_work_is_counted_whether_or_not_the_result_is_cached() -> None:
+    first, second = Meter("first"), Meter("second")
+    for meter in (first, second):
+        metered(meter, fault, r"\pL{7}cached")
+    assert first.spent == second.spent > 1_000
+
+
+def test_a_literal_matches_itself_only() -> None:
+    text = "".join(map(chr, range(1, 200)))
+    assert searcher(f"^{literal(text)}$")(text)
+    assert not searcher(literal("a.c"))("abc")
+
+
+def test_an_invalid_pattern_matches_nothing() -> None:
+    assert not searcher("(?=a)")("a")
+    assert for_envoy("(?=a)") == for_envoy("") == NOTHING

@@ -36,6 +36,10 @@ def bootstrap(config: dict[str, Any], extra_clusters: tuple[str, ...] = ()) -> d
     grpc = {"envoyGrpc": {"clusterName": "ads_cluster"}}
     return {
         "node": {"id": "default.test", "cluster": "test"},
+        # As in the bootstrap of proxies.
+        "layeredRuntime": {
+            "layers": [{"name": "kuma", "staticLayer": {"re2.max_program_size.error_level": 2**32 - 1}}]
+        },
         "dynamicResources": {
             "adsConfig": {"apiType": "DELTA_GRPC", "transportApiVersion": "V3", "grpcServices": [grpc]}
         },

@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.formats import regexes
 from mesh.policy.merging.merge import hash_matches
 from mesh.work import spend
 from xds.envoy.draft import Draft, seconds, wrapped
@@ -27,6 +28,8 @@ REQUEST_S = 15
 # The response of the Gateway API if no backend gets traffic.
 NOWHERE_STATUS = 500
 HOST = "host"
+# Envoy rejects a rewrite with one of these characters.
+_NOT_IN_PATHS = str.maketrans({"\0": "%00", "\n": "%0A", "\r": "%0D"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,13 +172,17 @@ def _paths(path: Mapping[str, str] | None) -> Iterator[tuple[Draft, str]]:
     if path["type"] == "Exact":
         yield {"path": value}, ""
     elif path["type"] == "RegularExpression":
-        yield {"safe_regex": {"regex": value}}, ""
+        yield _regex(value), ""
     elif value == "/":
         yield {"prefix": "/"}, "/"
     else:
         trimmed = value.rstrip("/")
         yield {"path": trimmed}, trimmed
         yield {"prefix": trimmed + "/"}, trimmed + "/"
+
+
+def _regex(pattern: str) -> Draft:
+    return {"safe_regex": {"regex": regexes.for_envoy(pattern)}}
 
 
 def _conditions(match: Mapping[str, Any]) -> Draft:
@@ -202,13 +209,13 @@ def header_matcher(header: Mapping[str, str]) -> Draft:
     if kind == "Prefix":
         return {"name": name, "string_match": {"prefix": value}}
     if kind == "RegularExpression":
-        return {"name": name, "string_match": {"safe_regex": {"regex": value}}}
+        return {"name": name, "string_match": _regex(value)}
     return {"name": name, "string_match": {"exact": value}}
 
 
 def _parameter(param: Mapping[str, str]) -> Draft:
     if param.get("type") == "RegularExpression":
-        return {"name": param["name"], "string_match": {"safe_regex": {"regex": param["value"]}}}
+        return {"name": param["name"], "string_match": _regex(param["value"])}
     return {"name": param["name"], "string_match": {"exact": param["value"]}}
 
 
@@ -312,10 +319,16 @@ def _path(path: Mapping[str, str] | None, prefix: str) -> Draft:
     if path["type"] == "ReplaceFullPath":
         replacement = path["replaceFullPath"]
     elif prefix.endswith("/"):
-        return {"prefix_rewrite": path["replacePrefixMatch"].rstrip("/") + "/"}
+        return {"prefix_rewrite": path["replacePrefixMatch"].translate(_NOT_IN_PATHS).rstrip("/") + "/"}
     else:
         replacement = path["replacePrefixMatch"]
-    return {"regex_rewrite": {"pattern": {"regex": ".*"}, "substitution": replacement}}
+    return whole_path(replacement)
+
+
+def whole_path(replacement: str) -> Draft:
+    """The rewrite that replaces the whole path."""
+    text = regexes.substitution(replacement.translate(_NOT_IN_PATHS))
+    return {"regex_rewrite": {"pattern": {"regex": ".*"}, "substitution": text}}
 
 
 def _no_change(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:

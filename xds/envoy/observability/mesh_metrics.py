@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
 from mesh.proxies.scraping import prometheus_of
 from xds.engine import Context, derivation
@@ -24,6 +25,8 @@ from xds.types import CLUSTER, LISTENER
 
 LISTENER_NAME, SOURCE = "kuma:metrics:prometheus", "kuma:metrics:hijacker"
 PORT, PATH = 5670, "/metrics"
+# What a regular expression may have in a query as it is; `&`, `#`, `%` and `+` would be read as something else.
+_PLAIN_IN_QUERY = "!$()*,./:=?@[\\]^{|}"
 
 
 class Scrape(NamedTuple):
@@ -49,7 +52,7 @@ def scrape_of(ctx: Context, mesh: str, name: str) -> Scrape | None:
 def _query(envoy: Any) -> str:
     if envoy is None:
         return ""
-    parts = [f"filter={envoy.filter_regex}"] if envoy.filter_regex else []
+    parts = [f"filter={quote(envoy.filter_regex, safe=_PLAIN_IN_QUERY)}"] if envoy.filter_regex else []
     return "&".join([*parts, "usedonly"] if envoy.used_only else parts)
 
 

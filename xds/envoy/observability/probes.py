@@ -15,6 +15,7 @@ from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrapped
 from xds.envoy.inputs.dataplanes import DataplaneFacts, Probes
 from xds.envoy.messages import hcm
+from xds.envoy.messages.routes import whole_path
 from xds.types import LISTENER, Encoded
 
 NAME = "probe:listener"
@@ -60,11 +61,7 @@ def _routes(value: Probing) -> Iterator[Draft]:
         here, there = urlsplit(path).path or "/", urlsplit(target).path or "/"
         route: Draft = {"match": hcm.exact_get(here)}
         if port in clusters:
-            route["route"] = {"cluster": clusters[port], "regex_rewrite": _whole(there)}
+            route["route"] = {"cluster": clusters[port], **whole_path(there)}
         else:
             route["redirect"] = {"path_redirect": there, "port_redirect": port}
         yield route
-
-
-def _whole(path: str) -> Draft:
-    return {"pattern": {"regex": ".*"}, "substitution": path}

@@ -6,6 +6,7 @@ and proxies without a patch do not depend on this module.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any
@@ -15,6 +16,7 @@ import msgspec
 from mesh.policy.merging.typed import CONFIG_TYPES
 from mesh.work import spend
 from xds import proto
+from xds.constraints import regex_matchers, violations
 from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
 from xds.envoy.inputs.policy_config import KindConfigs, raw_config, text_of
@@ -54,6 +56,7 @@ ORIGINS: Mapping[Derivation[Any, Any], str] = {
 }
 ADDED = "mesh-proxy-patch"
 _RELEVANT_MAX = 1_000
+_REGEX_FIELD = re.compile(rb'"regex":("(?:[^"\\]|\\.)*+")')
 
 
 def patch_of(proxy: KindConfigs) -> str:
@@ -139,8 +142,24 @@ def added_resource(ctx: Context, type_url: str, name: str, text: str, patch: str
 
 def _patched(type_url: str, name: str, origin: str, resource: dict[str, Any], patch: str) -> Encoded | None:
     config = msgspec.json.decode(patch, type=CONFIG_TYPES[proxypatch.KIND])
+    before = _regexes_in(resource)
     found = proxypatch.patched(type_url, origin, resource, config)
     if found is None:
         return None
     full_name = type_url.rpartition("/")[2]
-    return encode(type_url, name, proto.from_json(full_name, found))
+    message = proto.from_json(full_name, found)
+    if added := _regexes_in(found) - before:
+        _check_regexes(name, message, added)
+    return encode(type_url, name, message)
+
+
+def _regexes_in(resource: dict[str, Any]) -> set[str]:
+    """The values of all fields that are named `regex`; much faster than walking the message."""
+    return {msgspec.json.decode(text) for text in _REGEX_FIELD.findall(msgspec.json.encode(resource))}
+
+
+def _check_regexes(name: str, message: Any, added: set[str]) -> None:
+    """Raise ValueError if Envoy would reject an added pattern. None can safely stand in for it, as it may deny."""
+    for matcher in regex_matchers(message):
+        for violation in violations(matcher, path="matcher") if matcher.regex in added else ():
+            raise ValueError(f"MeshProxyPatch of {name}: {violation}")

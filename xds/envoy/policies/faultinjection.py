@@ -13,6 +13,8 @@ from typing import Any
 
 import msgspec
 
+from mesh.formats import regexes
+from mesh.limits import REGEX_LITERAL_CHARS_MAX
 from mesh.policy.merging.subset import Subset
 from xds.envoy.draft import Draft, duration, named
 from xds.envoy.inputs.facts import Pairs
@@ -152,12 +154,16 @@ def _tagged(tags: Subset) -> Draft:
 
 
 def _pattern(tags: Subset) -> str:
-    return ".*" + "".join(f"&{tag.key}={_value_pattern(tag.value)}.*" for tag in tags)
+    # Dots in keys stay unescaped, as in Kuma's configuration.
+    keys = (".".join(map(regexes.literal, tag.key.split("."))) for tag in tags)
+    parts = (f"&{key}={_value_pattern(tag.value)}.*" for key, tag in zip(keys, tags, strict=True))
+    pattern = ".*" + "".join(parts)
+    return pattern if len(pattern.encode()) <= REGEX_LITERAL_CHARS_MAX else regexes.NOTHING
 
 
 def _value_pattern(value: str) -> str:
-    """A pattern for any of the values of a tag. The dot is the only special character that tags may contain."""
-    return "" if value == "*" else f"[^&]*{value}[,&]".replace(".", r"\.")
+    """A pattern for any of the values of a tag."""
+    return "" if value == "*" else f"[^&]*{regexes.literal(value)}[,&]"
 
 
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.limits import REGEX_LITERAL_CHARS_MAX
 from mesh.policy.merging.last_match import Clients
 from mesh.policy.merging.subset import Subset, Tag
 from mesh.resource import SERVICE_TAG
@@ -228,7 +229,8 @@ def predicate(match: Json, mesh: str = "") -> Draft:
     if spiffe := match.get("spiffeID"):
         prefix, value = spiffe["type"] == "Prefix", spiffe["value"]
         text: Draft = {"prefix" if prefix else "exact": value}
-        if mesh and value.startswith(f"spiffe://{mesh}/"):
+        # No certificate has a longer name, and RE2 would not compile every length.
+        if mesh and value.startswith(f"spiffe://{mesh}/") and len(value) <= REGEX_LITERAL_CHARS_MAX:
             rest = ".*" if prefix else "(,.*)?"
             text = {"safe_regex": {"google_re2": {}, "regex": f"(.*,)?{re.escape(value)}{rest}"}}
         found.append(_single("envoy.matching.inputs.uri_san", URI_SAN, text))

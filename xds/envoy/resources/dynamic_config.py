@@ -13,6 +13,7 @@ from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from mesh.formats import regexes
 from mesh.formats.durations import canonical
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
 from xds.encode import encode
@@ -166,6 +167,11 @@ def _backends(found: Iterable[Any], work_dir: str, piped: Container[str]) -> Ite
         yield {"type": backend.type, "name": name, "openTelemetry": push}
 
 
+def _selector(selector: Any) -> dict[str, str]:
+    is_invalid = selector.type == "Regex" and regexes.fault(selector.match)
+    return {"type": selector.type, "match": regexes.NOTHING if is_invalid else selector.match}
+
+
 def _sidecar(found: Any) -> dict[str, Any]:
     document: dict[str, Any] = {}
     if found.profiles is not None:
@@ -175,7 +181,7 @@ def _sidecar(found: Any) -> dict[str, Any]:
         for side in ("exclude", "include"):
             selectors = getattr(found.profiles, side)
             if selectors is not None:
-                profiles[side] = [{"type": s.type, "match": s.match} for s in selectors]
+                profiles[side] = [_selector(selector) for selector in selectors]
         document["profiles"] = profiles
     if found.include_unused is not None:
         document["includeUnused"] = found.include_unused

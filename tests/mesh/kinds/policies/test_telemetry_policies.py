@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesh.errors import Invalid
+from mesh.formats.regexes import REMEDY
 from tests.mesh.kinds.policies.faults import faults
 
 OTEL_NONE = "openTelemetry must have exactly one defined: endpoint, backendRef"
@@ -228,12 +229,12 @@ def test_valid_metrics() -> None:
         (
             "{sidecar: {profiles: {exclude: [{type: Regex, match: '((('}]}}}",
             "sidecar.profiles.exclude[0].match",
-            "invalid regex",
+            f"invalid regex: missing ): (((; {REMEDY}",
         ),
         (
-            "{sidecar: {profiles: {exclude: [{type: Regex, match: 'a{99999999999}'}]}}}",
+            "{sidecar: {profiles: {exclude: [{type: Regex, match: 'a(?!b)'}]}}}",
             "sidecar.profiles.exclude[0].match",
-            "invalid regex",
+            f"invalid regex: invalid perl operator: (?!; {REMEDY}",
         ),
         (
             "{backends: [{type: OpenTelemetry, openTelemetry: {endpoint: 'o:x'}}]}",
