@@ -118,8 +118,8 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         "features": list(FEATURES),
         "operatingSystem": os.uname().sysname.lower(),
         "workdir": str(options.work_dir),
-        "systemCaPath": next(filter(os.path.exists, SYSTEM_CAS), ""),
-        "ipv6Enabled": has_ipv6(),
+        "systemCaPath": options.system_ca_path or next(filter(os.path.exists, SYSTEM_CAS), ""),
+        "ipv6Enabled": has_ipv6() if options.ipv6 is None else options.ipv6,
     }
     if options.access_log_dir:
         request["accessLogDir"] = options.access_log_dir
@@ -154,6 +154,10 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         request["dataplaneResource"] = json.dumps(options.resource)
     if options.ca_cert is not None:
         request["caCert"] = options.ca_cert.decode()
+    if options.heap_bytes_max:
+        request["resources"] = {"maxHeapSizeBytes": options.heap_bytes_max}
+    features = dict.fromkeys(request["features"], True) | dict(options.features)
+    request["features"] = [name for name, is_announced in features.items() if is_announced]
     return request
 
 

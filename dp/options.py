@@ -47,6 +47,9 @@ class Options:
     access_log_bytes: the limit of each file of access logs, 0 for none.
     probe_port: of the application probe proxy, 0 for none.
     admin_port: of Envoy's admin listener; None for a free one, 0 for none.
+    features: those to announce to the control plane (True) or to withhold (False), whatever the defaults are.
+    ipv6: whether the host has it; None to find out. system_ca_path: "" for that of the distribution.
+    heap_bytes_max: the memory at which Envoy sheds load, 0 for no limit.
     readiness_port: None for the usual one, or a free one if that is taken; 0 for none.
     """
 
@@ -88,6 +91,10 @@ class Options:
     spire_socket: str = ""
     metrics_cert_path: str = ""
     metrics_key_path: str = ""
+    features: Mapping[str, bool] = field(default_factory=dict)
+    ipv6: bool | None = None
+    system_ca_path: str = ""
+    heap_bytes_max: int = 0
     otel: Variables = field(default_factory=dict)
     dynamic_metadata: Mapping[str, str] = field(default_factory=dict)
 

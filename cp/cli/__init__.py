@@ -14,6 +14,7 @@ import os
 import sys
 from collections.abc import Sequence
 
+from cp.cli.kuma.arguments import Refused, translate
 from cp.cli.parsing import Parser, fail, unknown
 from cp.cli.terminal import filtered_output
 from cp.version import version as own_version
@@ -74,46 +75,19 @@ def build_parser(only: str | None = None) -> argparse.ArgumentParser:
     return parser
 
 
-# kumactl takes these before the command, too; True where a value follows.
-_GLOBAL_FLAGS = {
-    "--config-file": True,
-    "--context": True,
-    "--log-level": True,
-    "--api-timeout": True,
-    "--cp-address": True,
-    "--ca-cert-file": True,
-    "--mesh": True,
-    "-m": True,
-    "--no-config": False,
-}
-
-
-def hoisted(arguments: Sequence[str]) -> list[str]:
-    """Return the arguments with global flags that precede the command moved to the end."""
-    rest, moved = list(arguments), []
-    while rest and rest[0].partition("=")[0] in _GLOBAL_FLAGS:
-        flag = rest.pop(0)
-        moved.append(flag)
-        if "=" not in flag and _GLOBAL_FLAGS[flag] and rest:
-            moved.append(rest.pop(0))
-    return rest + moved
-
-
-def _as_flags(arguments: list[str]) -> list[str]:
-    """Turn `raftmesh`, `raftmesh help` and `raftmesh help get` into --help, as kumactl does."""
-    if not arguments or arguments[0] == "help":
-        return [*arguments[1:], "--help"]
-    return arguments
-
-
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command; returns its exit status. Invalid arguments are reported on stderr, with status 2."""
-    arguments = _as_flags(hoisted(sys.argv[1:] if argv is None else argv))
+    try:
+        arguments, warnings = translate(sys.argv[1:] if argv is None else argv, os.environ)
+    except Refused as refused:
+        fail(str(refused), "raftmesh")
     known = {name for name, _ in COMMANDS}
     first = arguments[0] if arguments and arguments[0] in known else None
     parsed, left = build_parser(first).parse_known_args(arguments)
     if left:
         fail(unknown(left), f"raftmesh {parsed.command}")
+    for warning in warnings:
+        print(f"Warning: {warning}", file=sys.stderr)
     try:
         with filtered_output():
             return int(parsed.handler(parsed) or 0)

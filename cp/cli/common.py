@@ -54,11 +54,15 @@ def add_at_flag(parser: argparse.ArgumentParser) -> None:
 
 def client_of(args: argparse.Namespace, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
     """The client that the connection flags ask for; with `at`, one that reads the past."""
+    return Client(control_plane or control_plane_of(args), timeout_s=timeout_of(args), at=at)
+
+
+def timeout_of(args: argparse.Namespace) -> float:
+    """--api-timeout in seconds; 0 for no limit. Raises CommandError."""
     try:
-        timeout_s = parse_s(args.api_timeout)
+        return parse_s(args.api_timeout)
     except ValueError as error:
         raise CommandError(f"--api-timeout: {error}") from None
-    return Client(control_plane or control_plane_of(args), timeout_s=timeout_s, at=at)
 
 
 def control_plane_of(args: argparse.Namespace) -> ControlPlane:

@@ -20,7 +20,6 @@ _PAIRS = re.compile(r",(?=[A-Za-z][\w.-]*=)")
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser = commands.add_parser("config", help="which control planes the commands talk to")
-    parser.add_argument("--config-file", default="", help="(default: ~/.raftmesh/config)")
     actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
     actions.add_parser("view", help="print the contexts").set_defaults(handler=_with_file(view))
     group = actions.add_parser("control-planes", help="add, list, remove, switch")
@@ -31,6 +30,10 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         verb.add_argument("--name", required=True, help="the name of the context")
         verb.set_defaults(handler=_with_file(handler))
     _register_add(verbs)
+    for leaf in (actions.choices["view"], *verbs.choices.values()):
+        leaf.add_argument(
+            "--config-file", default="", help="the file with the contexts (default: ~/.raftmesh/config)"
+        )
 
 
 def _register_add(verbs: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from scripts.reference import commands, crossings, kinds, settings
+from scripts.reference import commands, crossings, kinds, kuma_flags, settings
 
 FOLDER = Path(__file__).parents[2] / "docs/reference"
 COMMAND = "python -m scripts.reference"
@@ -14,6 +14,7 @@ _INDEX = """\
 - [Settings](settings.md) of the control plane
 - [Commands](commands.md) and their flags
 - [Combinations of features](crossings.md), and those that are not supported
+- [Flags and variables of kumactl and kuma-dp](kuma-flags.md), and what raftmesh does with them
 - The kinds of resources, with all their fields. `raftmesh lint` also checks the rules between fields, and
   `GET /_schemas/KIND` has the JSON Schema for an editor."""
 
@@ -25,6 +26,7 @@ def pages() -> dict[Path, str]:
         "settings.md": settings.page(),
         "commands.md": commands.page(),
         "crossings.md": crossings.page(),
+        "kuma-flags.md": kuma_flags.page(),
     }
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
     return {

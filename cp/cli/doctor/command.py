@@ -14,11 +14,12 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from cp.cli.common import OUTPUTS, add_connection_flags, client_of, control_plane_of, guarded, render
+from cp.cli.common import OUTPUTS, add_connection_flags, client_of, control_plane_of, guarded, kind_of, render
 from cp.cli.contexts import ControlPlane
-from cp.cli.doctor import proxies, replicas
+from cp.cli.doctor import patterns, proxies, replicas
 from cp.cli.doctor.findings import Finding, Status, count, report
 from cp.cli.errors import CommandError, Unreachable
+from cp.cli.names import stored_name
 from mesh.formats.durations import parse_s
 
 PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress": "ZoneEgress"}
@@ -87,7 +88,8 @@ def _check_arguments(args: argparse.Namespace, during_s: float) -> None:
 def _of_proxy(args: argparse.Namespace, during_s: float) -> list[Finding]:
     client, mesh = client_of(args), (args.mesh or "default") if args.part == "dataplane" else ""
     try:
-        return proxies.of_proxy(client, PROXIES[args.part], mesh, args.name, during_s)
+        name = stored_name(client, kind_of(PROXIES[args.part]), mesh, args.name)
+        return proxies.of_proxy(client, PROXIES[args.part], mesh, name, during_s)
     except CommandError as error:
         return [_unanswered(args.name, "replicas", error)]
 
@@ -113,6 +115,7 @@ def _of_cluster(args: argparse.Namespace) -> list[Finding]:
         newest = max(answered, key=lambda each: answered[each].status["appliedIndex"])
         try:
             found += proxies.of_meshes(newest, args.mesh)
+            found += patterns.of_policies(newest, args.mesh)
         except CommandError as error:
             found.append(_unanswered(args.mesh or "meshes", "proxies", error))
     return found

@@ -13,7 +13,8 @@ from typing import Any
 
 import orjson
 
-from cp.cli.common import add_connection_flags, client_of, guarded, render
+from cp.cli.common import add_connection_flags, client_of, guarded, kind_of, render
+from cp.cli.names import stored_name
 from cp.cli.tables import table
 
 Document = Mapping[str, Any]
@@ -56,7 +57,8 @@ def handle(args: argparse.Namespace) -> int:
     asked = {"type": args.type, "resource": args.resource, "path": args.path, "at": args.at}
     params = {key: value for key, value in asked.items() if value}
     params |= {"shadow": "true"} if args.shadow else {}
-    path = f"/meshes/{args.mesh}/dataplanes/{args.name}/_explain"
+    name = stored_name(client_of(args, at=args.at), kind_of("dataplane"), args.mesh, args.name)
+    path = f"/meshes/{args.mesh}/dataplanes/{name}/_explain"
     answer = client_of(args).call("GET", path, params=params).body
     if args.output != "table":
         sys.stdout.write(render(answer, args.output))

@@ -33,6 +33,7 @@ from cp.cli.inspection.inspect_tables import SPARE, TABLES, Row
 from cp.cli.inspection.proxy_parts import ASPECTS, add_part_flags, is_about_a_part, part_text
 from cp.cli.inspection.proxy_policies import policies_text
 from cp.cli.inspection.proxy_status import status_text
+from cp.cli.names import NAMESPACE, label_of, stored_name
 from cp.cli.tables import fitted, table
 from cp.cli.terminal import is_terminal
 from mesh.registry import KINDS, Kind, kind_by_arg
@@ -81,6 +82,7 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         "--ingress", action="store_true", help="dataplanes that are ingresses (before Kuma 1.2)"
     )
     parser.add_argument("--new-api", action="store_true", help="with a policy: only the names of the proxies")
+    parser.add_argument("--offset", type=int, default=0, help="with --new-api: skip so many proxies")
     parser.add_argument(
         "--type",
         dest="aspect",
@@ -149,6 +151,9 @@ def _table(columns: Sequence[str], row: Row, documents: Sequence[Document]) -> s
     rows = [row(document, now) for document in documents]
     if not (is_terminal(sys.stdout) or os.environ.get("COLUMNS")):
         return table(columns, rows)  # all columns, for scripts
+    if is_terminal(sys.stdout) and any(namespaces := [label_of(each, NAMESPACE) for each in documents]):
+        columns = [*columns, "NAMESPACE"]
+        rows = [[*cells, namespace] for cells, namespace in zip(rows, namespaces, strict=True)]
     spare = [name for name in SPARE if name in columns]
     return fitted(columns, rows, shutil.get_terminal_size().columns, spare)
 
@@ -186,6 +191,7 @@ def _proxy(args: argparse.Namespace) -> str:
             raise CommandError(f"flag '--{name}' can be used only when '--type={allowed}'")
     if args.at and args.aspect in _OF_ENVOY:
         raise CommandError(f"--at cannot be used with --type={args.aspect}, which asks the running Envoy")
+    args.name = stored_name(client_of(args, at=args.at), kind, args.mesh, args.name)
     base = path_of(kind, args.mesh, args.name)
     if is_about_a_part(args):
         return part_text(args, base)
@@ -228,8 +234,14 @@ def _status(args: argparse.Namespace, kind: Kind) -> str:
 def _affected(args: argparse.Namespace) -> str:
     kind = kind_of(args.type)
     is_named_only = args.new_api and kind.is_policy
-    path = f"{path_of(kind, args.mesh, args.name)}/{'_resources/' if is_named_only else ''}dataplanes"
-    page = client_of(args, at=args.at).call("GET", path).body
+    if args.offset and not is_named_only:
+        print("Warning: --offset: has no effect without --new-api", file=sys.stderr)
+    client = client_of(args, at=args.at)
+    name = stored_name(client, kind, args.mesh, args.name)
+    path = f"{path_of(kind, args.mesh, name)}/{'_resources/' if is_named_only else ''}dataplanes"
+    page = client.call(
+        "GET", path, params={"offset": str(args.offset)} if args.offset and is_named_only else {}
+    ).body
     if args.output != "table":
         return render(page, args.output)
     if is_named_only:

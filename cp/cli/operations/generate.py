@@ -321,13 +321,13 @@ def _parts(given: list[str]) -> list[str]:
 
 
 def _tags(given: list[str]) -> dict[str, list[str]]:
-    """`--tag a=1,b=2 --tag a=3`: each tag with all values that are allowed."""
+    """`--tag a=1,2 --tag a=3`: each tag with all values that are allowed."""
     tags: dict[str, list[str]] = {}
-    for part in _parts(given):
-        name, separator, value = part.partition("=")
-        if not separator or not name or not value:
-            raise CommandError(f"--tag {part!r}: must be name=value")
-        tags.setdefault(name, []).append(value)
+    for pair in given:
+        name, _, values = pair.partition("=")
+        if not name or not _parts([values]) or "=" in values:
+            raise CommandError(f"--tag {pair!r}: must be name=value")
+        tags.setdefault(name, []).extend(_parts([values]))
     return tags
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import argparse
 import os
 
+from cp.cli.processes.dp_logging import add_log_flags
 from dp.envoy.process import ENVOY_LOG_LEVELS
+from mesh.formats.booleans import parse_bool
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 
 # The environment variables that are read, without the prefix RAFTMESH_ or KUMA_.
@@ -14,6 +16,7 @@ VARIABLES = frozenset(
         "APPLICATION_PROBE_PROXY_PORT",
         "CONTROL_PLANE_CA_CERT",
         "CONTROL_PLANE_CA_CERT_FILE",
+        "CONTROL_PLANE_RETRY_BACKOFF",
         "CONTROL_PLANE_RETRY_MAX_DURATION",
         "CONTROL_PLANE_TLS_SKIP_VERIFY",
         "CONTROL_PLANE_URL",
@@ -21,7 +24,16 @@ VARIABLES = frozenset(
         "DATAPLANE_MESH",
         "DATAPLANE_NAME",
         "DATAPLANE_PROXY_TYPE",
+        "DATAPLANE_RESOURCES_MAX_MEMORY_BYTES",
         "DATAPLANE_RUNTIME_BINARY_PATH",
+        "DATAPLANE_RUNTIME_BIND_OUTBOUNDS",
+        "DATAPLANE_RUNTIME_DYNAMIC_SYSTEM_CA_PATH",
+        "DATAPLANE_RUNTIME_IPV6_ENABLED",
+        "DATAPLANE_RUNTIME_OTEL_PIPE_ENABLED",
+        "DATAPLANE_RUNTIME_REUSE_PORT_ENABLED",
+        "DATAPLANE_RUNTIME_SPIRE_SUPPORTED",
+        "DATAPLANE_RUNTIME_STRICT_INBOUND_PORTS_ENABLED",
+        "DATAPLANE_RUNTIME_UNIFIED_RESOURCE_NAMING_ENABLED",
         "DATAPLANE_RUNTIME_CONCURRENCY",
         "DATAPLANE_RUNTIME_CONFIG_DIR",
         "DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL",
@@ -35,6 +47,7 @@ VARIABLES = frozenset(
         "DATAPLANE_RUNTIME_METRICS_CERT_PATH",
         "DATAPLANE_RUNTIME_METRICS_KEY_PATH",
         "DATAPLANE_RUNTIME_TRANSPARENT_PROXY_CONFIG",
+        "DNS_CORE_DNS_PORT",
         "DNS_ENABLED",
         "DNS_PROXY_PORT",
         "READINESS_PORT",
@@ -48,12 +61,20 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     _add_envoy_flags(parser)
     _add_state_flags(parser)
     _add_service_flags(parser)
+    add_log_flags(parser)
 
 
 def env(name: str, default: str = "") -> str:
     """The value of a variable in VARIABLES."""
     assert name in VARIABLES
     return os.environ.get(f"RAFTMESH_{name}", os.environ.get(f"KUMA_{name}", default))
+
+
+def _boolean(text: str) -> bool:
+    try:
+        return parse_bool(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def _add_proxy_flags(parser: argparse.ArgumentParser) -> None:
@@ -63,7 +84,7 @@ def _add_proxy_flags(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="URL",
-        help="the URL of a control plane; repeat for more",
+        help="the URL of a control plane; repeat for more (default: https://localhost:5678)",
     )
     add("--name", default=env("DATAPLANE_NAME"), help="name of the proxy (default: from the file)")
     add("-m", "--mesh", default=env("DATAPLANE_MESH"), help="mesh of the proxy (default: from the file)")
@@ -101,9 +122,21 @@ def _add_proxy_flags(parser: argparse.ArgumentParser) -> None:
     add("--ca-cert-file", default=env("CONTROL_PLANE_CA_CERT_FILE"), help="CA of the control planes (PEM)")
     add(
         "--skip-verify",
-        action="store_true",
-        default=env("CONTROL_PLANE_TLS_SKIP_VERIFY").lower() in ("true", "1"),
+        nargs="?",
+        const=True,
+        type=_boolean,
+        default=env("CONTROL_PLANE_TLS_SKIP_VERIFY") or False,
+        metavar="BOOL",
         help="do not verify the control planes (tests only)",
+    )
+    add(
+        "--bind-outbounds",
+        nargs="?",
+        const=True,
+        type=_boolean,
+        default=env("DATAPLANE_RUNTIME_BIND_OUTBOUNDS") or False,
+        metavar="BOOL",
+        help="listen on the virtual IPs of destinations, without redirection; `ipam` must take them from 127.0.0.0/8",
     )
 
 
@@ -200,21 +233,23 @@ def _add_service_flags(parser: argparse.ArgumentParser) -> None:
         "--transparent-proxy-config",
         action="append",
         default=[],
+        type=lambda path: "/dev/stdin" if path == "-" else path,
         metavar="FILE",
-        help="the settings of `raftmesh install transparent-proxy`",
+        help="the settings of `raftmesh install transparent-proxy`; - for standard input",
     )
     add(
         "--dns-enabled",
         nargs="?",
         const="true",
-        default=env("DNS_ENABLED", "true"),
+        type=lambda text: str(_boolean(text)).lower(),
+        default=env("DNS_ENABLED") or "true",
         help="answer DNS queries if traffic is redirected (default: true)",
     )
     add(
         "--dns-port",
         "--dns-proxy-port",
         type=int,
-        default=env("DNS_PROXY_PORT") or None,
+        default=env("DNS_PROXY_PORT") or env("DNS_CORE_DNS_PORT") or None,
         metavar="PORT",
         help="the port of the DNS server (default: where the rules lead, else 15053)",
     )

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from dp.host.service import Installation
 
 READINESS_PORT = 9902
-POLL_S = 0.2
+PAUSE_MIN_S = 0.01
 ANSWER_S = 5.0
 # Discovery for Prometheus, proxies, diagnostics, the API (HTTP and HTTPS), other replicas, zones.
 CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
@@ -70,6 +70,15 @@ def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> No
         help="its readiness (default: %(default)s)",
     )
     wait.add_argument("--timeout", default="180s", help="how long to wait (default: %(default)s)")
+    wait.add_argument(
+        "--check-frequency", default="200ms", help="the pause between checks (default: %(default)s)"
+    )
+    wait.add_argument(
+        "--request-timeout", default="1s", help="the timeout of one check (default: %(default)s)"
+    )
+    wait.add_argument(
+        "--unix-socket", default="", metavar="PATH", help="ask this socket for /ready instead of --url"
+    )
     wait.add_argument("--pid", type=int, default=0, help="end, too, if this process has ended")
     wait.set_defaults(handler=_wait)
 
@@ -210,26 +219,44 @@ def _uninstall(args: argparse.Namespace) -> int:
     return 0
 
 
-def _wait(args: argparse.Namespace) -> int:
-    """Exit with 0 once the proxy answers with 200."""
-    host, _, rest = args.url.removeprefix("http://").partition(":")
+def _local(url: str) -> tuple[Address, str]:
+    """The address and the path of a URL on this host. Raises BadInput."""
+    host, _, rest = url.removeprefix("http://").partition(":")
     port, _, path = rest.partition("/")
     if host not in ("localhost", "127.0.0.1", "[::1]") or not port.isdecimal():
-        print(f"Error: --url {args.url}: must be http://localhost:PORT/PATH", file=sys.stderr)
-        return BadInput.exit_code
-    deadline = time.monotonic() + parse_s(args.timeout)
+        raise BadInput(f"--url {url}: must be http://localhost:PORT/PATH")
+    return Address(port=int(port)), f"/{path}"
+
+
+def _seconds(flag: str, text: str) -> float:
+    try:
+        return max(parse_s(text), 0.0)
+    except ValueError as error:
+        raise BadInput(f"{flag}: {error}") from None
+
+
+def _wait(args: argparse.Namespace) -> int:
+    """Exit with 0 once the proxy answers with 200."""
+    try:
+        address, path = (Address(path=args.unix_socket), "/ready") if args.unix_socket else _local(args.url)
+        deadline = time.monotonic() + _seconds("--timeout", args.timeout)
+        pause_s = max(_seconds("--check-frequency", args.check_frequency), PAUSE_MIN_S)
+        request_s = _seconds("--request-timeout", args.request_timeout) or deadline - time.monotonic()
+    except BadInput as error:
+        print(f"Error: {error}", file=sys.stderr)
+        return error.exit_code
     reason = ""
     while time.monotonic() < deadline:
         if args.pid and not Path(f"/proc/{args.pid}").exists():
             print(f"Error: the proxy, process {args.pid}, has ended; see its log", file=sys.stderr)
             return 1
         try:
-            answer = request(Address(port=int(port)), "GET", f"/{path}", timeout_s=POLL_S * 5)
+            answer = request(address, "GET", path, timeout_s=request_s)
             if answer.status == 200:
                 return 0
             reason = answer.text.strip()
         except Failed as error:
             reason = str(error)
-        time.sleep(POLL_S)
+        time.sleep(pause_s)
     print(f"Error: the proxy is not ready after {args.timeout}: {reason}; see its log", file=sys.stderr)
     return 1

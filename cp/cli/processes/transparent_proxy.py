@@ -119,7 +119,12 @@ FLAGS: Final = (
         "rules without comments: cannot be removed by command",
         is_switch=True,
     ),
-    _Flag("--iptables-executables", "iptablesExecutables", "NAME:PATH,… of iptables, iptables-save, …"),
+    _Flag(
+        "--iptables-executables",
+        "iptablesExecutables",
+        "NAME:PATH,… of iptables, iptables-save, …",
+        is_list=True,
+    ),
     _Flag("--store-firewalld", "storeFirewalld", f"store the rules in {firewalld.PATH}, too", is_switch=True),
     _Flag("--dry-run", "dryRun", "print the rules only", is_switch=True),
     _Flag("--verbose", "verbose", "log each step", is_switch=True),
@@ -196,6 +201,11 @@ def settings_from(args: argparse.Namespace, environ: Mapping[str, str]) -> Setti
     return settings
 
 
+def _start_logging(settings: Settings) -> None:
+    level = logging.INFO if settings.verbose else logging.WARNING
+    logging.basicConfig(level=level, format="%(message)s", stream=sys.stderr)
+
+
 def _handled(command: Callable[[], None]) -> int:
     try:
         command()
@@ -215,9 +225,7 @@ def _install(args: argparse.Namespace) -> int:
 
 def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: bool = False) -> None:
     """Install the rules, or print them. Raises RunnerError."""
-    logging.basicConfig(
-        level=logging.INFO if settings.verbose else logging.WARNING, format="%(message)s", stream=sys.stderr
-    )
+    _start_logging(settings)
     uid = user_id(settings.kuma_dp_user)
     ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
     settings = without_dns_loop(with_open_ssh(settings, ports))
@@ -243,6 +251,10 @@ def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: 
 def _uninstall(args: argparse.Namespace) -> int:
     def remove() -> None:
         settings = settings_from(args, os.environ)
+        _start_logging(settings)
+        if settings.dry_run:
+            print("dry run: the redirection would be removed; nothing was changed")
+            return
         _require_root()
         if args.if_unused and _is_used(settings):
             print("the proxy accepts connections, so the redirection stays")

@@ -13,6 +13,7 @@ from typing import Any
 from cp.cli.client import Client
 from cp.cli.common import add_connection_flags, all_items, client_of, guarded, kind_of, path_of, render
 from cp.cli.errors import CommandError, Unreachable
+from cp.cli.names import copy_name
 from cp.cli.resources.batches import batches
 from cp.cli.resources.documents import add_document_flags, resources_of
 from cp.cli.resources.plan import Answer, dry_run, proxy_lines, resource_lines, results_lines
@@ -153,8 +154,13 @@ def handle_delete(args: argparse.Namespace) -> int:
     headers = reason_headers(args.reason)
     if args.if_match:
         headers["If-Match"] = f'"{version_of(args.if_match, "--if-match")}"'
-    path = path_of(kind, args.mesh, args.name)
-    answer = client_of(args).call("DELETE", path, headers=headers, missing_ok=True)
+    client = client_of(args)
+    answer = client.call("DELETE", path_of(kind, args.mesh, args.name), headers=headers, missing_ok=True)
+    if answer.status == 404 and (copy := copy_name(client, kind, args.mesh, args.name)) != args.name:
+        if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{args.name}-"):
+            remedy = f'to delete the copy from another cluster, name it "{copy}"'
+            raise CommandError(f'there is no {kind.name} with name "{args.name}"; {remedy}')
+        answer = client.call("DELETE", path_of(kind, args.mesh, copy), headers=headers, missing_ok=True)
     if answer.status == 404:
         raise CommandError(f'there is no {kind.name} with name "{args.name}"')
     print(f'deleted {kind.name} "{args.name}"')

@@ -17,6 +17,8 @@ from mesh.resource import Resource
 
 FILE_BYTES_MAX = 64 << 20
 VALUES_MAX = 10_000_000  # of one file: an export of some 300,000 Dataplanes
+_FILES = ("*.yaml", "*.yml", "*.json")
+_NAMED_MAX = 10
 URL_TIMEOUT_S = 10.0  # kumactl's
 # A comma separates two variables only where another name and "=" follow: values may hold commas.
 _PAIRS = re.compile(r",(?=[A-Za-z_][\w.-]*=)")
@@ -85,7 +87,7 @@ def read(sources: Sequence[str], variables: Mapping[str, str]) -> list[dict[str,
     documents: list[dict[str, Any]] = []
     for source in sources:
         for name, text in _texts(source):
-            documents += _parse(name, _render(text, variables))
+            documents += _rendered_and_parsed(name, text, variables)
     if not documents:
         raise CommandError("no resource(s) passed to apply")
     return documents
@@ -99,9 +101,9 @@ def _texts(source: str) -> Iterator[tuple[str, str]]:
         yield source, _limited(_fetched(source), source)
         return
     path = Path(source)
-    if path.is_dir() and not any(path.glob("*.y*ml")):
-        raise Unreadable(f"{path}: no *.yaml or *.yml file in this directory")
-    files = sorted([*path.glob("*.yaml"), *path.glob("*.yml")]) if path.is_dir() else [path]
+    files = sorted(file for pattern in _FILES for file in path.glob(pattern)) if path.is_dir() else [path]
+    if not files:
+        raise Unreadable(f"{path}: no *.yaml, *.yml or *.json file in this directory")
     for file in files:
         try:
             with open(file, "rb") as opened:
@@ -132,6 +134,26 @@ def _limited(content: bytes, name: str) -> str:
         return content.decode()
     except UnicodeDecodeError as error:
         raise CommandError(f"{name}: not valid UTF-8 at byte {error.start}") from None
+
+
+def _rendered_and_parsed(name: str, text: str, variables: Mapping[str, str]) -> list[dict[str, Any]]:
+    """The documents of a text. Raises CommandError, which names the variables without a value."""
+    missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if each not in variables))[
+        :_NAMED_MAX
+    ]
+    problem = f"no value for {', '.join(f'{{{{ {each} }}}}' for each in missing)}"
+    remedy = f"set {' '.join(f'-v {each}=VALUE' for each in missing)}"
+    try:
+        documents = _parse(name, _render(text, variables))
+    except CommandError as error:
+        if not missing:
+            raise
+        raise CommandError(
+            f"{name}: {problem}; {remedy}. Without it: {str(error).removeprefix(f'{name}: ')}"
+        ) from None
+    if missing and variables:
+        print(f"Warning: {name}: {problem}, so it is replaced by nothing; {remedy}", file=sys.stderr)
+    return documents
 
 
 def _render(text: str, variables: Mapping[str, str]) -> str:

@@ -6,6 +6,7 @@ import argparse
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from cp.cli.common import (
@@ -19,11 +20,14 @@ from cp.cli.common import (
     render,
 )
 from cp.cli.errors import CommandError
+from cp.cli.names import NAMESPACE, ORIGIN_COLUMNS, copy_name, label_of
 from cp.cli.resources.preconditions import version_of
 from cp.cli.tables import age, table
+from cp.cli.terminal import is_terminal
 from mesh.registry import Kind
 
 NOT_MODIFIED = 304
+_TABLES = ("table", "wide")
 Document = Mapping[str, Any]
 Column = tuple[str, Callable[[Document], str]]
 
@@ -38,9 +42,9 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
     parser.add_argument(
         "-o",
         "--output",
-        choices=(*OUTPUTS, "etag"),
+        choices=(*OUTPUTS, "wide", "etag"),
         default="table",
-        help="etag prints the version of one resource",
+        help="wide adds display names, namespaces and zones; etag prints the version of one resource",
     )
     parser.add_argument(
         "--if-none-match",
@@ -65,8 +69,10 @@ def _get_one(args: argparse.Namespace, kind: Kind) -> str:
     headers = {}
     if args.if_none_match:
         headers["If-None-Match"] = f'"{version_of(args.if_none_match, "--if-none-match")}"'
-    path = path_of(kind, args.mesh, args.name)
-    answer = client_of(args, at=args.at).call("GET", path, headers=headers, missing_ok=True)
+    client = client_of(args, at=args.at)
+    answer = client.call("GET", path_of(kind, args.mesh, args.name), headers=headers, missing_ok=True)
+    if answer.status == 404 and (copy := copy_name(client, kind, args.mesh, args.name)) != args.name:
+        answer = client.call("GET", path_of(kind, args.mesh, copy), headers=headers, missing_ok=True)
     if answer.status == NOT_MODIFIED:
         print(f"{kind.name} {args.name!r} is still at version {args.if_none_match}", file=sys.stderr)
         return ""
@@ -75,8 +81,8 @@ def _get_one(args: argparse.Namespace, kind: Kind) -> str:
     if answer.status == 404:
         where = f" in {args.mesh} mesh" if kind.scope == "mesh" else ""
         raise CommandError(f"No resources found{where}: there is no {kind.name} with name {args.name!r}")
-    if args.output == "table":
-        return listing(kind, [answer.body], datetime.now(UTC))
+    if args.output in _TABLES:
+        return listing(kind, [answer.body], datetime.now(UTC), is_wide=_is_wide(args, [answer.body]))
     return resource_yaml(kind, answer.body) if args.output == "yaml" else render(answer.body, args.output)
 
 
@@ -101,18 +107,27 @@ def _get_page(args: argparse.Namespace, kind: Kind) -> str:
     if args.offset:
         params["offset"] = args.offset
     page = client_of(args, at=args.at).call("GET", path_of(kind, args.mesh), params=params).body
-    if args.output != "table":
+    if args.output not in _TABLES:
         return render(page, args.output)
-    text = listing(kind, page["items"], datetime.now(UTC))
+    text = listing(kind, page["items"], datetime.now(UTC), is_wide=_is_wide(args, page["items"]))
     if page.get("next"):
         offset = str(page["next"]).partition("offset=")[2].partition("&")[0]
         text += f"\nRerun command with --offset={offset} argument to retrieve more resources\n"
     return text
 
 
-def listing(kind: Kind, documents: Sequence[Document], now: datetime) -> str:
-    """The table of a kind's resources."""
+def _is_wide(args: argparse.Namespace, documents: Sequence[Document]) -> bool:
+    """Scripts get kumactl's columns unless they ask for more."""
+    return args.output == "wide" or (
+        is_terminal(sys.stdout) and any(label_of(each, NAMESPACE) for each in documents)
+    )
+
+
+def listing(kind: Kind, documents: Sequence[Document], now: datetime, *, is_wide: bool = False) -> str:
+    """The table of a kind's resources. is_wide: also where each was written, and under which name."""
     columns = _COLUMNS.get(kind.name) or (_MESH_SCOPED if kind.scope == "mesh" else _GLOBAL)
+    if is_wide:
+        columns += tuple((heading, partial(label_of, key=key)) for heading, key in ORIGIN_COLUMNS)
     columns = (*columns, ("AGE", lambda document: age(str(document.get("creationTime", "")), now)))
     rows = [[value(document) for _, value in columns] for document in documents]
     return table([name for name, _ in columns], rows)

@@ -18,6 +18,7 @@ from cp.cli.client import Client
 from cp.cli.common import add_connection_flags, client_of, control_plane_of, guarded, kind_of, path_of, render
 from cp.cli.errors import CommandError
 from cp.cli.following import Follower
+from cp.cli.names import stored_name
 from cp.cli.resources.field_diff import field_diff
 from cp.cli.terminal import print_coloured, printable
 from cp.http.headers import OLDEST_HEADER
@@ -90,15 +91,17 @@ def _filters(args: argparse.Namespace) -> dict[str, str]:
     if bool(args.type) == args.all:
         raise CommandError("KIND: required; use --all for the history of all resources")
     found: dict[str, str] = {}
+    name = args.name
     if args.type:
         kind = kind_of(args.type)
+        name = stored_name(client_of(args, at=args.at), kind, args.mesh or "default", name)
         found["type"] = kind.name
         if kind.scope == "mesh" and (args.mesh or args.name):
             found["mesh"] = args.mesh or "default"
     elif args.mesh:
         found["mesh"] = args.mesh
-    given = {"name": args.name, "since": args.since, "actor": args.actor}
-    return found | {name: value for name, value in given.items() if value}
+    given = {"name": name, "since": args.since, "actor": args.actor}
+    return found | {key: value for key, value in given.items() if value}
 
 
 def _newest_first(client: Client, params: dict[str, str], count: int) -> Iterator[dict[str, Any]]:
@@ -156,8 +159,11 @@ async def _follow(args: argparse.Namespace, params: dict[str, str]) -> None:
 
 def handle_diff(args: argparse.Namespace) -> int:
     kind, client = kind_of(args.type), client_of(args)
-    before = document_at(client, kind, args.mesh, args.name, args.since)
-    after = document_at(client, kind, args.mesh, args.name, args.to)
+    name = stored_name(client_of(args, at=args.to), kind, args.mesh, args.name)
+    after = document_at(client, kind, args.mesh, name, args.to)
+    if after is None:
+        name = stored_name(client_of(args, at=args.since), kind, args.mesh, args.name)
+    before = document_at(client, kind, args.mesh, name, args.since)
     if before is None and after is None:
         raise CommandError(f'there was no {kind.name} with name "{args.name}" at either point')
     for line in field_diff(before, after):

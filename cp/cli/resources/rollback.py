@@ -12,6 +12,7 @@ import sys
 
 from cp.cli.common import add_connection_flags, client_of, guarded, kind_of
 from cp.cli.errors import CommandError
+from cp.cli.names import stored_name
 from cp.cli.resources.apply import add_reason_flag, transact
 from cp.cli.resources.plan import dry_run, show
 from cp.cli.resources.prune import add_selector_flag, labels_of
@@ -51,6 +52,7 @@ def _query(args: argparse.Namespace) -> dict[str, str]:
     if args.type:
         kind = kind_of(args.type)
         query |= {"type": kind.name, "mesh": (args.mesh or "default") if kind.scope == "mesh" else ""}
+        query["name"] = stored_name(client_of(args), kind, query["mesh"], args.name)
     return {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
 
 

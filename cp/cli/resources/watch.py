@@ -6,8 +6,9 @@ import argparse
 import asyncio
 import sys
 
-from cp.cli.common import add_connection_flags, control_plane_of, guarded, kind_of, path_of
+from cp.cli.common import add_connection_flags, client_of, control_plane_of, guarded, kind_of, path_of
 from cp.cli.following import Follower
+from cp.cli.names import stored_name
 
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -28,7 +29,8 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
 def handle(args: argparse.Namespace) -> int:
     params = {"since": args.since} if args.since else {}
     if args.type:
-        path = path_of(kind_of(args.type), args.mesh or "default", args.name)
+        kind, mesh = kind_of(args.type), args.mesh or "default"
+        path = path_of(kind, mesh, stored_name(client_of(args), kind, mesh, args.name))
     else:
         path = "/history"
         params |= {"mesh": args.mesh} if args.mesh else {}

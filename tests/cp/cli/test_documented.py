@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import COMMANDS, build_parser, hoisted
+from cp.cli import COMMANDS, build_parser
+from cp.cli.kuma.arguments import translate
 
 ROOT = Path(__file__).parents[3]
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)
@@ -48,7 +49,7 @@ def arguments(command: str) -> list[str]:
 
 def fault(command: str, capsys: pytest.CaptureFixture[str]) -> str:
     """What the parser has against a command line, "" for nothing."""
-    given = hoisted(arguments(command))
+    given = translate(arguments(command), {}).arguments
     if not given or given[0] not in {name for name, _ in COMMANDS}:
         return f"unknown command {given[:1]}"
     try:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import COMMANDS, build_parser, hoisted
+from cp.cli import COMMANDS, build_parser
 from mesh.registry import KINDS
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api
@@ -24,21 +24,6 @@ def test_every_command_tells_how_it_is_used(command: str, capsys: pytest.Capture
         build_parser(command).parse_args([command, "--help"])
     assert ended.value.code == 0
     assert capsys.readouterr().out.startswith(f"usage: raftmesh {command}")
-
-
-@pytest.mark.parametrize(
-    ("given", "meant"),
-    [
-        (["--mesh", "m", "get", "dataplanes"], ["get", "dataplanes", "--mesh", "m"]),
-        (["--no-config", "-m", "m", "get", "x"], ["get", "x", "--no-config", "-m", "m"]),
-        (["--context=c", "version"], ["version", "--context=c"]),
-        (["get", "--mesh", "m", "x"], ["get", "--mesh", "m", "x"]),
-        (["--context"], ["--context"]),
-        ([], []),
-    ],
-)
-def test_global_flags_may_stand_first(given: list[str], meant: list[str]) -> None:
-    assert hoisted(given) == meant
 
 
 async def test_versions_of_both_ends(api: Api, cli: Cli) -> None:

@@ -83,7 +83,12 @@ class Client:
     def resolves_names(self) -> bool:
         """Whether names of the mesh lead to this proxy: the runner answers DNS queries, or Envoy has a port for them;
         and outbounds have virtual addresses, not some of the host's own."""
-        return bool(self.dns_port or self.embedded_dns) and "feature-bind-outbounds" not in self.features
+        return bool(self.dns_port or self.embedded_dns) and not self.binds_outbounds
+
+    @property
+    def binds_outbounds(self) -> bool:
+        """Whether Envoy listens on the virtual IPs of destinations, so that nothing needs to be redirected."""
+        return "feature-bind-outbounds" in self.features
 
     @property
     def collects_logs(self) -> bool:

@@ -112,6 +112,12 @@ class DataplaneFacts:
         """The facts with the redirection that the runner reports, which takes precedence over the Dataplane."""
         return self if reported is None else replace(self, redirection=_reported(self.redirection, reported))
 
+    def with_bound_outbounds(self) -> DataplaneFacts:
+        """The facts of a proxy that listens on virtual IPs itself. Its Dataplane may still limit the destinations."""
+        known = self.redirection or TransparentProxy(0, 0, False)
+        bound = replace(known, inbound_port=0, outbound_port=0, ipv6=False, direct_access=())
+        return replace(self, redirection=bound)
+
     @property
     def is_zone_proxy(self) -> bool:
         """Whether it only connects zones, without an application beside it."""

@@ -85,14 +85,16 @@ def outbound_groups(
     of_mesh: KindConfigs,
     *,
     restricted: bool,
+    binds: bool = False,
 ) -> Iterator[Query]:
     """The derivations of a proxy's outbounds. of_mesh: the configs for direct access. restricted: a transparent proxy
-    only reaches the destinations that it declares."""
+    only reaches the destinations that it declares. binds: it has the destinations of a transparent proxy without
+    redirection."""
     # Envoy refuses a second listener on an address: inbounds take precedence, then the first outbound.
     taken = {(found.address, found.port) for found in facts.inbounds}
     if declared := tuple(found for found in facts.outbounds if (found.address, found.port) not in taken):
         yield declared_outbounds.query(profile, _origin(facts), declared)
-    proxying = facts.transparent
+    proxying = facts.redirection if binds else facts.transparent
     if proxying is None:
         return
     if proxying.direct_access:

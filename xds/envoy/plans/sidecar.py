@@ -92,7 +92,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     sets = proxy_sets(ctx, mesh, name, client.shadow)
     if found is None or settings is None or sets is None:
         return None
-    facts = found.redirected(client.redirect)
+    facts = found.with_bound_outbounds() if client.binds_outbounds else found.redirected(client.redirect)
     spiffe = spiffe_of(ctx, mesh, name, client.zone)
     security = security_of(ctx, mesh, spiffe, client.unified)
     policies = proxy_policies(ctx, sets, client.unified)
@@ -112,7 +112,15 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     items += _listeners(ctx, facts, client, security, profile, source)
     restricted = settings.restricts(client)
     groups = tuple(
-        outbound_groups(ctx, facts, settings, profile, policies.passthrough, restricted=restricted)
+        outbound_groups(
+            ctx,
+            facts,
+            settings,
+            profile,
+            policies.passthrough,
+            restricted=restricted,
+            binds=client.binds_outbounds,
+        )
     )
     plan = ProxyPlan(tuple(items), groups, identities(facts, client, security, spiffe))
     return _Outline(plan, inbounds, sets.endpoints[: len(inbounds)], patch_of(policies.proxy))

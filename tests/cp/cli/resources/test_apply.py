@@ -75,7 +75,7 @@ async def test_from_standard_input(api: Api) -> None:
 
 async def test_an_empty_directory_is_named(api: Api, cli: Cli, tmp_path: Path) -> None:
     ran = await cli("apply", "-f", str(tmp_path), api=api)
-    assert "no *.yaml or *.yml file in this directory" in ran.err
+    assert "no *.yaml, *.yml or *.json file in this directory" in ran.err
 
 
 # --- several addresses --------------------------------------------------------------------

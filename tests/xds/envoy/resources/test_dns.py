@@ -113,6 +113,13 @@ def test_bound_outbounds_have_no_names() -> None:
     assert "_kuma:dynamicconfig" not in found[LISTENER]
 
 
+@pytest.mark.parametrize("proxying", [None, {}])
+def test_bound_outbounds_listen_on_virtual_ips_without_redirection(proxying: Json | None) -> None:
+    listeners = config(proxying, features=["feature-bind-outbounds"])[LISTENER]
+    assert listeners["outbound:241.0.0.1:80"].get("bindToPort", True)
+    assert not [name for name in listeners if "passthrough" in name]
+
+
 @pytest.mark.envoy
 def test_envoy_accepts(tmp_path: Path) -> None:
     validate(config({}), tmp_path)
