@@ -20,7 +20,7 @@ import msgspec
 
 from cp.certificates.kept_certificate import restore_certificate
 from cp.cli.client import TRY_ANOTHER, target_of, tls_context
-from cp.cli.common import add_connection_flags, control_plane_of, guarded
+from cp.cli.common import add_connection_flags, control_plane_of, guarded, timeout_of
 from cp.cli.contexts import ControlPlane
 from cp.cli.errors import CommandError
 from cp.cli.terminal import is_terminal
@@ -40,8 +40,6 @@ from raftstore.state.snapshot import Header, SnapshotReader
 from raftstore.types import Record
 
 READ_BYTES = 1 << 18
-# The timeout between two reads of a backup; the whole may take as long as it needs.
-READ_TIMEOUT_S = 30.0
 
 
 def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -100,7 +98,7 @@ def backup(args: argparse.Namespace) -> int:
                 reader.feed(data)
                 size += file.write(data)
 
-            asyncio.run(_download(control_plane_of(args), take))
+            asyncio.run(_download(control_plane_of(args), take, timeout_of(args)))
             header = reader.finish().header
     except OSError as error:
         raise CommandError(f"--output {path}: cannot write: {error.strerror or error}") from error
@@ -126,15 +124,18 @@ def _content(header: Header) -> str:
     return f"{header.records} records of cluster {header.cluster_id}"
 
 
-async def _download(control_plane: ControlPlane, take: Callable[[bytes], None]) -> None:
-    """Download from the first replica that answers. Raises CommandError, and what `take` raises."""
+async def _download(control_plane: ControlPlane, take: Callable[[bytes], None], timeout_s: float) -> None:
+    """Download from the first replica that answers. Raises CommandError, and what `take` raises.
+
+    timeout_s: between two reads, 0 for no limit; the whole backup may take as long as it needs.
+    """
     failures: list[str] = []
     tls = tls_context(control_plane)
-    async with ApiClient(tls=tls, timeout_s=None, read_timeout_s=READ_TIMEOUT_S) as api:
+    async with ApiClient(tls=tls, timeout_s=None, read_timeout_s=timeout_s or None) as api:
         for address in control_plane.addresses:
             begun = False
             try:
-                target = await asyncio.to_thread(target_of, control_plane, address, tls, READ_TIMEOUT_S)
+                target = await asyncio.to_thread(target_of, control_plane, address, tls, timeout_s)
                 async with api.open(
                     "GET", target.url + "/cluster/backup", headers=target.headers
                 ) as response:

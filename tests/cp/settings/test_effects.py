@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import ast
 import ssl
-from functools import cache
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import cp
@@ -14,33 +13,39 @@ from cp.certificates.server_tls import server_context
 from cp.settings.kuma_names import VARIABLES, WITHOUT_EFFECT
 from cp.settings.loader import LEAVES, ConfigError, load
 from cp.settings.ports import Unusable
+from cp.settings.schema import Config
+from tests.cp.settings.reads import settings_of, unread
 
 ROOT = Path(cp.__file__).parent
 # What a control plane of each line shows of its settings: every name that a file may have.
 KUMA = {line: Path(__file__).with_name(f"kuma-{line}.yaml") for line in ("2.14", "3.0")}
 
 
-@cache
-def attributes() -> frozenset[str]:
-    """The names of all attributes that the control plane reads."""
+def sources() -> list[str]:
+    """The modules of the control plane, without those that only load and check settings."""
     files = [file for file in ROOT.rglob("*.py") if "settings" not in file.parts]
-    files += [ROOT / "settings" / "data_source_files.py", ROOT / "settings" / "ports.py"]
-    nodes = (node for file in files for node in ast.walk(ast.parse(file.read_text())))
-    return frozenset(node.attr for node in nodes if isinstance(node, ast.Attribute))
-
-
-def snake(name: str) -> str:
-    return "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in name)
+    files += [
+        ROOT / "settings" / f"{name}.py"
+        for name in ("data_source_files", "external_services", "ports", "schema")
+    ]
+    return [file.read_text() for file in files]
 
 
 def without_effect(path: str) -> bool:
     return any(path == name or path.startswith(f"{name}.") for name in WITHOUT_EFFECT)
 
 
-@pytest.mark.parametrize("path", sorted(LEAVES))
-def test_each_setting_is_read_or_named_as_without_effect(path: str) -> None:
-    parts = {snake(part) for part in path.split(".")[1:] or [path]} - {"global"}
-    assert without_effect(path) or parts <= attributes() | {"global_"}
+def test_each_setting_is_read_or_named_as_without_effect() -> None:
+    assert {path for path, _, _ in settings_of(Config)} >= set(LEAVES)
+    assert sorted(path for path in unread(Config, sources()) if not without_effect(path)) == []
+
+
+def test_an_unread_setting_is_found_although_its_name_is_common() -> None:
+    log = msgspec.defstruct("Log", [("level", str), ("path", str)])
+    root = msgspec.defstruct("Config", [("log", log)])
+    source = "def start(config: Config, request):\n    log = config.log\n    return log.level, request.path"
+    assert unread(root, [source]) == {"log.path"}
+    assert unread(root, [source, "def write(settings: Log):\n    open(settings.path)"]) == set()
 
 
 @pytest.mark.parametrize("line", KUMA)
