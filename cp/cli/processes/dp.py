@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from cp.cli.kuma.recorded import entries_of
+from cp.cli.kuma.recorded import KUMA_DP, entries_of
 from cp.cli.processes import dp_host
 from cp.cli.processes.dp_flags import VARIABLES, add_flags, env
 from cp.cli.processes.dp_logging import start_logging
@@ -68,7 +68,7 @@ def _version(args: argparse.Namespace) -> int:
 def variables_without_effect(environ: Mapping[str, str]) -> list[str]:
     """The environment variables for proxies that neither this runner nor kuma-dp has."""
     found = []
-    for variable in environ.keys() - entries_of("kuma-dp run").keys():
+    for variable in environ.keys() - entries_of(f"{KUMA_DP} run").keys():
         name = variable.removeprefix("RAFTMESH_").removeprefix("KUMA_")
         if name != variable and name.startswith(OTHER_COMMANDS) and name not in VARIABLES:
             found.append(variable)
