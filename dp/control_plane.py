@@ -53,7 +53,7 @@ REDIRECTION_FEATURE = "feature-transparent-proxy-in-dataplane-metadata"
 class Bootstrap(NamedTuple):
     """What the control plane answers. config: Envoy's bootstrap (YAML). address: the proxy's own, as others reach it.
 
-    applications: those whose metrics `Mesh.metrics` publishes, as the fields of dp.metrics.endpoint.Application.
+    applications: those whose metrics `Mesh.metrics` publishes, as the fields of dp.metrics.applications.Application.
     networking: the part of the Dataplane's that concerns redirection; None from Kuma and earlier releases.
     """
 

@@ -11,10 +11,10 @@ import contextlib
 import socket
 import ssl
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from email.message import Message
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPSConnection, IncompleteRead
 from typing import NamedTuple
 
 BODY_BYTES_MAX = 64 << 20
@@ -88,17 +88,44 @@ def request(
     body: bytes | None = None,
     timeout_s: float,
     limit_bytes: int = BODY_BYTES_MAX,
+    is_total: bool = False,
 ) -> Response:
-    """Make one request. A longer body is cut after limit_bytes + 1. timeout_s: for each step. Raises Failed."""
-    connection = _connection(address, timeout_s)
+    """Make one request. A longer body is cut after limit_bytes + 1. Raises Failed, also for an incomplete body.
+
+    timeout_s: for each step; with is_total, for all steps after the connection together.
+    """
     try:
-        connection.request(method, path, body, dict(headers or {}))
-        response = connection.getresponse()
-        return Response(response.status, response.headers, response.read(limit_bytes + 1))
-    except (OSError, HTTPException) as error:
+        with contextlib.closing(_connection(address, timeout_s)) as connection:
+            connection.request(method, path, body, dict(headers or {}))
+            with _cut_after(connection.sock, timeout_s) if is_total else contextlib.nullcontext():
+                response = connection.getresponse()
+                content = response.read(limit_bytes + 1)
+            if response.length and len(content) <= limit_bytes:
+                raise IncompleteRead(content, response.length)
+            return Response(response.status, response.headers, content)
+    except (OSError, HTTPException, UnicodeError) as error:
         raise Failed(str(error) or type(error).__name__) from error
+
+
+@contextlib.contextmanager
+def _cut_after(connected: socket.socket, timeout_s: float) -> Iterator[None]:
+    """Raises TimeoutError if the block takes longer: a server may send one byte at a time."""
+    is_cut = threading.Event()
+
+    def cut() -> None:
+        is_cut.set()
+        with contextlib.suppress(OSError):
+            connected.shutdown(socket.SHUT_RDWR)
+
+    timer = threading.Timer(timeout_s, cut)
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
     finally:
-        connection.close()
+        timer.cancel()
+        if is_cut.is_set():
+            raise TimeoutError("timed out")
 
 
 async def requested(

@@ -8,40 +8,41 @@ The path tells what is asked for: `/meshmetric` by a MeshMetric, all others by `
 
 from __future__ import annotations
 
+import contextlib
+import gzip
 import logging
 import re
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import chain
 from typing import Any, Final
 from urllib.parse import urlencode
 
 import msgspec
 
 from dp.dynamic_config import METRICS_PATH
-from dp.http.client import Address, Failed, Response, pass_address, request
+from dp.http.client import Address, Failed, request
 from dp.http.messages import Answer, Request
-from dp.metrics import joining
-from dp.metrics.families import Family, Sample, parse, write
+from dp.metrics.applications import BODY_BYTES_MAX, Application, scrape
+from dp.metrics.families import Family, Labels, parse, write
+from dp.metrics.joining import Scraped, joined, making_room, relabelled, shared_names
 from dp.metrics.merging import merged
 from dp.metrics.profiles import Sidecar, selected
 
 log = logging.getLogger("raftmesh.dp")
 
-TIMEOUT_S: Final = 10.0
-SOURCES_AT_ONCE: Final = 8
-BODY_BYTES_MAX: Final = 32 << 20
-_PASSED_ON: Final = ("accept", "user-agent", "x-prometheus-scrape-timeout-seconds")
+TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
+# Prometheus' default, and the timeout of Envoy's route.
+TIMEOUT_S, TIMEOUT_S_MAX = 10.0, 15.0
+# The part of the scraper's time that sources have; the rest is for the response.
+SOURCES_SHARE: Final = 0.8
+SOURCES_AT_ONCE: Final = 32
+_TIMEOUT: Final = "x-prometheus-scrape-timeout-seconds"
+_GZIP: Final = re.compile(r"(?:^|,)\s*+gzip\s*+(?:,|$|;\s*+q=0?\.?0*+[1-9])", re.IGNORECASE)
 _NOT_IN_LABELS: Final = re.compile(r"[^a-zA-Z0-9_]")
-
-
-class Application(msgspec.Struct):
-    """An application with metrics. address: "" for the proxy's own."""
-
-    port: int
-    path: str = "/metrics"
-    name: str = ""
-    address: str = ""
 
 
 class Published(msgspec.Struct, rename="camel"):
@@ -84,81 +85,98 @@ class Endpoint:
     aggregated: Sequence[Application] = ()
     own: Callable[[], Iterable[Family]] = lambda: ()
     published: Published = field(default_factory=Published)
+    _shared: dict[str, set[str]] = field(default_factory=dict)
 
     def answer(self, asked: Request) -> Answer:
-        """All sources at once. One that fails is left out: the others are still of use."""
+        """All sources at once, in the text format. One that fails or is late is left out: the others are of use."""
         path, _, query = asked.path.partition("?")
+        timeout_s = _timeout_s(asked.headers)
+        headers = {name: text for name, text in asked.headers.items() if name == "user-agent"}
         if path == METRICS_PATH:
-            labels = {
-                _NOT_IN_LABELS.sub("_", name): text for name, text in self.published.extra_labels.items()
-            }
-            return Answer(200, write(_labelled(self.collected(), labels, self.version)), joining.TEXT)
-        headers = {name: asked.headers[name] for name in _PASSED_ON if name in asked.headers}
-        envoy, *others = self._fetched(f"&{query}" if query else "", self.aggregated, headers)
-        answers = [] if envoy is None else [joining.Answer(write(merged(parse(envoy.body))), joining.TEXT)]
-        answers += [
-            joining.Answer(each.text, each.headers.get("Content-Type", ""))
-            for each in others
-            if each is not None
-        ]
-        body, content_type = joining.joined(answers, asked.headers.get("accept", ""))
-        return Answer(200, body, content_type)
+            label = partial(_published_labels, self._extra_labels(), self.version)
+            families: Iterable[Family] = (relabelled(each, label) for each in self.collected(timeout_s))
+        else:
+            envoy, scraped = self._fetched(f"&{query}" if query else "", self.aggregated, headers, timeout_s)
+            families = self._joined("aggregated", merged(parse(envoy)), scraped)
+        body = b"".join(write([each]).encode() for each in families)
+        if _GZIP.search(asked.headers.get("accept-encoding", "")):
+            return Answer(200, gzip.compress(body, compresslevel=1), TEXT, {"Content-Encoding": "gzip"})
+        return Answer(200, body, TEXT)
 
-    def collected(self) -> Iterator[Family]:
-        """The metrics that the MeshMetric publishes, without its labels."""
+    def collected(self, timeout_s: float = TIMEOUT_S) -> Iterator[Family]:
+        """The metrics that the MeshMetric publishes, without its labels, but with room for them."""
         wanted = self.published
         sidecar = wanted.sidecar or Sidecar()
         query = "" if sidecar.include_unused else "&usedonly"
-        envoy, *others = self._fetched(query, wanted.applications or (), {})
-        if envoy is not None:
-            yield from selected(parse(envoy.body), sidecar.profiles)
-        for each in others:
-            if each is not None:
-                yield from parse(each.body)
-        yield from self.own()
+        envoy, scraped = self._fetched(query, wanted.applications or (), {}, timeout_s)
+        room = partial(making_room, labels={*wanted.extra_labels, *self._extra_labels()})
+        scraped = [
+            Scraped(title, {name: relabelled(each, room) for name, each in families.items()})
+            for title, families in scraped
+        ]
+        own = chain(selected(parse(envoy), sidecar.profiles), self.own())
+        yield from self._joined("published", own, scraped)
+
+    def _extra_labels(self) -> Labels:
+        return {_NOT_IN_LABELS.sub("_", name): text for name, text in self.published.extra_labels.items()}
+
+    def _joined(self, purpose: str, own: Iterable[Family], scraped: Sequence[Scraped]) -> Iterator[Family]:
+        clashes: dict[str, str] = {}  # one for each application
+        shared = self._shared[purpose] = shared_names(scraped, self._shared.get(purpose, ()))
+        yield from joined(own, scraped, shared, clashes.__setitem__)
+        for title, name in clashes.items():
+            log.warning(
+                "metrics of %s: %.200s is left out: another metric has that name; rename it", title, name
+            )
 
     def _fetched(
-        self, query: str, applications: Sequence[Application], headers: Mapping[str, str]
-    ) -> list[Response | None]:
-        """The answers of Envoy and of each application; None for each that gave none."""
-        stats = f"/stats?{urlencode({'format': 'prometheus', 'text_readouts': ''})}{query}"
-        sources = [(self.envoy, stats, "Envoy")]
-        for each in applications:
-            host = each.address or self.host
-            address = Address(
-                host=host, port=each.port, source=pass_address(host) if self.is_redirected() else ""
-            )
-            sources.append((address, f"/{each.path.lstrip('/')}", each.name or f"port {each.port}"))
-        with ThreadPoolExecutor(min(len(sources), SOURCES_AT_ONCE)) as threads:
-            return list(threads.map(lambda source: _fetch(source[0], source[1], source[2], headers), sources))
-
-
-def _fetch(address: Address, path: str, name: str, headers: Mapping[str, str]) -> Response | None:
-    try:
-        found = request(
-            address, "GET", path, headers=headers, timeout_s=TIMEOUT_S, limit_bytes=BODY_BYTES_MAX
-        )
-    except Failed as error:
-        log.warning("metrics of %s: %s", name, error)
-        return None
-    if found.status != 200 or len(found.body) > BODY_BYTES_MAX:
-        reason = f"status {found.status}" if found.status != 200 else f"more than {BODY_BYTES_MAX} bytes"
-        log.warning("metrics of %s: %s", name, reason)
-        return None
-    return found
-
-
-def _labelled(families: Iterable[Family], labels: Mapping[str, str], version: str) -> Iterator[Family]:
-    """Metrics of libraries that name their scope keep it."""
-    scope = {"otel_scope_name": "kuma", "otel_scope_version": version}
-    for family in families:
-        samples = [
-            Sample(
-                sample.name,
-                sample.labels | dict(labels) | (scope if "otel_scope_name" not in sample.labels else {}),
-                sample.value,
-                sample.time_ms,
-            )
-            for sample in family.samples
+        self, query: str, applications: Sequence[Application], headers: Mapping[str, str], timeout_s: float
+    ) -> tuple[bytes, list[Scraped]]:
+        """Envoy's text, b"" if there is none; and the metrics of the applications that responded in time."""
+        deadline_s = time.monotonic() + timeout_s * SOURCES_SHARE
+        headers = {**headers, _TIMEOUT: f"{timeout_s * SOURCES_SHARE:g}"}
+        threads = ThreadPoolExecutor(SOURCES_AT_ONCE)
+        pending = [
+            threads.submit(scrape, each, self.host, headers, deadline_s, is_redirected=self.is_redirected())
+            for each in applications
         ]
-        yield Family(family.name, family.type, family.help, samples)
+        envoy, scraped = self._of_envoy(query, timeout_s), []
+        titles = [each.title for each in applications]
+        for position, (title, future) in enumerate(zip(titles, pending, strict=True)):
+            try:
+                families = future.result(max(deadline_s - time.monotonic(), 0))
+            except (Failed, TimeoutError) as error:
+                log.warning("metrics of %s: %s", title, str(error) or "timed out")
+            else:
+                scraped.append(
+                    Scraped(f"{title}-{position}" if title in titles[:position] else title, families)
+                )
+        threads.shutdown(wait=False, cancel_futures=True)
+        return envoy, scraped
+
+    def _of_envoy(self, query: str, timeout_s: float) -> bytes:
+        path = f"/stats?{urlencode({'format': 'prometheus', 'text_readouts': ''})}{query}"
+        try:
+            found = request(self.envoy, "GET", path, timeout_s=timeout_s, limit_bytes=BODY_BYTES_MAX)
+        except Failed as error:
+            log.warning("metrics of Envoy: %s", error)
+            return b""
+        if found.status == 200 and len(found.body) <= BODY_BYTES_MAX:
+            return found.body
+        reason = f"status {found.status}" if found.status != 200 else f"more than {BODY_BYTES_MAX} bytes"
+        log.warning("metrics of Envoy: %s", reason)
+        return b""
+
+
+def _timeout_s(headers: Mapping[str, str]) -> float:
+    """How long the scraper waits."""
+    with contextlib.suppress(ValueError):
+        if (seconds := float(headers.get(_TIMEOUT, ""))) > 0:
+            return min(seconds, TIMEOUT_S_MAX)
+    return TIMEOUT_S
+
+
+def _published_labels(extra: Labels, version: str, own: Labels) -> Labels:
+    """Metrics of libraries that name their scope keep it."""
+    scope = {} if "otel_scope_name" in own else {"otel_scope_name": "kuma", "otel_scope_version": version}
+    return own | extra | scope

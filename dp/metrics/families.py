@@ -7,18 +7,22 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Final, NamedTuple
 
 Labels = dict[str, str]
-# Labels end at the first brace outside of quotes: an OpenMetrics exemplar has braces of its own.
-_LABELS: Final = r'\{([^"{}]*(?:"[^"\\]*(?:\\.[^"\\]*)*"[^"{}]*)*)\}'
+# No repetition gives anything back, so the time is linear, whatever an application sends.
+_NAME, _TEXT = r"[a-zA-Z_]\w*+", r'(?>(?:[^"\\]++|\\.)*)'
+_LABEL: Final = re.compile(rf'({_NAME})\s*+=\s*+"({_TEXT})"', re.ASCII)
+_LABELS: Final = rf'\{{((?>(?:\s*+{_NAME}\s*+=\s*+"{_TEXT}"\s*+,?)*))\s*+\}}'
+# What follows a # is an exemplar of OpenMetrics.
 _SAMPLE: Final = re.compile(
-    rf"([a-zA-Z_:][\w:]*)\s*(?:{_LABELS})?\s*([^\s#]+)(?:\s+(-?\d+(?:\.\d+)?))?\s*(?:#.*)?$"
+    rf"([a-zA-Z_:][\w:]*+)\s*+(?:{_LABELS}|(?<=\s))\s*+([^\s#]++)(?:\s++(-?\d{{1,16}}(?:\.\d++)?))?\s*+(?:#.*+)?$",
+    re.ASCII,
 )
-_LABEL: Final = re.compile(r'([a-zA-Z_]\w*)\s*=\s*"((?:[^"\\]|\\.)*)"')
+LINE_BYTES_MAX: Final = 64 << 10
 _ESCAPED: Final = re.compile(r"\\(.)")
 # What the names of samples may have after the name of their family.
 _SUFFIXES: Final = {
@@ -30,7 +34,7 @@ _SUFFIXES: Final = {
 }
 _END: Final = b"# EOF"
 # Labels whose values are numbers, and written as such.
-_NUMBERS: Final = {"histogram": "le", "summary": "quantile"}
+NUMBER_LABELS: Final = {"histogram": "le", "summary": "quantile"}
 # Types that only OpenMetrics has.
 _TYPES: Final = {"info": "gauge", "stateset": "gauge", "gaugehistogram": "untyped"}
 
@@ -53,6 +57,14 @@ class Family:
     help: str = ""
     samples: list[Sample] = field(default_factory=list)
 
+    @property
+    def sample_names(self) -> list[str]:
+        """The names that no other family may have in the text format."""
+        suffixes = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count")}.get(
+            self.type, ()
+        )
+        return [self.name, *(self.name + each for each in suffixes)]
+
     def has(self, sample: str) -> bool:
         """Whether a sample of this name belongs to the family."""
         return sample == self.name or any(sample == self.name + end for end in _SUFFIXES.get(self.type, ()))
@@ -65,7 +77,8 @@ def parse(text: str | bytes) -> Iterator[Family]:
     """
     body = text.encode() if isinstance(text, str) else text
     # One line at a time: in a large mesh, the text has megabytes.
-    families = _parse(line.rstrip(b"\r\n").decode(errors="replace") for line in io.BytesIO(body))
+    lines = (line for line in io.BytesIO(body) if len(line) <= LINE_BYTES_MAX and b"\0" not in line)
+    families = _parse(line.strip().decode(errors="replace") for line in lines)
     return _as_text_format(families) if body[-64:].rstrip().endswith(_END) else families
 
 
@@ -86,33 +99,40 @@ def _as_text_format(families: Iterable[Family]) -> Iterator[Family]:
 
 
 def _parse(lines: Iterable[str]) -> Iterator[Family]:
+    """A family whose lines do not stand together is yielded in several parts."""
+    declared: dict[str, Family] = {}
     family: Family | None = None
     for line in lines:
         if line.startswith("#"):
-            _, keyword, name, *rest = [*line.split(None, 3), "", "", ""][:4]
-            if keyword not in ("TYPE", "HELP") or not name:
+            _, keyword, name, text = [*line.split(None, 3), "", "", ""][:4]
+            if keyword not in ("TYPE", "HELP"):
                 continue
-            if family is None or family.name != name:
-                if family is not None:
-                    yield family
-                family = Family(name)
+            if family is not None:
+                yield family
+            family, known = None, declared.setdefault(name, Family(name))
             if keyword == "TYPE":
-                found = rest[0].strip()
-                family.type = "untyped" if found == "unknown" else found
+                known.type = "untyped" if text == "unknown" else text
             else:
-                family.help = _unescape(rest[0])
+                known.help = _unescape(text)
         elif (sample := _sample(line)) is not None:
             if family is None or not family.has(sample.name):
                 if family is not None:
                     yield family
-                family = Family(sample.name)
+                family = _family_of(sample.name, declared)
             family.samples.append(sample)
     if family is not None:
         yield family
 
 
+def _family_of(sample: str, declared: Mapping[str, Family]) -> Family:
+    for name in (sample, sample.rpartition("_")[0]):
+        if (known := declared.get(name)) is not None and known.has(sample):
+            return Family(name, known.type, known.help)
+    return Family(sample)
+
+
 def _sample(line: str) -> Sample | None:
-    found = _SAMPLE.match(line.strip())
+    found = _SAMPLE.match(line)
     if found is None:
         return None
     name, labels, value, time_ms = found.groups()
@@ -140,7 +160,7 @@ def write(families: Iterable[Family]) -> str:
             help_text = family.help.replace("\\", "\\\\").replace("\n", "\\n")
             lines.append(f"# HELP {family.name} {help_text}")
         lines.append(f"# TYPE {family.name} {family.type or 'untyped'}")
-        number_label = _NUMBERS.get(family.type, "")
+        number_label = NUMBER_LABELS.get(family.type, "")
         for name, labels, value, time_ms in family.samples:
             if number_label in labels:
                 labels = labels | {number_label: _number_label(labels[number_label])}

@@ -1,46 +1,87 @@
-"""One answer from those of several sources, for `Mesh.metrics`: each may be in another version of the format."""
+"""Joins the metrics of Envoy, the runner and applications, so that each family and each series occurs once."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
-TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
-OPENMETRICS_0: Final = "application/openmetrics-text; version=0.0.1; charset=utf-8"
-OPENMETRICS_1: Final = "application/openmetrics-text; version=1.0.0; charset=utf-8"
-# The best last.
-FORMATS: Final = (TEXT, OPENMETRICS_0, OPENMETRICS_1)
-_END: Final = "# EOF"
+from dp.metrics.families import NUMBER_LABELS, Family, Labels, Sample
+
+APPLICATION: Final = "application"
+# As Prometheus renames a label that clashes with one of the target.
+EXPORTED: Final = "exported_"
 
 
-class Answer(NamedTuple):
-    """What one source answered."""
+class Scraped(NamedTuple):
+    """The families of one application, by name."""
 
-    body: str
-    content_type: str = ""
-
-
-def known_format(content_type: str) -> str:
-    """The format that a Content-Type or an Accept names, "" if it is none of ours."""
-    kind, _, parameters = content_type.partition(";")
-    if kind.strip() == "application/openmetrics-text":
-        version = re.search(r"version=([\d.]+)", parameters)
-        return OPENMETRICS_1 if version is not None and version[1] == "1.0.0" else OPENMETRICS_0
-    return TEXT if kind.strip() == "text/plain" else ""
+    title: str
+    families: Mapping[str, Family]
 
 
-def joined(answers: Sequence[Answer], accept: str = "") -> Answer:
-    """All metrics in the best format that any source gave, or else in the one that the scraper asks for."""
-    formats = {known_format(answer.content_type) for answer in answers} - {""}
-    asked = known_format(accept.split(",")[0])
-    content_type = max(formats, key=FORMATS.index) if formats else asked or TEXT
-    lines = [
-        line
-        for answer in answers
-        for line in answer.body.splitlines()
-        if line.strip() and line.strip() != _END
+def shared_names(applications: Sequence[Scraped], before: Container[str]) -> set[str]:
+    """The families that several applications have, or had: a series keeps its labels while another one is down."""
+    counts = Counter(name for each in applications for name in each.families)
+    return {name for name, count in counts.items() if count > 1 or name in before}
+
+
+def joined(
+    own: Iterable[Family],
+    applications: Sequence[Scraped],
+    shared: Container[str],
+    on_clash: Callable[[str, str], None],
+) -> Iterator[Family]:
+    """Yield the proxy's own families, then the others. Samples of a shared family get the label `application`.
+
+    on_clash: called with the title of an application and a family that is left out, because a histogram or summary of
+    another source needs that name.
+    """
+    pending: dict[str, list[tuple[str, Family]]] = {}
+    for title, families in applications:
+        for name, family in families.items():
+            pending.setdefault(name, []).append((title, family))
+    taken: set[str] = set()
+
+    def extended(first: Family, others: Iterable[tuple[str, Family]], *, is_shared: bool) -> Family:
+        samples = list(first.samples)
+        for title, family in others:
+            if family.type != first.type and {family.type, first.type} & NUMBER_LABELS.keys():
+                on_clash(title, family.name)
+            else:
+                samples += labelled(family, {APPLICATION: title} if is_shared else {}).samples
+        taken.update(first.sample_names)
+        return replace(first, samples=samples)
+
+    for family in own:
+        yield extended(family, pending.pop(family.name, ()), is_shared=True)
+    for name, others in pending.items():
+        first = replace(others[0][1], samples=[])
+        if taken.isdisjoint(first.sample_names):
+            yield extended(first, others, is_shared=name in shared)
+        else:
+            on_clash(others[0][0], name)
+
+
+def labelled(family: Family, labels: Mapping[str, str]) -> Family:
+    """The family with these labels. A sample's own label of the same name becomes `exported_NAME`."""
+    return relabelled(family, lambda own: making_room(own, labels) | dict(labels)) if labels else family
+
+
+def relabelled(family: Family, change: Callable[[Labels], Labels]) -> Family:
+    """The family with other labels for each sample."""
+    samples = [
+        Sample(name, change(labels), value, time_ms) for name, labels, value, time_ms in family.samples
     ]
-    if content_type != TEXT:
-        lines.append(_END)
-    return Answer("".join(f"{line}\n" for line in lines), content_type)
+    return replace(family, samples=samples)
+
+
+def making_room(own: Labels, labels: Collection[str]) -> Labels:
+    """`own`, with other names for those that are among `labels`."""
+    for name in own.keys() & labels:
+        free = EXPORTED + name
+        while free in own or free in labels:
+            free = EXPORTED + free
+        own = {free if label == name else label: text for label, text in own.items()}
+    return own

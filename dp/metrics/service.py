@@ -10,7 +10,8 @@ from dp.control_plane import Bootstrap
 from dp.http.client import Address
 from dp.http.messages import Answer, Request
 from dp.logs.collectors import Collectors
-from dp.metrics.endpoint import Application, Endpoint, published
+from dp.metrics.applications import Application
+from dp.metrics.endpoint import Endpoint, published
 from dp.metrics.families import Family, Sample
 from dp.metrics.names import name_metrics
 from dp.metrics.push import Collector, Pushes, collectors_of

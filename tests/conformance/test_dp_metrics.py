@@ -1,16 +1,14 @@
-"""The metrics that the runner publishes: merged, filtered, converted, and joined."""
+"""The metrics that the runner publishes: merged, filtered and converted."""
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 
 import msgspec
 import yaml
 
 from dp.metrics.families import parse, write
-from dp.metrics.joining import Answer, joined
 from dp.metrics.merging import merged
 from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope, converted
 from dp.metrics.profiles import selected
@@ -108,20 +106,3 @@ def in_order(value: Any) -> Any:
         items = [in_order(each) for each in value]
         return sorted(items, key=str) if items and isinstance(items[0], dict) else items
     return value
-
-
-def test_several_answers_become_one() -> None:
-    score = Score(f"{SUITE}/joined")
-    folder: Path = suite_folder(SUITE)
-    for given in sorted(folder.glob("*-counter.yaml")):
-        with score.case(given.stem):
-            case = yaml.safe_load(given.read_text())
-            types = case["contentType"]
-            types = types if isinstance(types, list) else [types] * len(case["bodies"])
-            answers = [
-                Answer((folder / name).read_text(), kind)
-                for name, kind in zip(case["bodies"], types, strict=True)
-            ]
-            score.check(given.stem, joined(answers).body, given.with_suffix(".out").read_text())
-    if score.passed or score.failures:
-        score.finish()
