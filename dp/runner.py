@@ -29,6 +29,7 @@ from dp.envoy.restarts import RESTARTS_MAX, WINDOW_S, RestartPolicy
 from dp.errors import BootstrapRefused, Busy, EnvoyFailed
 from dp.http.server import serving, tcp_socket
 from dp.logs import files as access_log_files
+from dp.logs.streams import passing_on
 from dp.options import Options
 from dp.readiness import Readiness
 from dp.redirection import Redirection
@@ -93,7 +94,7 @@ async def _serve(options: Options, signals: Signals) -> None:
         port = 0 if probed is None else probed.getsockname()[1]
         options = stack.enter_context(with_admin_port(replace(options, readiness_port=port)))
         log_path = directory / log_file.NAME
-        launcher = Launcher(options, directory, stack.enter_context(log_file.opened(log_path)))
+        launcher = Launcher(options, directory, stack.enter_context(passing_on(directory)))
         await stack.enter_async_context(launcher)
         redirection = await stack.enter_async_context(Redirection(options, directory, readiness))
         if probed is not None:

@@ -7,9 +7,10 @@ import logging
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import IO, Any, Protocol
+from typing import Any, Protocol
 
 from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetch_or_cached, redirection_of
+from dp.envoy import log_file
 from dp.envoy.adoption import Adopted, left_running, record, request_id
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
 from dp.envoy.reconnection import reconnecting_soon
@@ -46,12 +47,12 @@ class Process(Protocol):
 
 
 class Launcher:
-    """log_file: for Envoy's log."""
+    """output: descriptors for Envoy's standard output and error."""
 
-    def __init__(self, options: Options, directory: Path, log_file: IO[bytes]) -> None:
+    def __init__(self, options: Options, directory: Path, output: tuple[int, int]) -> None:
         self._options = options
         self._directory = directory
-        self._log_file = log_file
+        self._output = output
         self._binary = find_envoy(options.envoy_path)
         self._version = ""
         self._request = ""
@@ -135,4 +136,5 @@ class Launcher:
         command = command_line(self._binary, STANDARD_INPUT, self._options)
         # This also shows in `ps` which proxy it is.
         command += ["--admin-address-path", str(self._directory / "admin-address")]
-        return await Envoy.start(command, log=self._log_file, outlives_runner=self._options.keep_envoy)
+        command += log_file.arguments(self._directory / log_file.NAME)
+        return await Envoy.start(command, output=self._output, outlives_runner=self._options.keep_envoy)

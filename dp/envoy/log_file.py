@@ -6,7 +6,6 @@ import asyncio
 import logging
 import os
 from pathlib import Path
-from typing import IO
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -15,12 +14,14 @@ BYTES_MAX = 10 << 20
 CHECK_S = 10.0
 LAST_LINES = 5
 TAIL_BYTES_MAX = 1 << 20
+# Also of access logs. With Envoy's 10 s, a refused stream would be noticed late.
+FLUSH_MS = 1000
 
 
-def opened(path: Path) -> IO[bytes]:
-    """The file, for Envoy to append to."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW, 0o600)
-    return open(descriptor, "ab", buffering=0)
+def arguments(path: Path) -> list[str]:
+    """Create the file, for this user alone. Returns the options with which Envoy appends to it."""
+    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o600))
+    return ["--log-path", str(path), "--file-flush-interval-msec", str(FLUSH_MS)]
 
 
 async def bound(path: Path, limit_bytes: int = BYTES_MAX) -> None:

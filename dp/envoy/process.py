@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Mapping
 from functools import cache
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 from dp.errors import BadInput, EnvoyFailed
 from dp.options import Options
@@ -105,15 +105,16 @@ class Envoy:
 
     @classmethod
     async def start(
-        cls, command: list[str], *, log: IO[bytes] | None = None, outlives_runner: bool = False
+        cls, command: list[str], *, output: tuple[int, int] | None = None, outlives_runner: bool = False
     ) -> Envoy:
-        """log: a file for its log instead of the runner's standard error. outlives_runner: see dp/envoy/adoption.py."""
+        """output: descriptors instead of the runner's standard output and error. outlives_runner: see adoption.py."""
+        stdout, stderr = output or (None, None)
         try:
             process = await asyncio.create_subprocess_exec(
                 *command,
                 stdin=subprocess.PIPE if str(STANDARD_INPUT) in command else subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
+                stdout=stdout,
+                stderr=stderr,
                 preexec_fn=None if outlives_runner else dying_with_parent(),
                 start_new_session=True,
             )

@@ -14,8 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from dp.envoy import log_file
 from dp.envoy.admin import Admin
 from dp.http.client import Failed
+from dp.workdir import BOOTSTRAP
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -24,7 +26,7 @@ _STANDARD: Final = ("0", "1", "2")
 
 
 def appended_files(pid: int) -> Iterator[Path]:
-    """The regular files that a process appends to, except for its standard output, under whatever name it is open."""
+    """The regular files that a process appends to, except for its standard output and Envoy's own log."""
     descriptors = list(Path(f"/proc/{pid}/fd").iterdir())
     standard = {
         (found.st_dev, found.st_ino)
@@ -39,7 +41,9 @@ def appended_files(pid: int) -> Iterator[Path]:
             flags = int(next(line for line in lines if line.startswith("flags:")).split()[1], 8)
             is_standard = (found.st_dev, found.st_ino) in standard
             if stat.S_ISREG(found.st_mode) and flags & os.O_APPEND and not is_standard:
-                yield Path(os.readlink(descriptor))
+                path = Path(os.readlink(descriptor))
+                if not (path.name == log_file.NAME and path.with_name(BOOTSTRAP).exists()):
+                    yield path
 
 
 def _stats(descriptor: Path) -> Iterator[os.stat_result]:

@@ -59,10 +59,7 @@ class Lines:
 @contextlib.contextmanager
 def reading(path: str, receive: Callable[[Entry], None], reject: Callable[[bytes], None]) -> Iterator[None]:
     """Give each entry to `receive` inside the block, and lines that are none to `reject`. Needs an event loop."""
-    if not _is_pipe(path):
-        Path(path).unlink(missing_ok=True)
-        os.mkfifo(path, 0o600)
-    descriptor = os.open(path, os.O_RDWR | os.O_NONBLOCK)
+    descriptor = open_pipe(path, os.O_NONBLOCK)
     lines = Lines()
 
     def read() -> None:
@@ -86,6 +83,14 @@ def reading(path: str, receive: Callable[[Entry], None], reject: Callable[[bytes
                 for entry in filter(None, map(entry_of, lines.feed(read_last))):
                     receive(entry)
         os.close(descriptor)
+
+
+def open_pipe(path: str, flags: int = 0) -> int:
+    """Return a descriptor for reading and writing. A pipe that exists is kept: an Envoy may be writing to it."""
+    if not _is_pipe(path):
+        Path(path).unlink(missing_ok=True)
+        os.mkfifo(path, 0o600)
+    return os.open(path, os.O_RDWR | flags)
 
 
 def _is_pipe(path: str) -> bool:

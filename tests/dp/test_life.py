@@ -9,6 +9,7 @@ import asyncio
 import json
 import os
 import signal
+import socket
 import ssl
 import sys
 import time
@@ -55,6 +56,7 @@ class Proxy:
         self.directory = directory
         self.application = Application()
         self.inbound, self.probes = free_ports(2)
+        self.output: socket.socket | None = None
         self._control_plane = control_plane
         self._running: list[asyncio.subprocess.Process] = []
 
@@ -78,7 +80,9 @@ class Proxy:
             f"{DRAIN_S:g}s",
             *more,
         ]
-        process = await asyncio.create_subprocess_exec(*command, stderr=asyncio.subprocess.PIPE)
+        process = await asyncio.create_subprocess_exec(
+            *command, stdout=self.output, stderr=asyncio.subprocess.PIPE
+        )
         self._running.append(process)
         return process
 
@@ -173,12 +177,18 @@ def bootstrap(directory: str, inbound: int, application: int) -> str:
     def at(port: int) -> dict[str, object]:
         return {"address": {"socket_address": {"address": HOST, "port_value": port}}}
 
+    def logged(stream: str) -> dict[str, object]:
+        text = {"text_format_source": {"inline_string": f"{stream} %REQ(:PATH)%\n"}}
+        kind = "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog"
+        return {"name": stream, "typed_config": {"@type": kind, "path": f"/dev/{stream}", "log_format": text}}
+
     prefix = "type.googleapis.com/envoy.extensions.filters"
     router = {"name": "router", "typed_config": {"@type": f"{prefix}.http.router.v3.Router"}}
     routes = [{"match": {"prefix": "/"}, "route": {"cluster": "application", "timeout": "0s"}}]
     manager = {
         "@type": f"{prefix}.network.http_connection_manager.v3.HttpConnectionManager",
         "stat_prefix": "in",
+        "access_log": [logged("stdout"), logged("stderr")],
         "http_filters": [router],
         "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": routes}]},
     }
@@ -263,6 +273,25 @@ async def test_envoy_goes_on_when_its_runner_is_killed(proxy: Proxy) -> None:
     runner.kill()
     await runner.wait()
     await until(lambda: proxy.envoy() == 0)
+
+
+async def test_access_logs_reach_the_output_of_whichever_runner_supervises_envoy(proxy: Proxy) -> None:
+    """The output is a socket, as journald's is."""
+    for path in ("/first", "/taken-over"):
+        ours, theirs = socket.socketpair()
+        with theirs:
+            proxy.output = theirs
+            runner = await proxy.run("--keep-envoy")
+        reader, writer = await asyncio.open_connection(sock=ours)
+        assert runner.stderr is not None
+        await requested(Address(port=proxy.inbound), "GET", path, timeout_s=PATIENCE_S)
+        async with asyncio.timeout(PATIENCE_S):
+            await reader.readuntil(f"stdout {path}\n".encode())
+            await runner.stderr.readuntil(f"stderr {path}\n".encode())
+        writer.close()
+        runner.kill()
+        await runner.wait()
+    os.kill(proxy.envoy(), signal.SIGKILL)
 
 
 async def test_it_ends_while_no_control_plane_answers(tmp_path: Path) -> None:
