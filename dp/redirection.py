@@ -16,7 +16,7 @@ from dp.errors import BadInput, Busy
 from dp.options import Options
 from dp.readiness import Readiness
 from dp.transparent_proxy import record
-from dp.transparent_proxy.resolution import disagreements, overridden, ports_of, resolve, wrong_user
+from dp.transparent_proxy.resolution import INSTALL, disagreements, overridden, ports_of, resolve, wrong_user
 
 if TYPE_CHECKING:
     from dp.dns.service import NameService
@@ -26,6 +26,9 @@ log = logging.getLogger("raftmesh.dp")
 CHECK_S: Final = 0.5
 # While something is wrong. Listing the sockets of a busy host takes long.
 DIAGNOSE_S: Final = 3.0
+_REMOVED: Final = (
+    f"the rules were removed, so traffic goes past the proxy and mTLS; run {INSTALL} again, or stop the proxy"
+)
 # Assumed of a stored Dataplane for which the control plane sends names, without saying more.
 _REDIRECTED: Final = {"transparentProxying": {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}}
 
@@ -44,6 +47,7 @@ class Redirection:
         networking = (given.resource or {}).get("networking")
         self._networking: Mapping[str, Any] = networking if isinstance(networking, Mapping) else {}
         self._dns_error = ""
+        self._binding = asyncio.Lock()
 
     async def __aenter__(self) -> Redirection:
         """Answer DNS queries before the control plane is asked for anything: the host may have no other server.
@@ -54,9 +58,11 @@ class Redirection:
         await self.follow_rules()
         if self._dns_error and self._given.redirection is not None:
             raise Busy(self._dns_error)
+        self._following = asyncio.create_task(self._run())
         return self
 
     async def __aexit__(self, *error: object) -> None:
+        self._following.cancel()
         if self.names is not None:
             self.names.close()
 
@@ -98,27 +104,28 @@ class Redirection:
             return
         installed, before = record.read(), self._dns_error
         try:
-            await self._name_service().listen(self.options.redirection, installed)
+            async with self._binding:
+                await self._name_service().listen(self.options.redirection, installed)
             self._dns_error = ""
         except Busy as error:
             self._dns_error = str(error)
             if self._dns_error != before:
                 log.error("%s", error)
 
-    async def run(self) -> None:
-        """Follow the rules, and keep `problem` up to date, until cancelled. Envoy must have been started."""
+    async def _run(self) -> None:
+        """Follow the rules, and keep `problem` up to date, until cancelled."""
         clock, checked, due_s = asyncio.get_running_loop().time, None, 0.0
         found: list[str] = []
         while True:
-            await asyncio.sleep(CHECK_S)
+            await asyncio.sleep(CHECK_S if self.options.may_resolve_names else DIAGNOSE_S)
             await self.follow_rules()
             installed = record.read()
             if installed is None:
-                checked, found = None, []
+                found = [_REMOVED] if checked is not None and self.options.redirection is not None else []
             elif (installed != checked or found) and clock() >= due_s:
-                due_s = clock() + DIAGNOSE_S
-                if (diagnosed := await asyncio.to_thread(self._diagnose, installed)) is not None:
-                    checked, found = installed, diagnosed
+                diagnosed = await asyncio.to_thread(self._diagnose, installed)
+                if diagnosed is not None:
+                    checked, found, due_s = installed, diagnosed, clock() + DIAGNOSE_S
             problems = [*found, *self._dns_problems(installed)]
             if self.problem != (problem := problems[0] if problems else ""):
                 self.problem = problem

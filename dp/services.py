@@ -70,7 +70,6 @@ async def services(
         stack.push_async_callback(metrics.close)  # before the forwarder closes: there is a last push
         if redirection.options.may_resolve_names and options.dns_port:
             receivers[NAMES_PATH] = redirection.receive_names
-        stack.callback(asyncio.ensure_future(redirection.run()).cancel)
         config = asyncio.ensure_future(DynamicConfig(_socket(directory, SOCKET_STEM), receivers).run())
         stack.callback(config.cancel)
         yield

@@ -2,7 +2,7 @@
 
 /etc/raftmesh/dp/  dataplane.yaml, token, ca.pem, transparent-proxy.yaml, cache.key
 /var/lib/raftmesh-dp/  the cache, and the renewed token
-/etc/systemd/system/  the unit of dp/host/units.py
+/etc/systemd/system/  the units of dp/host/units.py
 """
 
 from __future__ import annotations
@@ -124,6 +124,8 @@ def write_files(wanted: Installation) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     service = units.proxy(wanted.program, run, settings_path, DEFAULT_USER, wanted.drain_time_s)
     _write(folder / f"{units.PROXY}.service", service)
+    for name, text in units.rules(wanted.program, settings_path).items():
+        _write(folder / name, text)
 
 
 def _prepare_cache(wanted: Installation) -> list[str]:
@@ -164,7 +166,8 @@ def remove() -> bool:
     had_unit = unit.exists()
     if had_unit and is_booted():
         call([systemctl_path(), "disable", "--now", units.PROXY], timeout_s=START_S)
-    unit.unlink(missing_ok=True)
+    for each in (unit, *UNITS.glob(f"{units.RULES}.*")):
+        each.unlink(missing_ok=True)
     if had_unit and is_booted():
         call([systemctl_path(), "daemon-reload"])
     had_rules = uninstall(merged([]))

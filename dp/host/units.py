@@ -1,7 +1,8 @@
-"""The systemd unit of a proxy.
+"""The systemd units of a proxy.
 
     raftmesh-dp.service  the proxy, as a user of its own, whose traffic is not redirected; and the redirection, which
                          begins when the proxy is ready, and ends when Envoy has exited, so that the host is not cut off
+    raftmesh-dp-rules.service, .path  renew the rules when resolv.conf has changed, or Docker has started
 
 If only the runner is killed, Envoy and the redirection go on, and the next runner takes over both. So for `systemctl
 restart` it is killed: no request fails, unless Envoy must be restarted, too, because of other settings or versions.
@@ -15,6 +16,7 @@ from collections.abc import Sequence
 from typing import Final
 
 PROXY: Final = "raftmesh-dp"
+RULES: Final = f"{PROXY}-rules"
 # Envoy, and the runner's last reports, after the drain time.
 STOP_S: Final = 10
 SOCKETS_MAX: Final = 16
@@ -29,13 +31,12 @@ _STOP: Final = (
 
 def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain_time_s: float) -> str:
     """The service. program: its absolute path. run: its arguments that run the proxy."""
-    redirect = [program, "install", "transparent-proxy", "--config", settings_path, "--require-proxy"]
     release = [program, "uninstall", "transparent-proxy", "--kuma-dp-user", user, "--if-unused"]
     return _text(
         [
             "[Unit]",
             "Description=Proxy of the service mesh (raftmesh dp run)",
-            "Wants=network-online.target",
+            f"Wants=network-online.target {RULES}.path",
             "After=network-online.target firewalld.service",
             "StartLimitIntervalSec=0",
             "",
@@ -44,7 +45,7 @@ def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain
             f"ExecStart={quoted([program, *run])}",
             # `+` is for root. The runner itself limits the time for its start.
             f"ExecStartPost=+{quoted([program, 'dp', 'wait', '--timeout', '1h', '--pid'])} $MAINPID",
-            f"ExecStartPost=+{quoted([*redirect, '--if-changed'])}",
+            f"ExecStartPost=+{_redirect(program, settings_path)}",
             f"ExecStop={_STOP}",
             "SuccessExitStatus=SIGKILL",
             f"ExecStopPost=+{quoted(release)}",
@@ -73,8 +74,43 @@ def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain
             "",
             "[Install]",
             "WantedBy=multi-user.target",
+            f"Also={RULES}.service",
         ]
     )
+
+
+def rules(program: str, settings_path: str) -> dict[str, str]:
+    """The units that renew the rules, by file name."""
+    service = [
+        "[Unit]",
+        "Description=Renew the redirection to the proxy of the service mesh",
+        f"After={PROXY}.service docker.service",
+        "StartLimitIntervalSec=0",
+        "",
+        "[Service]",
+        "Type=oneshot",
+        "Restart=on-failure",
+        "RestartSec=5",
+        f"ExecCondition=/bin/sh -c 'systemctl is-active --quiet {PROXY}.service'",
+        f"ExecStart={_redirect(program, settings_path)}",
+        "",
+        "[Install]",
+        "WantedBy=docker.service",
+    ]
+    path = [
+        "[Unit]",
+        "Description=Watch the name servers for the proxy of the service mesh",
+        f"PartOf={PROXY}.service",
+        "",
+        "[Path]",
+        "PathChanged=/etc/resolv.conf",
+    ]
+    return {f"{RULES}.service": _text(service), f"{RULES}.path": _text(path)}
+
+
+def _redirect(program: str, settings_path: str) -> str:
+    options = ["--config", settings_path, "--require-proxy", "--if-changed"]
+    return quoted([program, "install", "transparent-proxy", *options])
 
 
 def quoted(command: Sequence[str]) -> str:

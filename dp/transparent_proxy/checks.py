@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from dp.transparent_proxy.programs import CannotInstall
+from dp.transparent_proxy.programs import CannotInstall, find
 from dp.transparent_proxy.settings import Settings
 
 # The state of a listening socket in /proc/net/tcp.
@@ -55,12 +55,25 @@ def proxy_listens(settings: Settings, uid: int) -> None:
             )
 
 
+def dns_lacks_tcp(port: int) -> bool:
+    """Whether the DNS server at this port has no TCP; if there is none yet, whether it may be that of kuma-dp."""
+    if any(each.port == port for each in listening()):
+        return False
+    return any(each.endswith(f":{port:04X}") for each in _udp_addresses()) or find("kuma-dp") is not None
+
+
+def _udp_addresses() -> list[str]:
+    """Of all sockets, such as `3500007F:0035`."""
+    found = []
+    for path in ("/proc/net/udp", "/proc/net/udp6"):
+        with contextlib.suppress(OSError):
+            found += [line.split()[1] for line in Path(path).read_text().splitlines()[1:]]
+    return found
+
+
 def has_own_resolver(servers: Iterable[str]) -> bool:
     """Whether one of these name servers runs on this host, such as systemd-resolved: it asks others itself."""
     wanted = {
         f"{int.from_bytes(socket.inet_aton(each), sys.byteorder):08X}:0035" for each in servers if "." in each
     }
-    with contextlib.suppress(OSError):
-        lines = Path("/proc/net/udp").read_text().splitlines()[1:]
-        return bool(wanted) and any(line.split()[1] in {*wanted, "00000000:0035"} for line in lines)
-    return False
+    return bool(wanted) and not {*wanted, "00000000:0035"}.isdisjoint(_udp_addresses())

@@ -19,7 +19,7 @@ import msgspec
 
 from dp.errors import BadInput
 from dp.transparent_proxy import firewalld, record
-from dp.transparent_proxy.checks import has_own_resolver
+from dp.transparent_proxy.checks import dns_lacks_tcp, has_own_resolver
 from dp.transparent_proxy.iptables import restore_text
 from dp.transparent_proxy.model import Family, Table
 from dp.transparent_proxy.programs import (
@@ -32,7 +32,7 @@ from dp.transparent_proxy.programs import (
     installed,
     retried,
 )
-from dp.transparent_proxy.rules import PASS, Host, Rules
+from dp.transparent_proxy.rules import PASS, Host, Rules, precedes_others
 from dp.transparent_proxy.settings import UID_MAX, Settings
 from mesh.formats.durations import parse_s
 
@@ -41,6 +41,14 @@ log = logging.getLogger("raftmesh.dp")
 DEFAULT_UID: Final = 5678
 DEFAULT_USER: Final = "kuma-dp"
 FAMILIES: Final[Mapping[str, tuple[Family, ...]]] = {"dualstack": ("ipv4", "ipv6"), "ipv4": ("ipv4",)}
+_PUBLISHED: Final = (
+    "other rules forward these ports past the proxy, without mTLS: %s; name those of the mesh's services with "
+    "--protect-inbound-ports"
+)
+_CAPTURED: Final = (
+    "these ports now lead to the proxy, although other rules forward them: %s; name those that are to stay published "
+    "with --exclude-inbound-ports"
+)
 
 
 def user_id(text: str) -> int:
@@ -95,6 +103,20 @@ def without_dns_loop(settings: Settings) -> Settings:
     return msgspec.structs.replace(settings, redirect=msgspec.structs.replace(redirect, dns=dns))
 
 
+def without_missing_tcp(settings: Settings) -> Settings:
+    """Leave DNS queries by TCP alone if the proxy may not answer them: the host could not get long answers."""
+    redirect = settings.redirect
+    dns = redirect.dns
+    if dns.tcp is not None or not (dns.enabled or redirect.vnet.networks) or not dns_lacks_tcp(dns.port):
+        return settings
+    log.warning(
+        "names of the mesh will not resolve by TCP, which kuma-dp 2.14 may not answer; if your proxy does, add "
+        "--redirect-dns-tcp"
+    )
+    dns = msgspec.structs.replace(dns, tcp=False)
+    return msgspec.structs.replace(settings, redirect=msgspec.structs.replace(redirect, dns=dns))
+
+
 def rules_as_text(settings: Settings, uid: int, *, hardened: bool = False) -> dict[Family, str]:
     """The rules as input of iptables-restore. hardened: see Host."""
     servers = name_servers(settings.redirect.dns.resolv_config_path) if settings.redirect.dns.enabled else []
@@ -115,23 +137,45 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
     dns = settings.redirect.dns
     servers = name_servers(dns.resolv_config_path) if dns.enabled else []
     _check_firewalld(settings)
-    uninstall(settings)
-    families = []
+    used: dict[Family, Filter] = {}
     try:
         for family in FAMILIES[settings.ip_family_mode]:
             try:
-                _install(settings, uid, servers, family)
-                families.append(family)
+                used[family] = _install(settings, uid, servers, family)
             except CannotInstall as error:
                 if family == "ipv4":
                     raise
                 log.warning("IPv6 is not redirected: %s", error)
+        _remove(settings, unless=used)
         for test in tests:
             test()
     except BaseException:
         uninstall(settings)
         raise
-    record.write(record.Installed(_document(settings, uid), "ipv6" in families, _asked(settings)))
+    record.write(_record(settings, uid, has_ipv6="ipv6" in used))
+    if ports := ", ".join(map(str, _forwarded_ports(settings))):
+        log.warning(_CAPTURED if precedes_others(settings) else _PUBLISHED, ports)
+
+
+def _forwarded_ports(settings: Settings) -> list[int]:
+    """The ports that others forward with DNAT, unless the settings say what is to happen with them."""
+    inbound = settings.redirect.inbound
+    if not inbound.enabled:
+        return []
+    found: set[int] = set()
+    for family in FAMILIES[settings.ip_family_mode]:
+        for each in filters(settings, family):
+            with contextlib.suppress(CannotInstall):
+                found |= each.forwarded_ports
+    found = (
+        found & set(inbound.include_ports) if inbound.include_ports else found - set(inbound.exclude_ports)
+    )
+    return sorted(found - set(inbound.protect_ports))
+
+
+def _record(settings: Settings, uid: int, *, has_ipv6: bool) -> record.Installed:
+    published = [] if precedes_others(settings) else _forwarded_ports(settings)
+    return record.Installed(_document(settings, uid), has_ipv6, _asked(settings), published)
 
 
 def _document(settings: Settings, uid: int) -> dict[str, Any]:
@@ -164,7 +208,7 @@ def _packet_filter(settings: Settings, family: Family) -> Filter | None:
     return found[-1]
 
 
-def _install(settings: Settings, uid: int, servers: Sequence[str], family: Family) -> None:
+def _install(settings: Settings, uid: int, servers: Sequence[str], family: Family) -> Filter:
     packet_filter = _packet_filter(settings, family)
     if packet_filter is None:
         raise CannotInstall("neither iptables nor nft works here; install the package iptables or nftables")
@@ -181,7 +225,6 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
         rest = [table for table in tables if table.name != "raw"]
         if rest == tables:
             raise
-        packet_filter.remove()
         _try(packet_filter, rest, settings)
         log.warning(
             "%s: DNS queries are not tracked in zones of their own, so under load some may get no answer: %s",
@@ -189,6 +232,7 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
             error,
         )
     log.info("%s: redirected with %s", family, packet_filter.command)
+    return packet_filter
 
 
 def _try(packet_filter: Filter, tables: Sequence[Table], settings: Settings) -> None:
@@ -225,21 +269,29 @@ def filters(settings: Settings, family: Family) -> Iterable[Filter]:
 
 
 def is_installed(settings: Settings, uid: int) -> bool:
-    """Whether rules with these settings are in place, for the present name servers."""
+    """Whether rules with these settings are in place, for the present name servers and rules of others."""
     found = record.read()
-    if found is None or (found.settings, found.name_servers) != (_document(settings, uid), _asked(settings)):
+    if found is None or found != _record(settings, uid, has_ipv6=found.has_ipv6):
         return False
-    return any(each.has_ours for each in filters(settings, "ipv4"))
+    return any(
+        each.has_ours and (each.is_last or precedes_others(settings)) for each in filters(settings, "ipv4")
+    )
 
 
 def uninstall(settings: Settings) -> bool:
     """Remove our rules, and those of Kuma, from all packet filters. False if there were none. Raises CannotInstall."""
+    found = _remove(settings, unless={})
+    record.remove()
+    return found
+
+
+def _remove(settings: Settings, unless: Mapping[Family, Filter]) -> bool:
     found = False
     for family in FAMILIES["dualstack"]:
         for packet_filter in filters(settings, family):
-            if isinstance(packet_filter, Iptables) and not packet_filter.has_rules:
+            is_used = family in unless and unless[family].command == packet_filter.command
+            if is_used or (isinstance(packet_filter, Iptables) and not packet_filter.has_rules):
                 continue
             found = packet_filter.remove() or found
-    record.remove()
     firewalld.remove_stored()
     return found

@@ -76,6 +76,28 @@ def has_ours(saved: str) -> bool:
     return _OURS.search(saved) is not None
 
 
+def forwarded_ports(saved: str) -> set[int]:
+    """The single TCP ports that rules forward with DNAT. saved: what `iptables-save` printed."""
+    found = re.findall(
+        r"^-A (?!OUTPUT|DOCKER_OUTPUT).* -p tcp .*--dports? ([\d,]+) .*-j DNAT ", saved, re.MULTILINE
+    )
+    return {int(port) for ports in found for port in ports.split(",")}
+
+
+def is_last(saved: str) -> bool:
+    """Whether no rule of others follows ours for inbound traffic in the table nat."""
+    nat = saved.partition("*nat\n")[2].partition("\nCOMMIT")[0]
+    return all(map(has_ours, re.findall(r"^-A PREROUTING .*", nat, re.MULTILINE)[-1:]))
+
+
+def replacing(removal: str, text: str) -> str:
+    """Join two inputs of iptables-restore, so that each table changes in one step, and no connection slips through."""
+    tables: dict[str, str] = {}
+    for name, lines in re.findall(r"^(\*\w+\n)(.*?)^COMMIT$", removal + text, re.MULTILINE | re.DOTALL):
+        tables[name] = tables.get(name, "") + lines
+    return "".join(f"{name}{lines}COMMIT\n" for name, lines in tables.items() if lines)
+
+
 def removal_text(saved: str) -> str | None:
     """The input of `iptables-restore --noflush` that removes our rules and chains, and touches no others; None if there
     are none. saved: what `iptables-save` printed.

@@ -1,10 +1,12 @@
 """Writes the same rules for nft, for hosts without iptables. They are in tables of their own.
 
 Chains of other tables are asked after ours: a `return` hands a packet on to them, to Docker's name server for example.
+Only the rules for inbound traffic that iptables would append come after them, so that published ports stay.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 
 from dp.transparent_proxy.model import Family, Rule, Table
@@ -17,6 +19,7 @@ _HOOKS = {
     ("raw", "OUTPUT"): "type filter hook output priority -301;",
     ("mangle", "PREROUTING"): "type filter hook prerouting priority -151;",
     ("nat", "PREROUTING"): "type nat hook prerouting priority -101;",
+    ("nat", "PREROUTING_LAST"): "type nat hook prerouting priority 100;",
     ("nat", "OUTPUT"): "type nat hook output priority -101;",
 }
 _TARGETS = {"RETURN": "return", "DROP": "drop", "DOCKER_OUTPUT": "return"}
@@ -29,13 +32,28 @@ def ruleset(tables: Iterable[Table], family: Family) -> str:
     for table in tables:
         for chain in table.own:
             lines.append(f"  chain {chain} {{ }}")
-        for chain, rules in table.rules.items():
+        for chain, rules in _chains(table):
             hook = _HOOKS.get((table.name, chain))
             lines.append(f"  chain {f'{table.name}_{chain}'.lower() if hook else chain} {{")
             lines += [f"    {hook}"] if hook else []
             lines += [f"    {_rule(rule, family)}" for rule in rules]
             lines.append("  }")
     return "".join(f"{line}\n" for line in [*lines, "}"])
+
+
+def _chains(table: Table) -> Iterator[tuple[str, list[Rule]]]:
+    for chain, rules in table.rules.items():
+        if (table.name, chain) == ("nat", "PREROUTING"):
+            yield chain, [rule for rule in rules if rule.at_top]
+            yield "PREROUTING_LAST", [rule for rule in rules if not rule.at_top]
+        else:
+            yield chain, rules
+
+
+def forwarded_ports(listed: str) -> set[int]:
+    """The single TCP ports that rules forward with DNAT. listed: what `nft list ruleset` printed."""
+    found = re.findall(r"tcp dport (\d+|\{[\d, ]+\}) .*\bdnat\b", listed)
+    return {int(port) for ports in found for port in re.findall(r"\d+", ports)}
 
 
 def removal(family: Family) -> str:
@@ -86,7 +104,7 @@ def _statement(target: str) -> str:
     if name == "REDIRECT":
         return f"redirect to :{options[-1]}"
     if name == "CT":
-        return f"ct zone set {options[-1]} return"
+        return f"ct {'original ' * (options[0] == '--zone-orig')}zone set {options[-1]} return"
     if name == "LOG":
         return f'log prefix "{options[-1]}" level debug'
     return _TARGETS.get(name, f"jump {name}")

@@ -11,7 +11,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from dp.errors import RunnerError
-from dp.transparent_proxy.iptables import has_ours, removal_text, restore_text
+from dp.transparent_proxy import iptables, nftables
+from dp.transparent_proxy.iptables import has_ours, removal_text, replacing, restore_text
 from dp.transparent_proxy.model import Family, Table
 from dp.transparent_proxy.nftables import TABLE, removal, ruleset
 from dp.transparent_proxy.rules import DOCKER
@@ -67,20 +68,33 @@ class Iptables(NamedTuple):
     def has_docker_dns(self) -> bool:
         return f":{DOCKER} " in self.saved
 
+    @property
+    def forwarded_ports(self) -> set[int]:
+        return iptables.forwarded_ports(self.saved)
+
+    @property
+    def is_last(self) -> bool:
+        return iptables.is_last(self.saved)
+
     def install(self, tables: Sequence[Table], *, comments: bool = True) -> None:
-        call([self.restore, *self.options, "--noflush"], restore_text(tables, comments=comments))
+        """Replace our rules. Raises CannotInstall."""
+        text = replacing(self._removal() or "", restore_text(tables, comments=comments))
+        call([self.restore, *self.options, "--noflush"], text)
 
     def remove(self) -> bool:
         """Remove our rules. False if there were none. Raises CannotInstall."""
+        text = self._removal()
+        if text is not None:
+            call([self.restore, *self.options, "--noflush"], text)
+        return text is not None
+
+    def _removal(self) -> str | None:
         try:
-            text = removal_text(call([self.save]))
+            return removal_text(call([self.save]))
         except ValueError as error:
             raise CannotInstall(
                 f"{self.command}: {error}, so they look like those of others; remove them with `{self.command} -t nat`"
             ) from None
-        if text is not None:
-            call([self.restore, *self.options, "--noflush"], text)
-        return text is not None
 
 
 class Nft(NamedTuple):
@@ -90,6 +104,11 @@ class Nft(NamedTuple):
     command: str
     # Docker's own rules are asked after ours.
     has_docker_dns: bool = False
+    is_last: bool = True
+
+    @property
+    def forwarded_ports(self) -> set[int]:
+        return nftables.forwarded_ports(call([self.command, "list", "ruleset"]))
 
     @property
     def has_ours(self) -> bool:
@@ -143,11 +162,11 @@ def installed(family: Family, given: Mapping[str, str], wait_s: int, interval_us
 
 def chosen(filters: Sequence[Filter]) -> Filter | None:
     """The one to install with: the iptables that has Docker's name server, or rules, the nft mode first; else nft."""
-    iptables = [each for each in filters if isinstance(each, Iptables)]
+    modes = [each for each in filters if isinstance(each, Iptables)]
     for preferred in (
-        [each for each in iptables if each.has_docker_dns],
-        [each for each in iptables if each.has_rules],
-        iptables,
+        [each for each in modes if each.has_docker_dns],
+        [each for each in modes if each.has_rules],
+        modes,
         filters,
     ):
         if preferred:
@@ -164,5 +183,4 @@ def retried(install: Filter, tables: Sequence[Table], comments: bool, tries: int
         except CannotInstall:
             if not left:
                 raise
-            install.remove()  # the tables that succeeded
             time.sleep(pause_s)

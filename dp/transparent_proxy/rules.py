@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from ipaddress import ip_address
 
 from dp.transparent_proxy.model import Family, Rule, Table
@@ -26,6 +27,8 @@ DNS_PORT = 53
 # Connection tracking keeps queries of applications apart from those that the runner forwards: equal pairs of ports
 # would collide, and answers get lost.
 FORWARDED, ASKED = "CT --zone 1", "CT --zone 2"
+# The same without a rule for answers, which would also catch those for masqueraded containers.
+FORWARDED_ONE_WAY = "CT --zone-orig 1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +38,8 @@ class Host:
     uid: of the user that runs the proxy. name_servers: of resolv.conf, of any family. loopback: the interface.
     has_docker_dns: whether Docker answers DNS queries through a chain of its own. hardened: with the rules that
     Kuma lacks. Connections that are open already stay as they are: a host that did not track connections before would
-    redirect them in mid-stream, the operator's SSH session among them. And other hosts reach only inbound listeners.
+    redirect them in mid-stream, the operator's SSH session among them. Other hosts reach only inbound listeners.
+    Forwarded traffic is left alone (ADR 77).
     """
 
     uid: int
@@ -67,6 +71,10 @@ class Rules:
         dns = self._redirect.dns
         return dns.capture_all or (dns.enabled and bool(self._servers))
 
+    @property
+    def _redirects_dns_by_tcp(self) -> bool:
+        return self._host.hardened and self._redirect.dns.tcp is not False
+
     # --- nat ------------------------------------------------------------------------------
 
     def _nat(self) -> Table:
@@ -81,21 +89,16 @@ class Rules:
 
     def _prerouting(self) -> Iterator[Rule]:
         networks = sorted(map(virtual_network, self._redirect.vnet.networks), key=lambda each: each[0])
-        is_at_top = bool(networks) or self._redirect.inbound.insert_redirect_instead_of_append
+        is_at_top = precedes_others(self._settings)
         if self._settings.log.enabled:
             yield Rule(self._log("PREROUTING:"), "log", at_top=is_at_top)
         for interface, network in networks:
             if network.version != int(self._family[-1]):
                 continue
             port = self._redirect.dns.port
-            yield Rule(
-                _to(port),
-                f"DNS queries from {interface}",
-                "udp",
-                arriving_at=interface,
-                dport=DNS_PORT,
-                at_top=True,
-            )
+            for protocol in ("udp", "tcp") if self._redirects_dns_by_tcp else ("udp",):
+                why = f"DNS queries from {interface}"
+                yield Rule(_to(port), why, protocol, arriving_at=interface, dport=DNS_PORT, at_top=True)
             yield Rule(
                 _to(self._redirect.outbound.port),
                 f"requests from {interface} to other networks",
@@ -104,6 +107,8 @@ class Rules:
                 arriving_at=interface,
                 at_top=True,
             )
+        for port in self._redirect.inbound.protect_ports:
+            yield Rule(INBOUND, "protected ports", "tcp", dport=port, is_local=True, at_top=True)
         # Envoy picks a listener by the destination, also one that is meant for this host's own requests.
         yield Rule(INBOUND, "requests from outside", "tcp", is_local=self._host.hardened, at_top=is_at_top)
         for _, network in networks if self._host.hardened else ():
@@ -148,6 +153,7 @@ class Rules:
                     dport=DNS_PORT,
                     at_top=True,
                 )
+            yield from self._dns_by_tcp(forwarded)
             yield Rule(
                 "RETURN",
                 "DNS queries over TCP, for large answers",
@@ -157,6 +163,20 @@ class Rules:
                 at_top=is_at_top,
             )
         yield Rule(OUTBOUND, "requests from this host", "tcp", at_top=is_at_top)
+
+    def _dns_by_tcp(self, forwarded: str) -> Iterator[Rule]:
+        if not self._redirects_dns_by_tcp:
+            return
+        query = partial(Rule, protocol="tcp", dport=DNS_PORT, at_top=True)
+        for server in self._servers:
+            yield query(forwarded, "queries that the runner forwards", destination=server, owner=self._owner)
+        # Such as a resolver of this host, which the runner asks in turn.
+        for excluded in map(exclusion, self._redirect.outbound.exclude_ports_for_uids):
+            if excluded.protocols == ("udp",):
+                yield query("RETURN", "excluded users", owner=excluded.uids)
+        to_runner = _to(self._redirect.dns.port)
+        for server in self._asked():
+            yield query(to_runner, "DNS queries to the runner", destination=server, not_owner=self._owner)
 
     def _inbound(self) -> Iterator[Rule]:
         inbound = self._redirect.inbound
@@ -213,6 +233,10 @@ class Rules:
         is_split = not dns.skip_conntrack_zone_split and not is_of_docker
         if not self.redirects_dns or not is_split:
             return table
+        if self._host.hardened:
+            why = "queries that the runner forwards"
+            table.add("OUTPUT", Rule(FORWARDED_ONE_WAY, why, "udp", dport=DNS_PORT, owner=owner))
+            return table
         for server in self._asked():
             table.add("PREROUTING", Rule(FORWARDED, "answers to the runner", "udp", server, sport=DNS_PORT))
         table.add(
@@ -241,6 +265,11 @@ class Rules:
                     "PREROUTING",
                     Rule("DROP", why, "tcp", not_arriving_at=loopback, dport=each.port, is_local=True),
                 )
+        # For these networks, the runner listens at all addresses.
+        for protocol in ("udp", "tcp") if self._host.hardened and self._redirect.vnet.networks else ():
+            why, port = "only redirected queries may reach the runner", self._redirect.dns.port
+            rule = Rule("DROP", why, protocol, not_arriving_at=self._host.loopback, dport=port, is_local=True)
+            table.add("PREROUTING", rule)
         return table
 
     # --- parts ----------------------------------------------------------------------------
@@ -259,6 +288,13 @@ class Rules:
 
     def _log(self, prefix: str) -> str:
         return f"LOG --log-level {self._settings.log.level} --log-prefix {prefix}"
+
+
+def precedes_others(settings: Settings) -> bool:
+    """Whether inbound traffic is redirected before the rules of others can forward it, to a container for example."""
+    return (
+        bool(settings.redirect.vnet.networks) or settings.redirect.inbound.insert_redirect_instead_of_append
+    )
 
 
 def _to(port: int) -> str:

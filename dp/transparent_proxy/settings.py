@@ -40,7 +40,10 @@ class Redirected(Struct, rename="camel", forbid_unknown_fields=True):
 
 
 class Inbound(Redirected):
+    """protect_ports: redirected even if other rules forward them (DNAT), as Docker's do for published ports."""
+
     port: int = 15006
+    protect_ports: list[int] = []
 
 
 class Outbound(Redirected):
@@ -48,13 +51,15 @@ class Outbound(Redirected):
 
 
 class Dns(Struct, rename="camel", forbid_unknown_fields=True):
-    """capture_all: queries to any server, not only to those of resolv.conf."""
+    """capture_all: queries to any server, not only to those of resolv.conf. tcp: queries by TCP, too; None: unless
+    kuma-dp may be the server, which in 2.14 may lack TCP."""
 
     enabled: bool = False
     capture_all: bool = False
     port: int = 15053
     resolv_config_path: str = "/etc/resolv.conf"
     skip_conntrack_zone_split: bool = False
+    tcp: bool | None = None
 
 
 class VirtualNetworks(Struct, forbid_unknown_fields=True):
@@ -219,6 +224,9 @@ def check(settings: Settings) -> None:
                 )
     if redirect.inbound.exclude_ports_for_uids:
         raise BadInput("redirect.inbound.excludePortsForUIDs: only outbound traffic has a user; remove it")
+    _check_length("redirect.inbound.protectPorts", redirect.inbound.protect_ports)
+    for port in redirect.inbound.protect_ports:
+        _check_port("redirect.inbound.protectPorts", port)
     _check_port("redirect.dns.port", redirect.dns.port)
     _check_length("redirect.outbound.excludePortsForUIDs", redirect.outbound.exclude_ports_for_uids)
     for text in redirect.outbound.exclude_ports_for_uids:

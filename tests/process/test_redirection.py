@@ -37,6 +37,8 @@ CONTROL_PLANE = "http://127.0.0.1:5681"
 BACKEND = "http://backend.svc.mesh.local"
 # A server that belongs to no mesh, at both addresses of the switch. Connections to the second port are not redirected.
 OUTSIDE, PORT, EXCLUDED_PORT = "outside.example", 8000, 8001
+OPTIONS = ["--redirect-all-dns-traffic", "--redirect-dns-tcp", "--redirect-dns-port", "16053"]
+OPTIONS += ["--exclude-inbound-ports", "8080", "--exclude-outbound-ports", str(EXCLUDED_PORT)]
 MTLS = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
 ALLOWED = {
     "targetRef": {"kind": "Mesh"},
@@ -104,9 +106,7 @@ class Site:
         await self.control_plane.start()
         await self.application.start()
         await self.resolver.start()
-        options = ["--redirect-all-dns-traffic", "--redirect-dns-port", "16053"]
-        options += ["--exclude-inbound-ports", "8080", "--exclude-outbound-ports", str(EXCLUDED_PORT)]
-        await asyncio.to_thread(self.server.redirect, *options, "--redirect-inbound-port", "16006")
+        await asyncio.to_thread(self.server.redirect, *OPTIONS, "--redirect-inbound-port", "16006")
         async with Api() as api:
             await until("the control plane is ready", lambda: api.ready(CONTROL_PLANE))
             mesh = {"type": "Mesh", "name": "default", "mtls": MTLS, "meshServices": {"mode": "Exclusive"}}
@@ -127,7 +127,7 @@ class Site:
             return all("envoy is live" in proxy.log() for proxy in self.proxies.values())
 
         await until("both proxies are live", is_live)
-        await asyncio.to_thread(self.client.redirect, *options)
+        await asyncio.to_thread(self.client.redirect, *OPTIONS)
 
         async def is_reached() -> bool:
             return (await asyncio.to_thread(self.client.get, BACKEND))[0] == 200
@@ -254,6 +254,30 @@ async def test_only_traffic_for_the_host_itself_is_redirected_to_its_inbounds(si
         (jump,) = [each for each in lines if each.endswith("-j KUMA_MESH_INBOUND")]
         assert "--dst-type LOCAL" in jump
         assert len([each for each in lines if each.endswith("-j DROP")]) == 2, "the two ports of Envoy"
+
+
+async def test_doctor_reports_a_name_server_that_the_rules_miss(site: Site) -> None:
+    client = site.client
+
+    async def reported() -> list[str]:
+        async with Api() as api:
+            items = (await api.get(CONTROL_PLANE, "/troubles"))["items"]
+        return [each["detail"] for each in items if each["code"] == "redirection-broken"]
+
+    async def is_reported() -> bool:
+        return any(f"do not resolve through {SWITCH}," in each for each in await reported())
+
+    async def is_mended() -> bool:
+        return not await reported()
+
+    assert await is_mended()
+    client.resolv_conf.write_text(f"nameserver {SWITCH}\n")
+    await until("the new name server is reported", is_reported)
+    await asyncio.to_thread(client.redirect, *OPTIONS, "--if-changed")
+    await until("the report ends", is_mended)
+    client.resolv_conf.write_text(f"nameserver {SWITCH}\noptions use-vc\n")
+    assert (await asyncio.to_thread(client.get, BACKEND))[0] == 200
+    client.resolv_conf.write_text(f"nameserver {SWITCH}\n")
 
 
 async def test_requests_go_on_without_runner_and_control_plane(site: Site) -> None:

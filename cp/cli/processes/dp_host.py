@@ -147,8 +147,8 @@ def installation_from(args: argparse.Namespace) -> Installation:
     # A control plane on this host must be reached when the proxy is not there yet.
     own = CONTROL_PLANE_PORTS if any(route.is_here for route in routes) else ()
     redirect = {
-        "dns": {"enabled": True},
-        "inbound": {"excludePorts": _ports(args.exclude_inbound_ports, own)},
+        "dns": {"enabled": True, "tcp": True},
+        "inbound": {"excludePorts": _ports(args.exclude_inbound_ports, own), "protectPorts": [args.port]},
         "outbound": {"excludePorts": _ports(args.exclude_outbound_ports, own)},
     }
     return Installation(

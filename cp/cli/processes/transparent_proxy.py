@@ -23,6 +23,7 @@ from dp.transparent_proxy.installation import (
     uninstall,
     user_id,
     without_dns_loop,
+    without_missing_tcp,
 )
 from dp.transparent_proxy.settings import Settings, from_environment, merged, put, read_file
 from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
@@ -60,6 +61,12 @@ FLAGS: Final = (
         "Envoy's port for requests to others (default: 15001)",
     ),
     _Flag("--exclude-inbound-ports", "redirect.inbound.excludePorts", "ports, such as 22,80", is_list=True),
+    _Flag(
+        "--protect-inbound-ports",
+        "redirect.inbound.protectPorts",
+        "ports that are redirected even if Docker publishes them",
+        is_list=True,
+    ),
     _Flag("--exclude-outbound-ports", "redirect.outbound.excludePorts", "ports, such as 5432", is_list=True),
     _Flag(
         "--exclude-inbound-ips", "redirect.inbound.excludePortsForIPs", "addresses or ranges", is_list=True
@@ -81,6 +88,12 @@ FLAGS: Final = (
     ),
     _Flag(
         "--redirect-all-dns-traffic", "redirect.dns.captureAll", "redirect all DNS queries", is_switch=True
+    ),
+    _Flag(
+        "--redirect-dns-tcp",
+        "redirect.dns.tcp",
+        "redirect queries by TCP, too (default: unless kuma-dp may be the proxy)",
+        is_switch=True,
     ),
     _Flag("--redirect-dns-port", "redirect.dns.port", "the runner's port for DNS (default: 15053)"),
     _Flag(
@@ -228,7 +241,7 @@ def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: 
     _start_logging(settings)
     uid = user_id(settings.kuma_dp_user)
     ports = ssh_ports(os.environ.get("SSH_CONNECTION", ""))
-    settings = without_dns_loop(with_open_ssh(settings, ports))
+    settings = without_missing_tcp(without_dns_loop(with_open_ssh(settings, ports)))
     if settings.dry_run:
         for family, text in rules_as_text(settings, uid, hardened=True).items():
             print(f"### {family.replace('ip', 'IP')} ###\n\n{text}")

@@ -76,7 +76,11 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     program.write_text("#!/bin/sh\n")
     program.chmod(0o755)
     units = sorted((tmp_path / "etc/systemd/system").iterdir())
-    assert [unit.name for unit in units] == ["raftmesh-dp.service"]
+    assert [unit.name for unit in units] == [
+        "raftmesh-dp-rules.path",
+        "raftmesh-dp-rules.service",
+        "raftmesh-dp.service",
+    ]
     for unit in units:
         unit.write_text(unit.read_text().replace("/opt/raftmesh", f"{tmp_path}/opt/raftmesh"))
     done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True, check=False)
