@@ -45,7 +45,7 @@ def path(namespace: str = "/proc/thread-self/ns/net") -> Path:
 
 def write(installed: Installed) -> None:
     """Record what was installed."""
-    host = installed._asdict() | {"cookie": _cookie()}
+    host: dict[str, Any] = {**installed._asdict(), "cookie": _cookie()}
     document = {**host.pop("settings"), "host": host}
     DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
     DIRECTORY.chmod(0o755)  # whatever the umask: the proxy's user reads it
