@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import sys
 import time
+import traceback
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -71,7 +72,8 @@ class Run:
         async def play(scene: Scene) -> None:
             try:
                 await scene.prepare()
-                await _until_reached(scene)
+                if scene.case not in self.plan.declined:
+                    await _until_reached(scene)
                 await behave(scene)
             finally:
                 await scene.remove()
@@ -86,7 +88,9 @@ class Run:
         began, verdict = time.monotonic(), "ok"
         try:
             await play()
-        except (Violated, Declined, RigFailed) as error:
+        except Exception as error:  # the other cases go on
+            if not isinstance(error, Violated | Declined | RigFailed):
+                traceback.print_exc()
             self.failures[name], verdict = error, f"FAILED\n    {type(error).__name__}: {error}"
         if self.plan.is_verbose:
             print(f"{time.monotonic() - began:5.1f} s {name}: {verdict}", file=sys.stderr, flush=True)
