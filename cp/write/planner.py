@@ -54,6 +54,7 @@ from mesh.documents.codec import decode, encode_value
 from mesh.errors import FieldError
 from mesh.health import permissions, protocols
 from mesh.health.log_files import log_file_warnings
+from mesh.health.outbounds import unreachable_outbounds
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies import mtls_rollout
 from mesh.redaction import HIDDEN, hidden_fields
@@ -283,7 +284,7 @@ class _Planner:
             return (*admitted.warnings, *proxypatch_values.warnings(resource.spec))
         if files := tuple(log_file_warnings(resource, self._config.defaults.access_log_dirs)):
             return (*admitted.warnings, *files)
-        return admitted.warnings
+        return (*admitted.warnings, *unreachable_outbounds(resource, self._plan.view))
 
     def _need_mesh(self, mesh: str) -> None:
         expect_mesh(self._plan.view, mesh)

@@ -15,7 +15,7 @@ import msgspec
 from mesh.admission import kuma_lines, labels, patterns, removed_forms, sizes
 from mesh.admission.available_services import with_available_services, with_serving_kept
 from mesh.admission.backend_settings import with_backend_settings
-from mesh.admission.effects import selecting_by_tags, unreachable_outbounds, without_effect
+from mesh.admission.effects import selecting_by_tags, without_effect
 from mesh.admission.inbound_state import states_without_effect, with_probed_states
 from mesh.admission.labels import ControlPlane
 from mesh.admission.validation import validate, warnings
@@ -107,7 +107,6 @@ def admit_document(
             *without_effect(resource),
             *patterns.warnings(resource),
             *selecting_by_tags(resource, before),
-            *unreachable_outbounds(resource, before),
             *states_without_effect(decoded, resource, are_probed=control_plane.probes_services),
         ),
     )

@@ -10,10 +10,9 @@ from typing import Any
 import msgspec
 
 from mesh.kinds.without_effect import EXCEPTIONS, FIELDS
-from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca, intended_identity
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import MESH, PROTOCOL_TAG, SERVICE_TAG, ZONE, Resource
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, Resource
 
 # Keys that Dataplanes have as tags only.
 _TAGS_ONLY = (SERVICE_TAG, PROTOCOL_TAG)
@@ -103,26 +102,3 @@ def _dataplane_selectors(resource: Resource) -> Iterator[tuple[str, Mapping[str,
         found = getattr(selector, name, None)
         if found is not None:
             yield f"spec.selector.{path}.matchLabels", found.match_labels
-
-
-def unreachable_outbounds(resource: Resource, reader: Reader) -> Iterator[str]:
-    """One sentence for each outbound of a Dataplane whose destination needs a certificate that the proxy lacks."""
-    networking = resource.spec.networking if resource.kind == "Dataplane" else None
-    if networking is None or reader.get("Mesh", "", resource.mesh) is None:
-        return
-    has_ca = has_mesh_ca(reader, resource.mesh)
-    for number, outbound in enumerate(networking.outbound):
-        where, ref = f"networking.outbound[{number}]", outbound.backend_ref
-        if (outbound.tags or {}).get(MESH, resource.mesh) != resource.mesh:
-            if not has_ca or intended_identity(reader, resource) is not None:
-                yield (
-                    f"{where}: has no effect: the gateway of another mesh accepts only certificates of Mesh.mtls; "
-                    "enable mtls in this mesh, and let no MeshIdentity select this proxy"
-                )
-        elif ref is not None and ref.kind == "MeshService" and not has_ca:
-            is_far = (ref.labels or {}).get(ZONE, resource.zone) != resource.zone
-            if is_far and not has_issuing_identity(reader, resource.mesh):
-                yield (
-                    f"{where}: has no endpoints: another zone is only reached with mTLS; enable mtls in this mesh, "
-                    "or add a MeshIdentity"
-                )

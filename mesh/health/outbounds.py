@@ -1,0 +1,32 @@
+"""Declared outbounds that cannot work, because their proxy lacks the certificate that the destination needs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca, intended_identity
+from mesh.reader import Reader
+from mesh.resource import MESH, ZONE, Resource
+
+
+def unreachable_outbounds(resource: Resource, reader: Reader) -> Iterator[str]:
+    """One sentence for each outbound of a Dataplane that cannot work; none for other kinds."""
+    networking = resource.spec.networking if resource.kind == "Dataplane" else None
+    if networking is None or not networking.outbound:
+        return
+    has_ca = has_mesh_ca(reader, resource.mesh)
+    for number, outbound in enumerate(networking.outbound):
+        where, ref = f"networking.outbound[{number}]", outbound.backend_ref
+        if (outbound.tags or {}).get(MESH, resource.mesh) != resource.mesh:
+            if not has_ca or intended_identity(reader, resource) is not None:
+                yield (
+                    f"{where}: has no effect: the gateway of another mesh accepts only certificates of Mesh.mtls; "
+                    "enable mtls in this mesh, and let no MeshIdentity select this proxy"
+                )
+        elif ref is not None and ref.kind == "MeshService" and not has_ca:
+            is_far = (ref.labels or {}).get(ZONE, resource.zone) != resource.zone
+            if is_far and not has_issuing_identity(reader, resource.mesh):
+                yield (
+                    f"{where}: has no endpoints: another zone is only reached with mTLS; enable mtls in this mesh, "
+                    "or add a MeshIdentity"
+                )
