@@ -10,7 +10,7 @@ from typing import Any
 
 import covertable
 
-from tests.crossings.dimensions import DIMENSIONS, Case, OtherZone, Proxy, Value, word_of
+from tests.crossings.dimensions import DIMENSIONS, By, Case, OtherZone, Proxy, Value, word_of
 from tests.crossings.limits import RULES
 from tests.crossings.rules import Rule
 
@@ -109,19 +109,22 @@ def triples(*, with_kuma: bool) -> list[Case]:
 
 
 def witnesses() -> dict[Case, Rule]:
-    """For each rule of which a policy must be refused or warned, and each of its policies, a case that only such rules
-    exclude, and if possible only that one."""
-    found, without = {}, NOT_BUILT | OF_KUMA
+    """For each rule whose policies must be refused or warned of, and each of them, a case that only this rule excludes.
+
+    It selects a section if it can, since a policy for a whole proxy may fit another of its ports.
+    """
+    found = {}
     for rule in (each for each in RULES if each.says and not each.example):
-        inside = [
+        outside = [
             Rule("", {name: frozenset(DIMENSIONS[name]) - values}) for name, values in rule.values.items()
         ]
-        others = [each for each in RULES if each is not rule]
+        others = [
+            each for each in (*outside, *RULES) if each.reason != rule.reason and all(each.values.values())
+        ]
         for policy in sorted(rule.values["policy"]):
-            if case := completed(
-                {"policy": policy},
-                without,
-                [*(each for each in inside if any(each.values.values())), *others],
+            tries = ({"policy": policy, "by": By.SECTION}, {"policy": policy})
+            if case := next(
+                filter(None, (completed(each, NOT_BUILT | OF_KUMA, others) for each in tries)), None
             ):
                 found[case] = rule
     return found

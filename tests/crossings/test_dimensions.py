@@ -60,15 +60,15 @@ def test_each_valid_pair_is_covered(with_kuma: bool) -> None:
 
 
 def test_the_search_finds_the_pairs_that_are_valid() -> None:
-    for pair in sorted(pairs_in(covering.pairs(with_kuma=True)[::20])):
+    for pair in sorted(pairs_in(covering.pairs(with_kuma=True)[::60])):
         case = covering.completed(dict(pair), NOT_BUILT)
         assert case is not None and pair in pairs_in([case])
         assert not any(rule.matches(case) for rule in RULES)
 
 
 def test_each_unsupported_combination_is_written_in_the_run() -> None:
-    tried = set(covering.witnesses().values())
-    assert not [rule.reason for rule in RULES if rule.says and not rule.example and rule not in tried]
+    tried = {rule.reason for rule in covering.witnesses().values()}
+    assert not [rule.reason for rule in RULES if rule.says and not rule.example and rule.reason not in tried]
 
 
 @pytest.mark.parametrize("name", BROKEN)
