@@ -126,7 +126,8 @@ class Target:
     @property
     def labels(self) -> dict[str, str]:
         """Those that select it."""
-        return {NAME: self.name} | ({ZONE: self.sort.zone} if self.kind == "MeshService" else {})
+        place = {ZONE: self.sort.zone, NAMESPACE: self.sort.namespace} if self.kind == "MeshService" else {}
+        return {NAME: self.name} | {label: value for label, value in place.items() if value}
 
     @property
     def backend_ref(self) -> Json:
