@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 import socket
@@ -13,8 +14,10 @@ from pathlib import Path
 from chaos.commands import run
 from chaos.outages import proxies
 from chaos.outages.machines import THIS_BUILD, Machine
+from chaos.trials import until
 from dp.dns.message import A, wire
 from dp.envoy.admin import Admin, admin_address
+from dp.http.client import Failed
 from dp.workdir import BOOTSTRAP
 from tests.crossings.services import SERVICE, Target
 from tests.process.hosts import PROXY_UID, as_user
@@ -47,11 +50,17 @@ class Party:
         return "transparentProxying" in self.machine.document["networking"]
 
     async def admin(self, path: str) -> str:
-        """The response of its Envoy's admin interface. Raises dp.http.client.Failed and OSError."""
+        """The response of its Envoy's admin interface, which is asked again while it is busy. Raises RigFailed."""
         address = admin_address((self.machine.directory / WORK / BOOTSTRAP).read_bytes())
-        if address.path:
-            return (await Admin(address).request("GET", path))[1]
-        return (await proxies.get(self.machine, address.port, path))[1]
+
+        async def response() -> tuple[int, str] | None:
+            with contextlib.suppress(Failed):
+                if address.path:
+                    return await Admin(address).request("GET", path)
+                return await proxies.get(self.machine, address.port, path)
+            return None
+
+        return (await until(f"the Envoy of {self.name} answers {path}", response, poll_s=0.5))[1]
 
     async def has_forwarded(self, target: Target) -> bool:
         """Whether it has opened a connection to the service."""

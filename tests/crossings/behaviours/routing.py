@@ -36,7 +36,7 @@ async def _service(scene: Scene, target: Target, headers: Headers | None = None)
 
 
 async def http_route(scene: Scene) -> None:
-    """Requests with a header go to another service, and the others go where they went."""
+    """Requests with a header go to another service, and the others go where they went; in 3.0, nowhere."""
     match = {
         "path": {"type": "PathPrefix", "value": "/"},
         "headers": [{"name": "x-route", "value": "second"}],
@@ -46,9 +46,9 @@ async def http_route(scene: Scene) -> None:
     async def observe(target: Target) -> str:
         return f"{await _service(scene, target, {'x-route': 'second'})}, {await _service(scene, target)}"
 
-    await switches(
-        scene, scene.spec(None, rules=[rule]), observe, "second, first", "first, first", scene.target
-    )
+    has_other_route = scene.case.line is Line.V2 or scene.case.path is Path.BUILTIN_GATEWAY
+    routed = "second, first" if has_other_route else "second, status 404"
+    await switches(scene, scene.spec(None, rules=[rule]), observe, routed, "first, first", scene.target)
 
 
 async def tcp_route(scene: Scene) -> None:
