@@ -66,6 +66,7 @@ def _parsed(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--build", choices=BROKEN, default="", help="run the cases that must catch this build"
     )
+    parser.add_argument("--only-kuma", action="store_true", help="only the cases that need programs of Kuma")
     parser.add_argument("--judge", action="store_true", help="do that for each broken build")
     parser.add_argument("--list", action="store_true", help="only print the cases")
     parser.add_argument("--worlds", type=int, default=Plan.worlds_at_once, help="how many run at a time")
@@ -87,6 +88,8 @@ def _plan(options: argparse.Namespace) -> Plan:
     only = [*options.only, *([_choice(caught_by)] if caught_by else [])]
 
     def is_chosen(case: Case) -> bool:
+        if options.only_kuma and covering.OF_KUMA.isdisjoint(case):
+            return False
         return all(getattr(case, name) in values for choice in only for name, values in choice.items())
 
     cases = (covering.triples if options.triples else covering.pairs)(with_kuma=with_kuma)
@@ -96,7 +99,7 @@ def _plan(options: argparse.Namespace) -> Plan:
         plan.cases, plan.stops = (plan.cases[:BROKEN_CASES], ()) if caught_by else ((), [_case(STOPS[0])])
         return plan
     plan.declined = {case: rule for case, rule in covering.witnesses().items() if is_chosen(case)}
-    if not only:
+    if not (only or options.only_kuma):
         plan.examples, plan.stops = [rule for rule in RULES if rule.example], list(map(_case, STOPS))
     return plan
 

@@ -107,7 +107,7 @@ class Run:
     async def _write_example(self, rule: Rule, mesh: str) -> None:
         for given in rule.example:
             document = {**given, "name" if given["type"] == "Mesh" else "mesh": mesh}
-            zone = EAST if given["type"] == "Dataplane" else ""
+            zone = "" if given["type"] == "Mesh" else EAST
             (replica,) = (await self.site.zone(zone)).replicas
             response = await replica.ask("PUT", path_of(document), with_origin(zone, document))
             if given is not rule.example[-1] and not zone:
