@@ -179,7 +179,7 @@ async def empty_start(rig: Rig) -> None:
 async def restore_before_a_switch_of_mtls(rig: Rig) -> None:
     """Backups lack a change to strict mTLS, and then the end of mTLS. Repeating each releases the proxies."""
     cluster = await rig.cluster(size=1)
-    permissive = {**STRICT_MTLS, "backends": [{**STRICT_MTLS["backends"][0], "mode": "PERMISSIVE"}]}
+    permissive = {**STRICT_MTLS, "backends": [{"name": "ca", "type": "builtin", "mode": "PERMISSIVE"}]}
     await rig.mesh(cluster, mtls=permissive)
     web = await rig.proxy(cluster, "web-1", calls=["backend"], start=False)
     web.kuma_dp = os.environ.get("KUMA_DP", "")
