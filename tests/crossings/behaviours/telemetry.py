@@ -21,31 +21,30 @@ from tests.crossings.behaviours.judge import (
 )
 from tests.crossings.clients import CLOSED, ask, send
 from tests.crossings.dimensions import Destination, Path, Protocol
-from tests.crossings.scene import Scene, Target
+from tests.crossings.scene import Scene, Target, Violated
 
 METRICS_PORT = 5671
 
 
 async def access_log(scene: Scene) -> None:
-    """A call is logged, and one to the neighbour is not.
-
-    Envoy writes the first line of a file at once, and later ones after ten seconds. So the first line is judged.
-    """
+    """A call is logged, and one to the neighbour is not. The file is new, so Envoy writes its first line at once."""
     is_outbound = scene.case.policy.field == "to"
     proxy = scene.caller if is_outbound else scene.server
     path = proxy.log_dir / f"{uuid.uuid4().hex}.log"
     start = f"{'OUTBOUND' if is_outbound else 'INBOUND'} {scene.mesh} "
     lines = set() if has_requests(scene) else {f"{start}-"}
+    spared: set[str] = set()
 
     async def observe(target: Target) -> str:
         if other := neighbour(scene):
-            await ask(scene, other)
+            await ask(scene, other, call := Call())
+            spared.add(start + call.text())
         response = await ask(scene, target, call := Call())
         lines.add(start + call.text())
-        first, is_complete, _ = (path.read_text() if path.exists() else "").partition("\n")
-        if not is_complete:
-            return f"{outcome(response)}, but not logged"
-        return "logged" if first in lines else f"another line: {first}"
+        logged = set(path.read_text().splitlines() if path.exists() else ())
+        if logged & spared:
+            raise Violated(f"a call to the neighbour is logged: {min(logged & spared)}")
+        return "logged" if logged & lines else f"{outcome(response)}, but the log has {sorted(logged)[:2]}"
 
     text = f"%KUMA_TRAFFIC_DIRECTION% %KUMA_MESH% %REQ({CALL_HEADER})%"
     backend = {"type": "File", "file": {"path": str(path), "format": {"type": "Plain", "plain": text}}}
