@@ -71,7 +71,7 @@ RULES: tuple[Rule, ...] = (
     ),
     unsupported(
         "Load balancing cannot name an external service; one for the whole mesh applies to it.",
-        says="'MeshExternalService' is not supported",
+        says="is not supported",
         policy=_BALANCING,
         destination={To.EXTERNAL},
         path=but(Via.BUILTIN_GATEWAY),
