@@ -92,7 +92,7 @@ FLAGS: Final = (
     _Flag(
         "--redirect-dns-tcp",
         "redirect.dns.tcp",
-        "redirect queries by TCP, too (default: unless kuma-dp may be the proxy)",
+        "redirect queries by TCP, too (default: unless the proxy may lack TCP)",
         is_switch=True,
     ),
     _Flag("--redirect-dns-port", "redirect.dns.port", "the runner's port for DNS (default: 15053)"),
