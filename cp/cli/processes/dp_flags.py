@@ -224,11 +224,7 @@ def _add_state_flags(parser: argparse.ArgumentParser) -> None:
 
 def _add_service_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add(
-        "--transparent-proxy",
-        action="store_true",
-        help="this host's traffic is redirected to the proxy, even if the Dataplane does not say so",
-    )
+    add("--transparent-proxy", action="store_true", help="this host's traffic is redirected to the proxy")
     add(
         "--transparent-proxy-config",
         action="append",
