@@ -272,9 +272,10 @@ class AnsweringSession:
         self._nonce += 1
         known.nonce, known.sent_at = self._nonce, now
         known.unanswered = {resource.name: resource for resource in resources}
-        for outdated in filter(None, (known.refused, *known.suspects)):
-            for name in (*known.unanswered, *removed):
-                outdated.pop(name, None)
+        for name in (*known.unanswered, *removed):
+            known.refused.pop(name, None)
+            for part in known.suspects:
+                part.pop(name, None)
         known.counters.sent += 1
         self.sent += len(resources) + len(removed)
         nonce = str(self._nonce)
