@@ -308,8 +308,8 @@ class Replica(Machine):
 
 
 class Cluster:
-    """steady_since: since when it has had a leader, no process has changed, and none that peers take for present is
-    frozen; else infinite."""
+    """steady_since: since when it has had a leader, no process has changed, and none is starting or stopping; else
+    infinite."""
 
     def __init__(self, random: Random, size: int, workers_each: int, counts: Counter[str]) -> None:
         self.random, self.workers_each, self._counts = random, workers_each, counts
@@ -350,7 +350,8 @@ class Cluster:
         for worker in self.workers:
             serves = worker.process.runs and worker.port.accept is not None and worker.replica.has_quorum
             worker.serving_since = min(worker.serving_since, now()) if serves else math.inf
-            is_steady &= serves or not worker.replica.is_connected
+            is_frozen = not (worker.process.runs or worker.process.is_dead)
+            is_steady &= serves or is_frozen or not worker.replica.is_connected
         self.steady_since = now() if is_steady else math.inf
         self.notify()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from random import Random
 from typing import Any
 
@@ -14,6 +14,7 @@ from chaos.proxies.network import Cut
 from chaos.proxies.processes import Process, now
 from chaos.proxies.proxy import KUMA_DP, Proxy
 from chaos.proxies.world import World
+from cp.isolation.liveness import until_frozen
 
 # Around each timer of proxies and control planes.
 DURATIONS_S = (0.5, 2.0, 4.0, 7.0, 11.0, 16.0, 30.0, 45.0, 70.0, 130.0)
@@ -56,8 +57,10 @@ class Faults:
 
     # --- proxies ---
 
-    async def _end_proxies(self, random: Random, situation: str, end: Callable[[Proxy], None]) -> None:
-        proxies = self._some_proxies(random)
+    async def _end_proxies(
+        self, random: Random, situation: str, end: Callable[[Proxy], None], among: Sequence[Proxy] = ()
+    ) -> None:
+        proxies = [random.choice(among)] if among else self._some_proxies(random)
         async with self._during(random, *proxies):
             for proxy in proxies:
                 self._world.happens(situation, f"{proxy.name} ({proxy.runner.name})")
@@ -143,14 +146,38 @@ class Faults:
             }
             what = random.choice(list(choices))
             async with self._during(random, replica):
+                if what == "worker":
+                    await self._kill_one_of(*choices[what], Random(now()))
                 self._world.happens(f"{what} frozen", replica.id)
                 for process in choices[what]:
                     process.freeze()
                 self._cluster.changed()
+                if what == "worker":
+                    self._world.spawn(self._supervise(replica, *choices[what]))
             self._world.note(f"thawed: {replica.id}")
             for process in choices[what]:
                 process.thaw()
             self._cluster.changed()
+
+    async def _kill_one_of(self, worker: Process, random: Random) -> None:
+        """Often a proxy dies so shortly before its worker freezes that the worker has not noticed."""
+        served = [
+            each for each in self._running() if each.connection and each.connection.worker.process is worker
+        ]
+        if served and random.random() < 0.6:
+            self._world.spawn(self._end_proxies(random, "proxy killed", Proxy.kill, among=served))
+            await asyncio.sleep(0)
+
+    async def _supervise(self, replica: Replica, process: Process) -> None:
+        """What the supervisor does about a worker from the moment at which it freezes."""
+        worker = next(each for each in replica.workers if each.process is process)
+        frozen = asyncio.create_task(until_frozen(lambda: None if process.runs else "unchanged"))
+        frozen.add_done_callback(lambda _: self._cluster.notify())
+        await self._cluster.until(lambda: frozen.done() or process.runs)
+        if not frozen.cancel() and not process.runs:
+            self._world.happens("frozen worker killed", replica.id)
+            replica.kill_worker(worker)
+            replica.start()
 
     async def restart_replica(self, random: Random) -> None:
         """Sometimes a proxy dies with it."""

@@ -2,7 +2,7 @@
 
 # Up to RESTART_AFTER_S, times are seconds of CPU time.
 
-# The watchdog looks this often. An idle process uses no CPU time, and so is never woken.
+# The watchdog looks this often. An idle process uses little CPU time, and so is seldom woken.
 TICK_S = 0.25
 
 # A derivation or request that has run for this long without a pause is interrupted: twice what its counted budget
@@ -19,6 +19,10 @@ NATIVE_STALL_S = 10.0
 # A worker whose event loop has not turned for this long, outside of anything that can be interrupted, is restarted. The
 # first view of a very large cluster takes some seconds.
 RESTART_AFTER_S = 60.0
+
+# A worker's event loop shows this often that it turns. A worker that has neither done so nor used CPU time for FROZEN_S
+# is killed by its supervisor. By then its proxies have left it, because their pings time out after 8 s.
+HEARTBEAT_S, FROZEN_S = 1.0, 10.0
 
 # A trial that has not ended after this much wall time proves nothing.
 TRIAL_WALL_S = 600

@@ -1,7 +1,7 @@
 """The watchdog of a worker: names what blocks it, and interrupts that or ends the process.
 
 It counts CPU time, with timers of the kernel, so a process that is suspended, or starved by its neighbours, is never
-taken for stuck.
+taken for stuck. The supervisor finds one that is frozen (cp/isolation/liveness.py).
 
     a metered function (mesh/work), such as a derivation    interrupted after STALL_S, also in a regular expression
     other code on the event loop                               logged after STALL_S, restarted after RESTART_AFTER_S
@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
 
-from cp.isolation.limits import NATIVE_STALL_S, RESTART_AFTER_S, STALL_S, TICK_S
+from cp.isolation.limits import HEARTBEAT_S, NATIVE_STALL_S, RESTART_AFTER_S, STALL_S, TICK_S
 from mesh.work import Meter, Overrun, metered
 from xds.engine import incremental
 from xds.engine.turns import Breakers
@@ -95,6 +95,14 @@ class Watchdog:
             if self._file is not None:
                 os.close(self._file)
                 self._file = None
+
+    async def send_heartbeats(self) -> None:
+        """Show the supervisor that the event loop turns, until cancelled."""
+        while True:
+            if self._file is not None:
+                with contextlib.suppress(OSError):
+                    os.utime(self._file)
+            await asyncio.sleep(HEARTBEAT_S)
 
     def _note(self, mesh: str | None) -> None:
         self._mesh = mesh

@@ -74,7 +74,7 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
 
     store = SocketStore(settings.store_socket)
 
-    watchdog = Watchdog(Path(settings.run_dir) / f"worker-{number}.activity")
+    watchdog = Watchdog(settings.activity(f"worker-{number}"))
 
     def new_worker() -> Worker:
         worker = Worker(
@@ -93,10 +93,12 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
     unix_sockets = [settings.worker_socket(n) for n in range(settings.config.workers)]
     with contextlib.suppress(FileNotFoundError):
         Path(unix_sockets[number]).unlink()
+    heartbeats = asyncio.create_task(watchdog.send_heartbeats())
     try:
         with watchdog.watching():
             await run_workers(stop, new_worker, unix_sockets)
     finally:
+        heartbeats.cancel()
         await store.close()
 
 

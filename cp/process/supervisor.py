@@ -3,7 +3,7 @@
 A replica consists of a *store* process (Raft, log, feed) and *worker* processes (view, API, xDS), so
 that a long derivation does not cause an election, and a bug in a worker does not stop a voter. The supervisor
 starts them, restarts them with back-off when they exit, and stops them in order: workers first, so that the store
-is still available for their last writes.
+is still available for their last writes. It kills a worker that is frozen (cp/isolation/liveness.py).
 
 A child reads its settings as one line from its standard input, which stays open: when the supervisor exits, for
 whatever reason, the child detects the end of the input and stops. A child that cannot run with its settings writes
@@ -30,6 +30,8 @@ from pathlib import Path
 import msgspec
 
 from cp.background_tasks import BackgroundTasks, Ended
+from cp.isolation.limits import FROZEN_S
+from cp.isolation.liveness import signs_of_life, until_frozen
 from cp.limits import HEALTHY_AFTER_S, STOP_TIMEOUT_S
 from cp.login.local_token import new_token
 from cp.settings.ports import StoreUnusable, Unusable
@@ -56,6 +58,10 @@ class ChildSettings(msgspec.Struct, frozen=True):
     def reason(self, role: str) -> Path:
         """The file to which a child writes why it cannot run with its settings."""
         return Path(self.run_dir) / f"{role}.reason"
+
+    def activity(self, role: str) -> Path:
+        """The file in which a worker's watchdog shows that it runs, and what it derives."""
+        return Path(self.run_dir) / f"{role}.activity"
 
     @property
     def restarts(self) -> Path:
@@ -99,6 +105,19 @@ class Child:
         finally:
             await self._stop(self.process)
             self.longest_run_s = max(self.longest_run_s, time.monotonic() - began)
+
+    async def kill_when_frozen(self, activity: Path) -> None:
+        """Wait until the process is frozen, and kill it. The store has no activity file, and is never killed."""
+
+        def signs() -> object | None:
+            process = self.process
+            return signs_of_life(process.pid, activity) if process and process.returncode is None else None
+
+        await until_frozen(signs)
+        assert self.process is not None
+        with contextlib.suppress(ProcessLookupError):
+            self.process.kill()
+        log.error("%s: was frozen for %g s, and is killed", self.role, FROZEN_S)
 
     async def _stop(self, process: asyncio.subprocess.Process) -> None:
         """Send SIGTERM, and SIGKILL after the timeout."""
@@ -155,7 +174,11 @@ class Supervisor:
 
     async def _run(self, child: Child) -> None:
         """Run a child once. Raises Ended, after which it is restarted."""
-        status = await child.run()
+        watching = asyncio.create_task(child.kill_when_frozen(self._settings.activity(child.role)))
+        try:
+            status = await child.run()
+        finally:
+            watching.cancel()
         if status == os.EX_CONFIG or (status == os.EX_TEMPFAIL and not child.was_healthy):
             self._give_up(child.role)
             await asyncio.Event().wait()  # until this task is stopped with all others

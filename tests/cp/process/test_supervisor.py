@@ -78,6 +78,25 @@ async def test_workers_stop_before_their_store(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+async def test_a_frozen_worker_is_replaced_and_the_store_is_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """These children wait for their input for ever; one without an activity file has not begun to serve."""
+    monkeypatch.setattr("cp.isolation.liveness.HEARTBEAT_S", 0.02)
+    monkeypatch.setattr("cp.isolation.liveness.FROZEN_S", 0.2)
+    parent = supervisor(tmp_path, workers=2)
+    running = asyncio.create_task(parent.run())
+    for role in ("store", "worker-0", "worker-1"):
+        await until(tmp_path, f"{role} waits for cp-7")
+    (tmp_path / "worker-1.activity").touch()
+    await until(tmp_path, "worker-1 started", 2)
+    parent.stop()
+    await asyncio.wait_for(running, WAIT_S)
+    assert [lines(tmp_path).count(f"{role} started") for role in ("store", "worker-0")] == [1, 1]
+
+
+@pytest.mark.process
 async def test_a_child_that_dies_is_started_again(tmp_path: Path) -> None:
     (tmp_path / "worker-0").write_text("3")
     parent = supervisor(tmp_path)
