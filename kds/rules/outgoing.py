@@ -73,7 +73,7 @@ class ToZone:
         self._signing_keys = signing_keys
         self.receiver = receiver
         self._abilities = receiver.abilities
-        self.sources = Sources(self._abilities)
+        self.sources = Sources(self._abilities, receiver.name)
         self._takes_policies_of_zones = not receiver.is_kuma or PRODUCER_POLICIES in receiver.features
         self._hashes_names = not receiver.is_kuma or HASH_SUFFIX in receiver.features
 
@@ -159,7 +159,7 @@ class ToGlobal:
         self.zone = zone
         self.receiver = receiver
         self._abilities = receiver.abilities
-        self.sources = Sources(self._abilities)
+        self.sources = Sources(self._abilities, own=zone)
 
     def convert(self, resource: Resource, reader: Reader) -> Outgoing:
         """See the module."""

@@ -7,7 +7,8 @@ Zones of Kuma 2.14 get ServiceInsights (`service_insights`). For Kuma 3.0, some 
 | a policy for both directions | `<name>.rules` | the inbound one: there, a policy has one (`policies_3_0`) |
 | a Mesh | `<name> (in part)` | the fields that do not exist there; always withheld, so that they are reported |
 
-Kuma does not have the kind ZoneServices, so each ZoneIngress gets these services of its zone, as many as fit.
+Kuma does not have the kind ZoneServices, so each ZoneIngress gets these services of its zone, as many as fit. It
+does not get silent instances for which its callers have others (kds/last_resorts.py).
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from functools import lru_cache
 
 import msgspec
 
+from kds.last_resorts import LastResorts
 from kds.rules import service_insights
 from kds.rules.policies_3_0 import INBOUND_PART, inbound_part
 from kds.rules.receiver import Abilities, MissingFields
@@ -35,16 +37,17 @@ _NOT_MISSED = frozenset({"meshServices", "skipCreatingInitialPolicies"})
 
 
 class Sources:
-    """The sources for receivers with these abilities."""
+    """The sources for a receiver of these abilities. receiver, own: the zones of receiver and sender; "" for Global."""
 
-    def __init__(self, abilities: Abilities) -> None:
+    def __init__(self, abilities: Abilities, receiver: str = "", own: str = "") -> None:
+        self._last_resorts = LastResorts(receiver, own) if abilities.is_kuma else None
         self._insights = abilities.is_kuma and not abilities.is_3_0
         self._parts = abilities.is_3_0
         self._joins = abilities.is_kuma
 
     def all(self, kind: str, view: View) -> Iterator[Resource]:
         """All sources of a kind."""
-        yield from (self._joined(each, view) for each in view.list(kind))
+        yield from (self._source(each, view) for each in view.list(kind))
         if self._insights and kind == service_insights.KIND:
             yield from service_insights.service_insights(view)
         if self._parts and _suffix(kind):
@@ -55,7 +58,7 @@ class Sources:
         """The source with that key."""
         stored = view.get(*key)
         if stored is not None:
-            return self._joined(stored, view)
+            return self._source(stored, view)
         if self._insights and key.kind == service_insights.KIND:
             return service_insights.insight_to_send(view, key.mesh)
         suffix = _suffix(key.kind) if self._parts else ""
@@ -67,6 +70,8 @@ class Sources:
     def affected(self, before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
         """The keys of the sources that may differ after a change."""
         yield from changes.keys
+        if self._last_resorts is not None:
+            yield from self._last_resorts.affected(before, after, changes)
         if self._joins and (before.count("ZoneServices") or after.count("ZoneServices")):
             is_scaled = before.count("ZoneIngress") != after.count("ZoneIngress")
             if is_scaled or any(key.kind == "ZoneServices" for key in changes.keys):
@@ -78,8 +83,13 @@ class Sources:
                 key._replace(name=key.name + suffix) for key in changes.keys if (suffix := _suffix(key.kind))
             )
 
+    def _source(self, stored: Resource, view: View) -> Resource:
+        if self._last_resorts is None:
+            return stored
+        return self._last_resorts.spared(self._joined(stored, view), view)
+
     def _joined(self, stored: Resource, view: View) -> Resource:
-        if not self._joins or stored.kind != "ZoneIngress":
+        if stored.kind != "ZoneIngress":
             return stored
         found = _apart(view) if view.count("ZoneServices") else {}
         apart = found.get(stored.zone)

@@ -16,9 +16,10 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from cp.up.scenario import until
 from dp.ports import free_ports
 from tests.policies.conftest import show_logs
-from tests.policies.harness import HOST, MESH, App, serving
+from tests.policies.harness import DEADLINE_S, HOST, MESH, App, serving
 from tests.zones.documents import of
 from tests.zones.harness import BACKEND_SERVICE, OWN, GlobalControlPlane, Ports, Zone, outbounds
 from tests.zones.kuma_zone import KumaZone, kuma_global
@@ -125,3 +126,23 @@ async def test_services_of_kuma_call_those_of_raftmesh(mixed: Mixed) -> None:
     await answers(mixed.west, mixed.ports.elsewhere, {"west"})
     await answers(mixed.west, mixed.ports.by_tags, {"east", "west"})
     await answers(mixed.west, mixed.ports.everywhere, {"east"})
+
+
+async def test_kuma_calls_a_silent_zone_only_if_it_has_no_other(mixed: Mixed) -> None:
+    """Proxies of Kuma do not check silent instances. By tags, they have an instance in their own zone."""
+    west, caller = mixed.west, mixed.east.proxies["web"]
+
+    async def has_one_member() -> bool:
+        return await caller.stat("cluster.*mzsvc.*membership_total") == 1
+
+    async def has_left() -> bool:
+        return {(await west.request(mixed.ports.by_tags)).text for _ in range(40)} == {"east"}
+
+    await answers(west, mixed.ports.by_tags, {"east", "west"})
+    await west.kill("backend")
+    await until("the ingress has no requests of Kuma", has_left, DEADLINE_S)
+    await until("the service of all zones has only the local instance", has_one_member, DEADLINE_S)
+    assert await caller.stat("cluster.*backend.*west.*msvc.*membership_total") == 1
+    assert west.worker.live.view.get("Dataplane", MESH, "backend") is not None
+    await west.revive("backend")
+    await answers(west, mixed.ports.by_tags, {"east", "west"})
