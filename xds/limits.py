@@ -58,6 +58,10 @@ TYPES_PER_STREAM_MAX = 32
 # change (say, an authorisation rule) must not be delayed for longer than this.
 ORDER_WAIT_S = 5.0
 
+# How long a cluster keeps its endpoints while the version with, or without, checks of silent endpoints becomes warm:
+# longer than the first check. A client that needs longer then gets updates again.
+SWITCH_WAIT_S = 3.0
+
 # On a new stream, a client that had resources subscribes to its types one after the other, without
 # pauses. Removals wait this long for the types that may refer to what is removed.
 RESUME_WAIT_S = 1.0

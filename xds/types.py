@@ -31,6 +31,7 @@ class Encoded(NamedTuple):
     frame: the bytes of one `resources` entry of a DeltaDiscoveryResponse (tag, length and
     a `Resource{name, version, Any}`), ready to be concatenated into a response.
     body_start, body_end: where `body` is in the frame.
+    fallback: of an assignment with the suffix CHECKED, the one for a client that cannot begin the checks.
     """
 
     name: str
@@ -38,6 +39,7 @@ class Encoded(NamedTuple):
     frame: bytes
     body_start: int
     body_end: int
+    fallback: Encoded | None = None
 
     @property
     def body(self) -> bytes:

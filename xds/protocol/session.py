@@ -391,7 +391,9 @@ class Session(ABC):
         if self._is_withheld is not None and not subscription.dirty:
             return []  # an empty first response would start a new client without its resources
         held, blocked = waits.removals(type_url, now), waits.blocked(type_url, now)
-        content = subscription.next_content(self._resources(type_url), removals=not held, blocked=blocked)
+        content = subscription.next_content(
+            self._resources(type_url), not held, blocked, lambda name: waits.is_switching(name, now)
+        )
         waits.look_again(type_url, blocked.retry_at)
         subscription.lacks_secret = blocked.found and math.isinf(blocked.retry_at)
         if held and not subscription.dirty.difference(content_names(content)):

@@ -21,7 +21,7 @@ wanted and its version is not the one the client has; nothing else decides.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
@@ -46,6 +46,11 @@ def without_variant(version: str) -> str:
 def change_of(before: str, after: str) -> Change:
     """What happens to a resource that gets another version."""
     return "switched" if without_variant(before) == without_variant(after) else "replaced"
+
+
+def counterpart(assignment: str) -> str:
+    """The name that an assignment gets when the checks of silent endpoints begin or end."""
+    return assignment.removesuffix(CHECKED) if assignment.endswith(CHECKED) else assignment + CHECKED
 
 
 class ResponseContent(NamedTuple):
@@ -107,6 +112,8 @@ class Subscription:
     in_flight: list[InFlight] = field(default_factory=list)
     # The names that were sent, and of which the client has accepted no version.
     never_accepted: frozenset[str] = _NONE
+    # Assignments that the client wants although their counterparts have replaced them.
+    replaced: frozenset[str] = _NONE
     # The client has resources from an earlier stream, and did not say which.
     has_unnamed: bool = False
 
@@ -169,6 +176,9 @@ class Subscription:
     def changed(self, names: Iterable[str]) -> None:
         """The resources with these names changed: check them before the next response."""
         self.dirty.update(names)
+        if self.replaced:
+            self.replaced &= self.names
+            self.dirty.update(name for name in self.replaced if counterpart(name) in self.dirty)
 
     def follow(self, names: Iterable[str]) -> None:
         """The client waits for these although they did not change (their cluster did)."""
@@ -252,12 +262,17 @@ class Subscription:
         return {name for name in names if name in resources and name not in self.rejected}
 
     def next_content(
-        self, resources: Mapping[str, Encoded], removals: bool, blocked: Blocked = NOTHING_BLOCKED
+        self,
+        resources: Mapping[str, Encoded],
+        removals: bool,
+        blocked: Blocked = NOTHING_BLOCKED,
+        is_switching: Callable[[str], bool] = lambda name: False,
     ) -> ResponseContent:
         """What to send now. Clears the dirty names for which nothing is to be sent.
 
         removals: whether deleted resources may be removed now; otherwise they stay dirty.
         blocked: which resources must not be sent yet; they stay dirty.
+        is_switching: whether a replaced assignment must stay as it is for now, and dirty.
         """
         if self.exchanged:
             return ResponseContent([], sorted(self.exchanged))
@@ -266,7 +281,10 @@ class Subscription:
             for name in sorted(self.suspects[0] if self.suspects else self.dirty):
                 resource = resources.get(name)
                 if resource is None and (successor := self._successor(name, resources)) is not None:
-                    self._add_replaced(content, name, successor, blocked)
+                    self.replaced |= {name}
+                    if name in self.forced or not is_switching(name):
+                        assignment = successor.fallback or renamed_assignment(successor, name)
+                        self._add_upsert(content, name, assignment, blocked)
                 else:
                     self._add_name(content, name, resource, removals, blocked)
             if content or not self.suspects:
@@ -277,17 +295,7 @@ class Subscription:
         """The assignment that has taken the place of a subscribed one, because health checks began or ended."""
         if self.type_url != ENDPOINT or not self.wants(name):
             return None
-        return resources.get(name.removesuffix(CHECKED) if name.endswith(CHECKED) else name + CHECKED)
-
-    def _add_replaced(
-        self, content: ResponseContent, name: str, successor: Encoded, blocked: Blocked
-    ) -> None:
-        """The former version of a cluster serves until the new one is warm, so it keeps the endpoints that it has.
-        If it is still waiting for them, it gets those of its successor."""
-        if name in self.forced:
-            self._add_upsert(content, name, renamed_assignment(successor, name), blocked)
-        else:
-            self.dirty.discard(name)
+        return resources.get(counterpart(name))
 
     def _add_name(
         self,

@@ -8,11 +8,11 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
-from xds.limits import FIRST_SECRET_WAIT_S, ORDER_WAIT_S
+from xds.limits import FIRST_SECRET_WAIT_S, ORDER_WAIT_S, SWITCH_WAIT_S
 from xds.protocol.blocking import NOTHING_BLOCKED, Blocked
 from xds.protocol.ordering import ROUTING, SECURED, removal_wait, unusable_clusters
 from xds.protocol.subscription import Subscription
-from xds.types import CLUSTER, SECRET, Encoded, Snapshot
+from xds.types import CHECKED, CLUSTER, ENDPOINT, SECRET, Encoded, Snapshot
 
 _NOTHING: Mapping[str, Encoded] = {}
 
@@ -28,6 +28,8 @@ class Waits:
         self._since: dict[tuple[str, str], float] = {}
         # Clusters that the client cannot use yet -> since when resources wait for them.
         self._clusters: dict[str, float] = {}
+        # Assignments that their counterparts have replaced -> since when.
+        self._switches: dict[str, float] = {}
         # Type -> when to look again at what could not be sent.
         self._retry_at: dict[str, float] = {}
 
@@ -40,6 +42,24 @@ class Waits:
         if self._clusters:
             unusable = unusable_clusters(self._subscriptions, snapshot)
             self._clusters = {name: since for name, since in self._clusters.items() if name in unusable}
+        if self._switches:
+            wanted, current = self._subscriptions[ENDPOINT].names, snapshot.get(ENDPOINT, _NOTHING)
+            self._switches = {
+                name: since
+                for name, since in self._switches.items()
+                if name in wanted and name not in current
+            }
+
+    def is_switching(self, assignment: str, now: float) -> bool:
+        """Whether the cluster of a replaced assignment keeps its endpoints, so that no request reaches an unchecked one
+        while its next version becomes warm. One that the client rejects will not."""
+        clusters = self._subscriptions.get(CLUSTER)
+        if clusters is not None and assignment.removesuffix(CHECKED) in clusters.rejected:
+            return False
+        ends_at = self._switches.setdefault(assignment, now) + SWITCH_WAIT_S
+        if now < ends_at:
+            self.look_again(ENDPOINT, ends_at)
+        return now < ends_at
 
     def removals(self, type_url: str, now: float) -> bool:
         """Whether removals of a type have to wait."""

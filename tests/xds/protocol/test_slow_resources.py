@@ -31,7 +31,14 @@ from tests.xds.playbook import (
     sotw,
     warm,
 )
-from xds.limits import FIRST_SECRET_WAIT_S, ORDER_WAIT_S, RETRY_RELATED_S, RETRY_S, UNACKNOWLEDGED_S
+from xds.limits import (
+    FIRST_SECRET_WAIT_S,
+    ORDER_WAIT_S,
+    RETRY_RELATED_S,
+    RETRY_S,
+    SWITCH_WAIT_S,
+    UNACKNOWLEDGED_S,
+)
 from xds.types import CLUSTER, LISTENER
 
 HOUR = 3600.0
@@ -39,6 +46,25 @@ DAY = 24 * HOUR
 
 
 # --- clusters that do not become warm ----------------------------------------------------------
+
+
+@pytest.mark.parametrize("rejects", [False, True])
+def test_a_client_that_cannot_begin_to_check_silent_endpoints_goes_on_getting_endpoints(
+    rejects: bool,
+) -> None:
+    playbook = (
+        warm()
+        >> Change(Put(CDS, "A@checked/A#checked"), Put(EDS, "A#checked@2"), Drop(EDS, "A"))
+        << Response(CDS, "A@checked/A#checked")
+    )
+    for entry in ("A@2", "A@3"):
+        playbook._resource(EDS, entry)  # so that the playbook knows them
+    assert playbook >> Wait(SWITCH_WAIT_S / 2)
+    if rejects:
+        playbook = playbook >> Nack(CDS, "Error adding/updating cluster(s) A: no") << Rejected(CDS, "A")
+    else:
+        playbook = playbook >> Wait(SWITCH_WAIT_S / 2)
+    assert playbook << Response(EDS, "A@2") >> Ack(EDS) >> Put(EDS, "A#checked@3") << Response(EDS, "A@3")
 
 
 def test_clusters_are_sent_without_the_ack_of_one_that_does_not_become_warm() -> None:

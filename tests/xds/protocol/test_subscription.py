@@ -129,6 +129,7 @@ def test_an_assignment_that_was_replaced_for_health_checks_is_neither_emptied_no
     subscription = started(ENDPOINT, **{old: "earlier"})
     subscription.names.add(old)
     subscription.dirty.add(old)
-    assert not subscription.next_content(resources, removals=True)
+    assert not subscription.next_content(resources, removals=True, is_switching=bool)
     subscription.follow([old])
-    assert subscription.next_content(resources, removals=True).upserts == [encode_assignment(old, localities)]
+    content = subscription.next_content(resources, removals=True, is_switching=bool)
+    assert content.upserts == [encode_assignment(old, localities)]

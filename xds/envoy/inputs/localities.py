@@ -68,13 +68,16 @@ def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: Clie
     if not silent:
         return encode_assignment(cluster, localities, _policy(factor))
     heard, total = _sizes(localities), _sizes([*localities, *silent])
+    last_resort = _at_priority(max(heard) + 1, silent) if heard else silent
+    unchecked = encode_assignment(cluster, [*localities, *last_resort], _policy(factor))
     if not _needs_checks(heard, total, place):
-        last = max(heard) + 1
-        return encode_assignment(cluster, [*localities, *_at_priority(last, silent)], _policy(factor))
+        return unchecked
     # Silent endpoints that fail their checks must not cause a failover or panic mode, as they would not if deleted.
     ratio = max(count / max(heard[priority], 1) for priority, count in total.items())
     factor = min(math.ceil((factor or OVERPROVISIONING) * ratio), OVERPROVISIONING_MAX)
-    return encode_assignment(cluster + CHECKED, placed(endpoints), _policy(factor))
+    return encode_assignment(cluster + CHECKED, placed(endpoints), _policy(factor))._replace(
+        fallback=unchecked
+    )
 
 
 def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:

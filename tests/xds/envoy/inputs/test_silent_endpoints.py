@@ -88,6 +88,19 @@ def test_a_silent_majority_keeps_its_place_and_is_checked(heard: int, unheard: i
     assert assignment["policy"]["overprovisioningFactor"] == factor
 
 
+@pytest.mark.parametrize(("heard", "expected"), [(1, [[1], [2, 3]]), (0, [[1, 2]])])
+def test_a_client_that_cannot_check_gets_a_silent_majority_last(
+    heard: int, expected: list[list[int]]
+) -> None:
+    client = dataplane(
+        "web", 8080, networking={"outbound": [{"port": 1, "tags": {"kuma.io/service": "api"}}]}
+    )
+    source = DerivedConfigSource(view_of([mesh(), client, *instances(heard, 2)]))
+    fallback = source.connect(node("web"), lambda deltas: None).snapshot()[ENDPOINT]["api" + CHECKED].fallback
+    assert fallback is not None
+    assert priorities(rendered({ENDPOINT: {fallback.name: fallback}})[ENDPOINT]["api"]) == expected
+
+
 def test_a_client_with_outlier_detection_never_fails_over_to_an_unchecked_endpoint() -> None:
     ejecting = for_all(
         "MeshCircuitBreaker", outlierDetection={"detectors": {"totalFailures": {"consecutive": 3}}}
