@@ -1,8 +1,8 @@
 """MeshServices of the services that Dataplanes name: in the tags of their inbounds, or, without such tags, in their
 label `kuma.io/workload`.
 
-All Dataplanes of a service should agree on its ports; if they differ, the first by name
-decides, and while that is silent, also the first that is not. A MeshService that a user created is not changed.
+All Dataplanes of a service should agree on its ports; if they differ, the first by name that is not
+silent decides, and a silent one before it keeps its other ports. A MeshService that a user created is not changed.
 One that selects a workload goes on doing so until it is
 deleted, or all Dataplanes of that workload name it in their tags: tags of other proxies do not displace its owner.
 """
@@ -10,6 +10,8 @@ deleted, or all Dataplanes of that workload name it in their tags: tags of other
 from __future__ import annotations
 
 from dataclasses import dataclass
+
+from msgspec.structs import replace
 
 from mesh.formats.dns_names import is_1035_label
 from mesh.kinds.common import LabelSelector
@@ -63,11 +65,14 @@ def wanted_service(ctx: Context, mesh: str, service: str) -> MeshService | None:
 
 
 def _ports_of(offers: list[Offer]) -> tuple[Port, ...]:
-    """The ports of a service. A silent proxy keeps its ports, but does not keep out those of its successor."""
-    first = offers[0].ports
-    heard = next((each.ports for each in offers if not each.silent), ())
-    taken = {key for port in first for key in (port.port, port.name)}
-    return (*first, *(port for port in heard if taken.isdisjoint((port.port, port.name))))
+    """The ports of a service. A silent proxy keeps its ports, but its successor decides the protocols and names."""
+    heard = next((each.ports for each in offers if not each.silent), offers[0].ports)
+    if heard is offers[0].ports:
+        return heard
+    names = {port.name for port in heard}
+    kept = (replace(port, name=str(port.port)) if port.name in names else port for port in offers[0].ports)
+    ports = {port.port: port for port in (*kept, *heard)}
+    return tuple({port.name: port for port in ports.values()}.values())
 
 
 def _belongs_to_workload(ctx: Context, mesh: str, service: str) -> bool:

@@ -523,6 +523,20 @@ def test_a_service_of_silent_proxies_stays_available_and_other_zones_learn_that_
     assert SILENT not in after(online | {"name": "i"})[1].labels
 
 
+def test_the_successor_of_a_silent_proxy_decides_protocols_and_names_but_takes_no_port_away() -> None:
+    old, new = dataplane("web-1", 80, 81), dataplane("web-2", 80, 82)
+    old["networking"]["inbound"][1]["name"] = new["networking"]["inbound"][1]["name"] = "admin"
+    new["networking"]["inbound"][0]["tags"] = {"kuma.io/service": "web", "kuma.io/protocol": "grpc"}
+    world = World(MESH, old, new, silent("web-1"))
+    world.settle()
+    ports = world.document("MeshService", "web")["spec"]["ports"]
+    assert [(port["port"], port["name"], port["appProtocol"]) for port in ports] == [
+        (80, "80", "grpc"),
+        (81, "81", "http"),
+        (82, "admin", "http"),
+    ]
+
+
 def test_an_event_costs_what_it_touches() -> None:
     services = [dataplane(f"s{n}-1", 8080, service=f"s{n}") for n in range(50)]
     world = World(MESH, GENERATOR, *services)
