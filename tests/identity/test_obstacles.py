@@ -148,6 +148,8 @@ def test_who_is_waited_for() -> None:
     assert not awaited(state_of(insight("earlier")), step, "all")
     gone = state_of(insight(disconnectTime="2026-01-01T00:00:00Z"))
     assert "not connected" in awaited(gone, step)[0] and not awaited(gone, step, "offline")
+    assert not awaited(state_of(insight(state="goodbye", disconnectTime="2026-01-01T00:00:00Z")), step)
+    assert awaited(state_of(insight(state="goodbye")), step) == ["web: not applied yet"]  # it still serves
     assert "no certificate of MeshIdentity" in awaited(state_of(insight("now"), identity()), step)[0]
     elsewhere = state_of(insight(mesh="other"))
     assert not awaited(elsewhere, step)

@@ -15,6 +15,7 @@ from mesh.kinds.security.transition import Transition
 from mesh.naming import kri_of
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.proxies.identity import valid_id
+from mesh.proxies.serving import said_goodbye
 from mesh.resource import Resource
 from xds.engine import Engine
 from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
@@ -63,7 +64,7 @@ def _insights(state: MeshState, transition: Transition) -> Iterator[Resource]:
 
 def _lateness(state: MeshState, transition: Transition, insight: Resource) -> str:
     stream = newest(insight)
-    if stream is None:
+    if stream is None or (said_goodbye(insight) and not is_open(stream)):
         return ""
     status = stream.status
     if status is None or transition.token not in status.applied_steps:
