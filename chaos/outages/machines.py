@@ -34,6 +34,7 @@ class Machine:
         self.program: Sequence[str] = THIS_BUILD
         self.environ = {**environ, "TMPDIR": str(self.directory)}
         self.process = Process(name, [], directory / f"{name}.log")
+        self.virtual_ips: dict[int, str] = {}  # by port, if its requests are redirected
         self._is_unplugged = False
 
     def command(self, *arguments: str) -> list[str]:

@@ -58,10 +58,11 @@ def border(kind: str, name: str, address: str) -> dict[str, Any]:
 
 
 async def get(machine: Machine, port: int, path: str = "/") -> tuple[int, str]:
-    """The status and body of one request, on a new connection to the machine's loopback. Raises OSError."""
+    """The status and body of one request on a new connection, to the machine's loopback or to the virtual IP that it
+    has for the port. Raises OSError."""
     with machine.new_socket() as wire:
         loop = asyncio.get_running_loop()
-        await loop.sock_connect(wire, ("127.0.0.1", port))
+        await loop.sock_connect(wire, (machine.virtual_ips.get(port, "127.0.0.1"), port))
         await loop.sock_sendall(
             wire, f"GET {path} HTTP/1.1\r\nHost: rig\r\nConnection: close\r\n\r\n".encode()
         )

@@ -158,9 +158,14 @@ class Rig:
         """A token with which a proxy may register this Dataplane."""
         return await _token(cluster.issuer, "dataplane", mesh=document["mesh"], dataplane=document)
 
-    async def traffic(self, caller: Proxy, service: str, *instances: Proxy) -> Traffic:
-        """Requests until the scenario ends, of which none may fail. They begin once all `instances` are reached."""
-        ports, streak = caller.ports_of(service), list[str]()
+    async def traffic(
+        self, caller: Proxy, service: str, *instances: Proxy, ports: Sequence[int] = ()
+    ) -> Traffic:
+        """Requests until the scenario ends, of which none may fail. They begin once all `instances` are reached.
+
+        ports: by default those of the caller's outbounds with the tag of the service.
+        """
+        ports, streak = ports or caller.ports_of(service), list[str]()
 
         async def flows() -> bool:
             for port in ports:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -73,11 +72,6 @@ BROKEN = {
     ),
     "streams-of-former-process-stay-open": Build(
         validator.DeadInstanceUsed, 5, {"cp.proxy_lifecycle.presence:Slot.has_served": returns(False)}
-    ),
-    "frozen-worker-stays": Build(
-        validator.DeadInstanceUsed,
-        0,
-        {"cp.isolation.liveness:until_frozen": lambda _: lambda signs: asyncio.Event().wait()},
     ),
     "no-pings-to-proxies": Build(
         validator.DeadInstanceUsed,

@@ -127,7 +127,7 @@ async def zone_proxies_stop(rig: Rig) -> None:
     for proxy in (ingress, egress):
         for _ in range(2):
             await proxy.start()
-            await _gets_connections(rig, proxy)
+            await gets_connections(rig, proxy)
             await proxy.stop()
             await rig.watch(2)
     near = await rig.proxy(east, "stock-2")
@@ -136,7 +136,7 @@ async def zone_proxies_stop(rig: Rig) -> None:
     await rig.watch(12)
 
 
-async def _gets_connections(rig: Rig, proxy: Proxy) -> None:
+async def gets_connections(rig: Rig, proxy: Proxy) -> None:
     async def has_some() -> bool:
         table = f"/proc/{proxy.process.pid}/net/tcp"
         with open(table) as lines:
@@ -164,7 +164,7 @@ async def kuma_dp_stops(rig: Rig) -> None:
     await _restart(rig, sidecar, traffic, sidecar)
     for _ in range(2):
         await ingress.start()
-        await _gets_connections(rig, ingress)
+        await gets_connections(rig, ingress)
         await ingress.stop()
         await rig.watch(2)
 

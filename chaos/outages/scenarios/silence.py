@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
@@ -18,6 +19,8 @@ from chaos.trials import Patches, until
 # For how long a dead instance may get requests: if its connections were closed; if it died with its replica; and if
 # only the replica's pings can tell.
 KILLED_S, WITH_REPLICA_S, UNANSWERED_S = 10.0, 15.0, 50.0
+# The same if its worker is frozen: that is killed after 10 s, and its successor has to start.
+WITH_WORKER_S = 11.0 + 9.0 + WITH_REPLICA_S
 # For how long requests are watched after that.
 SETTLED_S = 10.0
 DATAPLANES = "/meshes/default/dataplanes"
@@ -27,6 +30,14 @@ OUTLIER_DETECTION = {
     "mesh": "default",
     "name": "outliers",
     "spec": {"targetRef": {"kind": "Mesh"}, "to": [{"targetRef": {"kind": "Mesh"}, "default": _EJECTING}]},
+}
+# Envoy refuses this load balancer for clusters with EDS.
+_REFUSED = {"operation": "Patch", "match": {"origin": "outbound"}, "value": "lbPolicy: CLUSTER_PROVIDED"}
+BAD_PATCH = {
+    "type": "MeshProxyPatch",
+    "mesh": "default",
+    "name": "refused",
+    "spec": {"targetRef": {"kind": "Mesh"}, "default": {"appendModifications": [{"cluster": _REFUSED}]}},
 }
 
 
@@ -41,6 +52,10 @@ UNCHECKED: Patches = {"xds.envoy.messages.cluster:set_checks": lambda original: 
 KEEPS_STALE: Patches = {
     "cp.proxy_lifecycle.served_proxies:ServedProxies.start": lambda original: lambda *_: None
 }
+SWITCHES_FOR_EVER: Patches = {"xds.protocol.waits:Waits.is_switching": lambda original: lambda *_: True}
+STAYS_FROZEN: Patches = {
+    "cp.isolation.liveness:until_frozen": lambda original: lambda signs: asyncio.Event().wait()
+}
 
 
 async def _silent(cluster: Cluster) -> set[str]:
@@ -49,7 +64,7 @@ async def _silent(cluster: Cluster) -> set[str]:
     return {each["name"] for each in items if each["subscriptions"][-1].get("silent")}
 
 
-async def _fall_silent(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy]) -> None:
+async def fall_silent(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy]) -> None:
     """Wait until the control plane has given up on these proxies, one way or the other."""
 
     async def given_up() -> bool:
@@ -60,7 +75,7 @@ async def _fall_silent(rig: Rig, cluster: Cluster, proxies: Sequence[Proxy]) -> 
     await until("the proxies are silent", given_up, 2 * UNANSWERED_S)
 
 
-async def _all_serve(rig: Rig, traffic: Traffic, instances: Sequence[Proxy], seconds: float = 8.0) -> None:
+async def all_serve(rig: Rig, traffic: Traffic, instances: Sequence[Proxy], seconds: float = 8.0) -> None:
     """Each instance must get requests in the second half of this time."""
     middle = time.monotonic() + seconds / 2
     await rig.watch(seconds)
@@ -68,7 +83,9 @@ async def _all_serve(rig: Rig, traffic: Traffic, instances: Sequence[Proxy], sec
     rig.check(not idle, f"no requests for {', '.join(sorted(idle))}")
 
 
-async def _cost(rig: Rig, traffic: Traffic, death: Callable[[], Awaitable[object]], allowed_s: float) -> str:
+async def cost_of(
+    rig: Rig, traffic: Traffic, death: Callable[[], Awaitable[object]], allowed_s: float
+) -> str:
     """Cause a death, after which requests may fail for `allowed_s`. Returns for how long they did."""
     began = time.monotonic()
     traffic.excused.append((began - TIMEOUT_S, began + allowed_s))
@@ -97,13 +114,13 @@ async def most_servers_fall_silent(rig: Rig) -> None:
     )
     await dead.kill()
     await dead.die()
-    await _fall_silent(rig, cluster, [dead])
+    await fall_silent(rig, cluster, [dead])
     traffic = await rig.traffic(web, "backend", *living)
     await balancer.close()
-    await _fall_silent(rig, cluster, living[1:])
-    await _all_serve(rig, traffic, living)
+    await fall_silent(rig, cluster, living[1:])
+    await all_serve(rig, traffic, living)
     await balancer.open()
-    await _all_serve(rig, traffic, living)
+    await all_serve(rig, traffic, living)
 
 
 @scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES})
@@ -121,7 +138,7 @@ async def load_balancer_away(rig: Rig) -> None:
     await rig.watch(40)
     rig.check(len(await cluster.names(DATAPLANES)) == 3, "Dataplanes were deleted")
     await balancer.open()
-    await _all_serve(rig, traffic, backends, 20)
+    await all_serve(rig, traffic, backends, 20)
 
 
 @scenario(SilenceIsNotDeath, broken={"silence-deletes": DELETES})
@@ -134,11 +151,11 @@ async def servers_cut_from_control_plane(rig: Rig) -> None:
     )
     traffic = await rig.traffic(web, "backend", *backends)
     async with rig.cut(backends, cluster.replicas):
-        await _fall_silent(rig, cluster, backends)
-        await _all_serve(rig, traffic, backends, 20)
+        await fall_silent(rig, cluster, backends)
+        await all_serve(rig, traffic, backends, 20)
         report = await cluster.raftmesh("doctor", check=False)
         rig.check("removal is held" in report, f"doctor does not report the hold: {report}")
-    await _all_serve(rig, traffic, backends, 20)
+    await all_serve(rig, traffic, backends, 20)
 
 
 @scenario(SilenceIsNotDeath, broken={"stale-streams-stay": KEEPS_STALE})
@@ -155,9 +172,27 @@ async def proxy_dies_during_restart(rig: Rig) -> str:
     await backends[0].kill()
     await cluster.start()
     traffic.excused[-1] = began, time.monotonic()
-    return "from the start of the replica: " + await _cost(
+    return "from the start of the replica: " + await cost_of(
         rig, traffic, lambda: asyncio.sleep(0), WITH_REPLICA_S
     )
+
+
+@scenario(SilenceIsNotDeath, broken={"frozen-worker-stays": STAYS_FROZEN})
+async def worker_freezes(rig: Rig) -> str:
+    """The leader's worker is frozen while its store runs, and one of its two instances is killed."""
+    cluster = await rig.cluster()
+    await rig.mesh(cluster)
+    leader, (follower, _) = await cluster.leader(), await cluster.followers()
+    web, backends = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"], via=[follower]),
+        _backends(rig, cluster, leader, leader),
+    )
+    traffic = await rig.traffic(web, "backend", *backends)
+    idle = follower.pids("child worker")
+    leader.send(signal.SIGSTOP, "child worker")
+    cost = await cost_of(rig, traffic, backends[0].kill, WITH_WORKER_S)
+    rig.check(idle == follower.pids("child worker"), "a worker that was not frozen was restarted")
+    return cost
 
 
 @scenario(SilenceIsNotDeath)
@@ -171,8 +206,8 @@ async def machines_die(rig: Rig) -> str:
         _backends(rig, cluster, leader, follower, leader, leader),
     )
     traffic = await rig.traffic(web, "backend", *backends)
-    killed = await _cost(rig, traffic, backends[0].kill, KILLED_S)
-    died = await _cost(
+    killed = await cost_of(rig, traffic, backends[0].kill, KILLED_S)
+    died = await cost_of(
         rig, traffic, lambda: asyncio.gather(follower.die(), backends[1].die()), WITH_REPLICA_S + 2
     )
     return f"kill -9: {killed}; loss of power: {died}"
@@ -187,7 +222,7 @@ async def rack_dies(rig: Rig) -> str:
         rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 4)
     )
     traffic = await rig.traffic(web, "backend", *backends)
-    cost = await _cost(
+    cost = await cost_of(
         rig, traffic, lambda: asyncio.gather(*(each.die() for each in backends[1:])), UNANSWERED_S
     )
     await rig.watch(SETTLED_S)
@@ -207,7 +242,7 @@ async def dead_machines_return(rig: Rig) -> None:
     for each in (same, renamed):
         await each.kill()
         await each.die()
-    await _fall_silent(rig, cluster, [same, renamed])
+    await fall_silent(rig, cluster, [same, renamed])
     traffic = await rig.traffic(web, "backend", living)
     renamed.document["name"] = "backend-4"
     renamed.token = await rig.token_for(cluster, renamed.document)
@@ -217,6 +252,31 @@ async def dead_machines_return(rig: Rig) -> None:
         await rig.watch(3)
         await each.stop()
         await rig.watch(3)
+
+
+@scenario(SilenceIsNotDeath, broken={"switching-for-ever": SWITCHES_FOR_EVER})
+async def caller_rejects_the_checks(rig: Rig) -> str:
+    """The caller rejects every version of its clusters, because of a patch. Two of three instances are killed, and the
+    third is replaced."""
+    cluster = await rig.cluster(size=1)
+    await rig.mesh(cluster)
+    web, (living, *dead) = await asyncio.gather(
+        rig.proxy(cluster, "web-1", calls=["backend"]), _backends(rig, cluster, *cluster.replicas * 3)
+    )
+    traffic = await rig.traffic(web, "backend", living, *dead)
+    await cluster.put(BAD_PATCH)
+
+    async def rejects() -> bool:
+        insight = await cluster.call("GET", f"/meshes/default/dataplane-insights/{web.name}")
+        return bool(insight["subscriptions"][-1]["status"].get("rejections"))
+
+    await until("the caller rejects its clusters", rejects, poll_s=0.25)
+    cost = await cost_of(rig, traffic, lambda: asyncio.gather(*(each.kill() for each in dead)), KILLED_S)
+    successor = await rig.proxy(cluster, "backend-4")
+    await traffic.served_by(successor)
+    await living.stop()
+    await rig.watch(5)
+    return cost
 
 
 @scenario(SilenceIsNotDeath)
@@ -239,8 +299,8 @@ async def zone_falls_silent(rig: Rig) -> str:
         await rig.traffic(web, "stock", stock),
     )
     await balancer.close()
-    await _fall_silent(rig, west, [stock])
-    await _all_serve(rig, to_stock, [stock], 16)
+    await fall_silent(rig, west, [stock])
+    await all_serve(rig, to_stock, [stock], 16)
     await balancer.open()
-    await _all_serve(rig, to_backend, [near, far], 16)
-    return await _cost(rig, to_backend, far.kill, KILLED_S)
+    await all_serve(rig, to_backend, [near, far], 16)
+    return await cost_of(rig, to_backend, far.kill, KILLED_S)
