@@ -146,8 +146,8 @@ class World:
     def _permission(self) -> Json:
         spec: Json = {"from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}]}
         if self.has_mesh_identity or self.line is Line.V3:
-            domains = (self.mesh, f"{self.mesh}.{EAST}.mesh.local")
-            allow = [{"spiffeID": {"type": "Prefix", "value": f"spiffe://{each}/"}} for each in domains]
+            # Of both issuers. Kuma refuses a prefix that ends with a slash.
+            allow = [{"spiffeID": {"type": "Prefix", "value": f"spiffe://{self.mesh}"}}]
             spec = {"rules": [{"default": {"allow": allow}}]}
         return resource("MeshTrafficPermission", self.mesh, "z-allow-all", spec)
 
@@ -254,4 +254,6 @@ class World:
                     listening = socket.create_server(("127.0.0.1", target.application_port))
                 target.applications.append(await serve(sort.protocol, listening, f"{target.name}-{role}"))
                 inbounds.append(target.inbound(role))
+        if role == KUMA_ZONES[Line.V3]:  # which has no tags
+            return [{field: value for field, value in each.items() if field != "tags"} for each in inbounds]
         return inbounds
