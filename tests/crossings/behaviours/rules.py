@@ -130,6 +130,12 @@ RULES: tuple[Rule, ...] = (
         policy=kinds("MeshPassthrough"),
         path={Via.BUILTIN_GATEWAY},
     ),
+    impossible(
+        "A permissive inbound of Kuma does not serve a client without TLS that waits for the server.",
+        policy=kinds("MeshTLS"),
+        protocol={Protocol.SERVER_FIRST},
+        other_zone=but(OtherZone.RAFTMESH),
+    ),
     unsupported(
         "Without certificates, a proxy can neither tell its clients apart nor demand TLS.",
         says="its mesh has no mTLS",

@@ -9,7 +9,6 @@ from typing import Any
 
 from aiohttp import web
 
-from dp.http.client import Failed
 from tests.crossings.applications import CALL_HEADER, Call
 from tests.crossings.behaviours.judge import (
     attempts,
@@ -54,12 +53,7 @@ async def access_log(scene: Scene) -> None:
     await scene.remove()
 
     async def is_gone() -> bool:
-        try:
-            return path.name not in await proxy.admin(
-                "/config_dump?resource=dynamic_listeners&mask=active_state"
-            )
-        except Failed:  # a busy Envoy
-            return False
+        return path.name not in await proxy.admin("/config_dump?resource=dynamic_listeners&mask=active_state")
 
     await scene.until("no listener has the log", is_gone)
 
