@@ -147,7 +147,7 @@ class Faults:
             what = random.choice(list(choices))
             async with self._during(random, replica):
                 if what == "worker":
-                    await self._kill_one_of(*choices[what], Random(now()))
+                    await self._kill_one_of(choices[what][0], Random(now()))
                 self._world.happens(f"{what} frozen", replica.id)
                 for process in choices[what]:
                     process.freeze()
