@@ -51,7 +51,7 @@ def _stored() -> list[Case]:
     known = [{word_of(each): each for each in values} for values in DIMENSIONS.values()]
     rows = (line.split() for line in STORED.read_text().splitlines() if not line.startswith("#"))
     found = (
-        Case(*map(dict.__getitem__, known, row))
+        Case._make(map(dict.__getitem__, known, row))
         for row in rows
         if len(row) == len(known) and all(map(dict.__contains__, known, row))
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 
 from chaos.trials import RigFailed, path_of, until
@@ -106,7 +106,7 @@ class Scene:
         is_at_server = self.case.policy.field in ("from", "rules")
         return self.target.sort.zone if is_at_server or self.case.written is Written.PRODUCER else EAST
 
-    async def write(self, spec: Json, kind: str = "", name: str = "") -> list[str]:
+    async def write(self, spec: Mapping[str, Any], kind: str = "", name: str = "") -> list[str]:
         """Write a policy, by default of the case's kind, and return the warnings. Raises Declined."""
         labels = {NAMESPACE: self.target.sort.namespace, "kuma.io/policy-role": "producer"}
         is_producer = self.case.written is Written.PRODUCER
@@ -114,7 +114,7 @@ class Scene:
             kind or self.case.policy.kind,
             self.mesh,
             f"a-{name or 'case'}",
-            spec,
+            dict(spec),
             labels if is_producer else {},
         )
         (replica,) = (await self.world.site.zone(self._zone)).replicas
