@@ -46,8 +46,8 @@ def _trusting_absent_tags(original: Callable[..., Any]) -> Callable[..., Any]:
 BROKEN = {
     "policies-miss-other-zones": Broken(
         {"mesh.policy.metadata:Meta.kri": _without_zones_of_copies},
-        "destination=OTHER_ZONE,policy=to,written=GLOBAL",
-        "with the policy",
+        "destination=OTHER_ZONE,policy=to,path=ZONE_DATAPLANES,identity=STRICT",
+        "; s0001: expected",
     ),
     "denials-by-tags-miss-identities": Broken(
         {"xds.envoy.policies.permission:by_tags": _trusting_absent_tags},
@@ -62,7 +62,7 @@ BROKEN = {
     "zone-proxies-leave-silently": Broken(NO_GOODBYE["no-goodbye"], "", "calls failed when"),
     "server-names-lack-namespaces": Broken(
         {"mesh.naming:hashed_sni": _without_namespace},
-        "destination=OTHER_ZONE,written=PRODUCER,path=INGRESS",
+        "destination=OTHER_ZONE,written=PRODUCER,path=EGRESS",
         "is reached on this path",
     ),
 }

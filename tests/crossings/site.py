@@ -56,6 +56,7 @@ class Site:
     def __init__(self, rig: Rig, build: str) -> None:
         self.rig, self.numbers = rig, itertools.count(1)
         self._once = Once()
+        self.creating = asyncio.Lock()  # keys are generated for each mesh; many at once outlast a request
         broken = at_start(rig.directory / "broken", builds.break_build, build) if build else {}
         self._environs: Mapping[str, Mapping[str, str]] = {EAST: broken}
 

@@ -108,7 +108,8 @@ class World:
             }
         elif self.identity not in (Identity.NONE, Identity.MESH_IDENTITY):
             mesh_fields["mtls"] = STRICT_MTLS
-        await site.write("", mesh | mesh_fields)
+        async with site.creating:
+            await site.write("", mesh | mesh_fields)
         if self.identity is Identity.MESH_IDENTITY:
             await site.write("", resource("MeshIdentity", self.mesh, "main", IDENTITY))
         for zone in self.zones:
