@@ -15,12 +15,13 @@ class Broken:
     """A fault that was mended, put back.
 
     caught_by: values of the cases that are tried, as for `--only`; "" for the stops of zone proxies. evidence: a part
-    of the report, so that no other failure counts.
+    of the report, so that no other failure counts. zones: those that run it; another zone stands for a correct peer.
     """
 
     patches: Patches
     caught_by: str
     evidence: str
+    zones: tuple[str, ...] = ("east",)
 
 
 def _without_zones_of_copies(original: Any) -> property:
@@ -47,12 +48,13 @@ BROKEN = {
     "policies-miss-other-zones": Broken(
         {"mesh.policy.metadata:Meta.kri": _without_zones_of_copies},
         "destination=OTHER_ZONE,policy=to,path=ZONE_DATAPLANES,identity=STRICT",
-        "; s0001: expected",
+        "with the policy",
     ),
     "denials-by-tags-miss-identities": Broken(
         {"xds.envoy.policies.permission:by_tags": _trusting_absent_tags},
         "identity=MESH_IDENTITY,policy=MeshTrafficPermission.from",
         "expected 'denied', saw 'served'",
+        ("east", "west"),
     ),
     "dns-only-with-a-flag": Broken(
         {"dp.transparent_proxy.resolution:resolve": _only_by_flags},
@@ -62,17 +64,18 @@ BROKEN = {
     "zone-proxies-leave-silently": Broken(NO_GOODBYE["no-goodbye"], "", "calls failed when"),
     "server-names-lack-namespaces": Broken(
         {"mesh.naming:hashed_sni": _without_namespace},
-        "destination=OTHER_ZONE,written=PRODUCER,path=EGRESS",
+        "destination=OTHER_ZONE,written=PRODUCER,path=INGRESS",
         "is reached on this path",
     ),
 }
 
 
-def admit_producers() -> None:
-    """Let this zone store policies with the role `producer`, which otherwise only zones on Kubernetes have."""
-    apply({"mesh.admission.labels:_location": returns(())})
+def become(zone: str, broken: str) -> None:
+    """Make this process one of a zone, and of a broken build unless that name is "".
 
-
-def break_build(name: str) -> None:
-    """Make this process one of the broken builds."""
-    apply(BROKEN[name].patches)
+    West stores policies with the role `producer`, which otherwise only zones on Kubernetes have.
+    """
+    if zone == "west":
+        apply({"mesh.admission.labels:_location": returns(())})
+    if broken:
+        apply(BROKEN[broken].patches)

@@ -48,7 +48,7 @@ class Once:
 
 
 class Site:
-    """build: the name of a broken build, which the caller's zone and its proxies run; "" for the correct one."""
+    """build: the name of a broken build, which its zones and their proxies run; "" for the correct one."""
 
     top: Cluster
     stranger: Machine
@@ -57,8 +57,10 @@ class Site:
         self.rig, self.numbers = rig, itertools.count(1)
         self._once = Once()
         self.creating = asyncio.Lock()  # keys are generated for each mesh; many at once outlast a request
-        broken = at_start(rig.directory / "broken", builds.break_build, build) if build else {}
-        self._environs: Mapping[str, Mapping[str, str]] = {EAST: broken}
+        self._environs: Mapping[str, Mapping[str, str]] = {
+            zone: at_start(rig.directory / f"build-of-{zone}", builds.become, zone, build)
+            for zone in (builds.BROKEN[build].zones if build else ())
+        }
 
     async def start(self) -> None:
         self.stranger = await self.rig.machine(Machine, "stranger")
@@ -79,7 +81,9 @@ class Site:
             return zone
         replica.environ |= self._environs.get(name, {})
         if name == WEST:
-            replica.environ |= at_start(self.rig.directory / "producers", builds.admit_producers)
+            replica.environ |= self._environs.get(name) or at_start(
+                self.rig.directory / name, builds.become, name, ""
+            )
             await self.top.call("PUT", permissions, {"producerPolicies": True})
         await zone.start()
         return zone
