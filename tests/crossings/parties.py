@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import re
 import socket
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from chaos.commands import run
 from chaos.outages import proxies
+from chaos.outages.clusters import START_S
 from chaos.outages.machines import THIS_BUILD, Machine
-from chaos.trials import until
 from dp.dns.message import A, wire
-from dp.envoy.admin import Admin, admin_address
-from dp.http.client import Failed
+from dp.envoy.admin import admin_address
+from dp.http.client import requested
 from dp.workdir import BOOTSTRAP
 from tests.crossings.services import SERVICE, Target
 from tests.process.hosts import PROXY_UID, as_user
@@ -35,6 +34,7 @@ class Party:
     name: str
     machine: proxies.Proxy
     spiffe_ids: Sequence[str] = ()
+    _forwarded: set[Target] = field(default_factory=set)
 
     @property
     def tags(self) -> dict[str, str]:
@@ -50,22 +50,21 @@ class Party:
         return "transparentProxying" in self.machine.document["networking"]
 
     async def admin(self, path: str) -> str:
-        """The response of its Envoy's admin interface, which is asked again while it is busy. Raises RigFailed."""
+        """The response of its Envoy's admin interface. Raises dp.http.client.Failed and OSError."""
         address = admin_address((self.machine.directory / WORK / BOOTSTRAP).read_bytes())
-
-        async def response() -> tuple[int, str] | None:
-            with contextlib.suppress(Failed):
-                if address.path:
-                    return await Admin(address).request("GET", path)
-                return await proxies.get(self.machine, address.port, path)
-            return None
-
-        return (await until(f"the Envoy of {self.name} answers {path}", response, poll_s=0.5))[1]
+        if address.path:  # patiently: a request that is repeated would only queue behind the first
+            return (await requested(address, "GET", path, timeout_s=START_S)).text
+        return (await proxies.get(self.machine, address.port, path))[1]
 
     async def has_forwarded(self, target: Target) -> bool:
         """Whether it has opened a connection to the service."""
-        counters = await self.admin(f"/stats?usedonly&filter={target.name}.*upstream_cx_total")
-        return bool(re.search(r": [1-9]", counters))
+        if target not in self._forwarded:
+            counters = await self.admin(
+                f"/stats?usedonly&type=Counters&filter={target.name}.*upstream_cx_total"
+            )
+            if re.search(r": [1-9]", counters):
+                self._forwarded.add(target)
+        return target in self._forwarded
 
 
 async def _on(machine: Machine, *commands: str) -> None:
