@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from cp.write.lost_identities import advice
-from mesh.health import permissions, protocols
+from mesh.health import permissions, protocols, service_ports
 from mesh.health.troubles import CODES
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.external_access import is_unreachable
@@ -44,6 +44,9 @@ def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
             and is_unreachable(after, result.resource)
         ):
             added.append(f"no proxy can reach it; {CODES['no-egress'][1]}")
+        if result.key.kind == "Dataplane" and result.resource is not None:
+            problems = service_ports.problems_of(after, result.resource)
+            added += [service_ports.warning(name, text, CODES[code][1]) for code, name, text in problems]
         if may_deny and mesh not in warned and denies_everything(mesh, after):
             warned.add(mesh)
             added.append(warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else ""))

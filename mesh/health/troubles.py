@@ -12,6 +12,7 @@ from mesh.health import protocols
 from mesh.health.failures import failures
 from mesh.health.permissions import mismatches
 from mesh.health.proxies import ProxySummary
+from mesh.health.service_ports import problems_of
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
 from mesh.health.trust import untrusted
@@ -112,6 +113,15 @@ CODES: dict[str, tuple[Severity, str]] = {
         "warning",
         "restore its connection to the control plane; if it is gone, delete it, or all silent ones with "
         "raftmesh delete TYPE --silent",
+    ),
+    "port-conflict": (
+        "warning",
+        "use the same inbound port at all instances, or write a MeshService whose targetPort is the inbounds' name",
+    ),
+    "invalid-service-name": (
+        "warning",
+        "use at most 63 lower-case letters, digits and hyphens, starting with a letter, or write a MeshService "
+        "that selects it",
     ),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
@@ -233,6 +243,15 @@ def unreachable_external_services(reader: Reader) -> Iterator[Trouble]:
         for service in reader.list("MeshExternalService", mesh.name):
             if is_unreachable(reader, service):
                 yield trouble("no-egress", (*service.key, service.zone), "is unreachable: it has no egress")
+
+
+def unserved_inbounds(reader: Reader) -> Iterator[Trouble]:
+    """The services without a MeshService, each once, and the instances to which theirs does not lead."""
+    found: dict[Trouble, None] = {}
+    for dataplane in reader.list("Dataplane"):
+        for code, service, message in problems_of(reader, dataplane):
+            found[trouble(code, ("Service", dataplane.mesh, service, dataplane.zone), message)] = None
+    yield from found
 
 
 def _of_service(service: ServiceSummary) -> Iterator[Trouble]:

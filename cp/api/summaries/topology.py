@@ -40,6 +40,7 @@ from mesh.health.troubles import (
     troubles_of,
     unenforced_policies,
     unreachable_external_services,
+    unserved_inbounds,
     untrusted_zones,
 )
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -145,6 +146,7 @@ class _Handlers:
                 ),
                 *expiration_troubles(of_resources(self._context, view), now_s),
                 *unreachable_external_services(view),
+                *unserved_inbounds(view),
                 *_of_cluster(config, view),
             ]
         )
