@@ -12,9 +12,23 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 
 DIRECT = "raftmesh.io/direct"
-"""With the value "true" on a MeshExternalService: all proxies of its mesh connect to it."""
+"""With the value "true" on a MeshExternalService: all proxies of its mesh connect to it; with "false", not even in a
+mesh without mTLS."""
 DIRECT_FROM = "direct.raftmesh.io/"
 """The same for the proxies of one service, whose name follows."""
+STANDS_FOR = "raftmesh.io/service"
+"""On a MeshExternalService: the `kuma.io/service` tag for which it is the destination, as an ExternalService of Kuma
+was (ADR 79). Outbounds with that tag, `reachableServices` and the host name `TAG.mesh` lead to it."""
+
+
+def stand_in(reader: Reader, mesh: str, zone: str, service: str) -> str:
+    """The name of the MeshExternalService that stands for a tag, the first if there are several; "" if there is none.
+
+    One of another zone does not count, or that zone could attract the requests for any service.
+    """
+    keys = reader.lookup("by_label", "MeshExternalService", mesh, STANDS_FOR, service)
+    found = (reader.get(*key) for key in sorted(keys))
+    return next((each.name for each in found if each is not None and each.zone in ("", zone)), "")
 
 
 def opened_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:
@@ -27,15 +41,16 @@ def opened_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, 
 
 
 def is_open_to_all(reader: Reader, service: Resource, *, is_plain: bool) -> bool:
-    """Whether every proxy may connect to a service: by its label, or if it has no client key and the mesh has no mTLS,
-    which an egress needs. is_plain: the mesh has none, or is switching it on or off."""
+    """Whether every proxy may connect to a service: by its label, or without one if it has no client key and the mesh
+    has no mTLS, which an egress needs. is_plain: the mesh has none, or is switching it on or off."""
     mesh = reader.get("Mesh", "", service.mesh)
     routing = mesh.spec.routing if mesh is not None else None
     if routing is not None and routing.default_forbid_mesh_external_service_access:
         return False
     verification = service.spec.tls.verification if service.spec.tls is not None else None
     has_key = verification is not None and verification.client_key is not None
-    return service.labels.get(DIRECT) == "true" or (is_plain and not has_key)
+    label = service.labels.get(DIRECT)
+    return label == "true" or (label != "false" and is_plain and not has_key)
 
 
 def is_unreachable(reader: Reader, service: Resource) -> bool:

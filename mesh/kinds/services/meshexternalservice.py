@@ -123,7 +123,7 @@ class Tls(Model):
 class MeshExternalService(Model):
     """A destination outside the mesh, reached through the zone's egress. With the label `raftmesh.io/direct: "true"`
     all proxies connect to it themselves, and get its client key; with `direct.raftmesh.io/SERVICE: "true"` those of one
-    service."""
+    service. With `raftmesh.io/service: TAG` it is the destination of outbounds with that `kuma.io/service` tag."""
 
     match: Match
     extension: Extension | None = None

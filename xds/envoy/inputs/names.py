@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from xds.engine import Context, derivation
 from xds.envoy.inputs.facts import destination, destinations
-from xds.envoy.inputs.vips import cross_mesh_vips, hostnames, service_vips
+from xds.envoy.inputs.vips import cross_mesh_vips, hostnames, service_of, service_vips
 
 
 class Reach(NamedTuple):
@@ -72,8 +72,10 @@ def _known(ctx: Context, names: Names) -> Iterator[tuple[str, tuple[str, ...], b
     for key in destinations(ctx, mesh):
         reached = wanted is None or key in wanted
         facts = destination(ctx, key[0], mesh, key[1]) if reached or names.declared else None
-        for name in facts.hostnames if facts is not None else ():
-            assert facts is not None
+        if facts is None:
+            continue
+        service = service_of(ctx, facts, zone)
+        for name in (*facts.hostnames, *(hostnames(service) if service else ())):
             yield name, facts.vips, reached
 
 

@@ -13,9 +13,10 @@ import hashlib
 from collections.abc import Iterable
 from ipaddress import IPv4Network
 
+from mesh.proxies.external_access import STANDS_FOR, stand_in
 from xds.engine import Context, derivation
 from xds.envoy.inputs.cross_mesh_listeners import cross_mesh_listeners
-from xds.envoy.inputs.facts import Pairs, mesh_facts
+from xds.envoy.inputs.facts import Destination, Pairs, mesh_facts
 from xds.envoy.inputs.other_zones import remote_services
 from xds.envoy.inputs.services import services_of
 
@@ -70,6 +71,12 @@ def numbers_of(services: Iterable[str], count: int) -> dict[str, int]:
 def _address(number: int) -> str:
     block, rest = divmod(number, NETWORKS[0].num_addresses)
     return str(NETWORKS[block][rest])
+
+
+def service_of(ctx: Context, facts: Destination, zone: str) -> str:
+    """The tag for which a MeshExternalService stands; "" if there is none. It has that service's names and port."""
+    service = dict(facts.labels).get(STANDS_FOR, "") if facts.kind == "MeshExternalService" else ""
+    return service if service and stand_in(ctx, facts.mesh, zone, service) == facts.name else ""
 
 
 def hostnames(service: str) -> tuple[str, ...]:

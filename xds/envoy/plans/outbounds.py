@@ -10,7 +10,7 @@ import msgspec
 
 from mesh.policy.matching.destination import resolve_backend
 from mesh.policy.metadata import Meta
-from mesh.proxies.external_access import opened_to
+from mesh.proxies.external_access import opened_to, stand_in
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
 from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
@@ -156,6 +156,9 @@ def reach_of(
         resources = tuple(_reachable(ctx, facts, proxying))
     elif settings.on_request or proxying.reachable_services:
         resources = ()
+    if resources is not None:
+        external = (stand_in(ctx, facts.mesh, facts.zone, each) for each in proxying.reachable_services)
+        resources += tuple(("MeshExternalService", name, 0) for name in external if name)
     return Reach(proxying.reachable_services or None, resources)
 
 

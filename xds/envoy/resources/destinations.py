@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from mesh import naming
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.metadata import with_section
+from mesh.proxies.external_access import stand_in
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.inputs import policy_config, policy_sets, vips
@@ -61,6 +64,18 @@ def _at_vips(
         for vip in facts.vips:
             if only in (0, port.number) and (ipv6 or ":" not in vip):
                 yield from outbound_items(ctx, profile, kind, name, port.number, vip, port.number)
+                if port.number != vips.PORT and vips.service_of(ctx, facts, profile.zone):
+                    yield from _second_listener(ctx, profile, name, vip, vips.PORT)
+
+
+def _second_listener(ctx: Context, profile: Profile, name: str, address: str, port: int) -> tuple[Item, ...]:
+    """A listener for an external service that stands for a tag. Its unified name is taken by its own listener."""
+    facts = destination(ctx, "MeshExternalService", profile.mesh, name)
+    if facts is None:
+        return ()
+    return outbound_items(
+        ctx, replace(profile, unified=False), facts.kind, name, facts.ports[0].number, address, port
+    )
 
 
 @derivation
@@ -122,6 +137,8 @@ def service_items(
 ) -> tuple[Item, ...]:
     """The listener of a declared outbound whose destination is given by tags."""
     service = dict(tags).get(SERVICE_TAG, "")
+    if external := stand_in(ctx, profile.mesh, profile.zone, service):
+        return _second_listener(ctx, profile, external, address, listen_port)
     policies = policy_sets.service_configs(ctx, profile.policies, service)
     protocol = service_protocol(ctx, profile.mesh, service)
     backends = Backends(ctx, profile, legacy=True)

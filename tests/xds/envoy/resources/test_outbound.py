@@ -247,6 +247,27 @@ def test_only_named_clients_connect_directly_and_get_the_key(
     assert bool(list(unreachable_external_services(view))) == (not label and not is_direct)
 
 
+@pytest.mark.parametrize(
+    ("zone", "reachable", "is_reached"),
+    [("z", [], True), ("z", ["my_bank"], True), ("z", ["other"], False), ("far", ["my_bank"], False)],
+)
+def test_an_external_service_has_the_names_and_ports_of_its_tag(
+    zone: str, reachable: list[str], is_reached: bool
+) -> None:
+    labels = {"raftmesh.io/service": "my_bank", "kuma.io/zone": zone}
+    service = external("http") | {"labels": labels | {"kuma.io/origin": "zone" if zone == "z" else "global"}}
+    service["spec"]["match"]["port"] = 443
+    networking = {
+        "transparentProxying": TRANSPARENT["transparentProxying"] | {"reachableServices": reachable}
+    }
+    view = view_of([mesh(), dataplane("web", 8080, networking=networking), service], "z")
+    client = node("web", **{"dataplane.dns.port": "15053"})
+    found = rendered(DerivedConfigSource(view, zone="z").connect(client, lambda deltas: None).snapshot())
+    ports = {name for name in found[LISTENER] if "242.0.0.1" in name}
+    assert ports == ({"outbound:242.0.0.1:80", "outbound:242.0.0.1:443"} if is_reached else set())
+    assert [name in str(found[LISTENER]) for name in ("my_bank.mesh", "my.bank.mesh")] == [is_reached] * 2
+
+
 def test_redirected_outbounds_are_not_bound() -> None:
     listeners = world("http", networking=TRANSPARENT)[LISTENER]
     for name in ("outbound:241.0.0.1:80", "outbound:242.0.0.1:80", "outbound:243.0.0.1:80"):
