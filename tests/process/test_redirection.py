@@ -16,6 +16,7 @@ import pytest_asyncio
 import yaml
 from aiohttp import web
 
+from cp.cli.migration.older.translation import translate
 from cp.up.client import Api
 from cp.up.processes import Process, python
 from cp.up.scenario import until
@@ -215,6 +216,26 @@ async def test_the_rules_win_over_a_stored_dataplane(site: Site) -> None:
     await until("the server has the names of the mesh", resolves)
     assert await asyncio.to_thread(site.server.get, f"http://{OUTSIDE}:{PORT}/") == (200, "outside")
     assert "redirectPortInbound: 15006 has no effect" in site.proxies[site.server.name].log()
+
+
+async def test_a_migrated_external_service_keeps_its_host_names(site: Site) -> None:
+    old = {"type": "ExternalService", "mesh": "default", "name": "bank"}
+    old |= {"tags": {"kuma.io/service": "bank", "kuma.io/protocol": "http"}}
+    old |= {"networking": {"address": f"{OUTSIDE}:{PORT}"}}
+    paths = ("/meshes/default/meshexternalservices/bank", f"/hostnamegenerators/default.bank.{OUTSIDE}")
+
+    async def is_proxied(host: str, expected: bool = True) -> bool:
+        status, text = await asyncio.to_thread(site.server.get, f"http://{host}/", "--include")
+        return status == 200 and text.endswith("outside") and ("server: envoy" in text) == expected
+
+    async with Api() as api:
+        for path, document in zip(paths, translate([], [old]).documents, strict=True):
+            await api.put(CONTROL_PLANE, path, document)
+        for host in ("bank.mesh", f"bank.mesh:{PORT}", OUTSIDE, f"{OUTSIDE}:{PORT}"):
+            await until(f"{host} leads to the service", lambda host=host: is_proxied(host))
+        for path in paths:
+            await api.delete(CONTROL_PLANE, path)
+    await until("the name leads outside again", lambda: is_proxied(f"{OUTSIDE}:{PORT}", expected=False))
 
 
 async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_application(site: Site) -> None:

@@ -9,6 +9,7 @@ A zone that runs alone is its own Global: its meshes, secrets and keys are taken
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -95,6 +96,7 @@ def read_global(
         kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKENS.prefix))
         kept += (f"Config//{CLUSTER_ID}",)
         own.documents = [_of_global(each, own.zone) for each in own.documents if _is_needed(each)]
+        own.translated, own.differences = Counter(), []  # its policies stay its own
         own.documents.append({"type": "Zone", "name": own.zone, "enabled": True})
         zones = {
             own.zone: ZoneThere(

@@ -15,7 +15,8 @@ from typing import Any
 from cp.cli.client import Client
 from cp.cli.common import all_items, served_kinds
 from cp.cli.errors import CommandError
-from cp.cli.migration.older_policies import Untranslatable, translated
+from cp.cli.migration.older.mesh import Difference
+from cp.cli.migration.older.translation import translate
 from mesh.kinds.removed import REMOVED
 from mesh.registry import KINDS
 
@@ -32,6 +33,7 @@ class Inventory:
     is_taken_over: its zones will follow, so they must not notice a difference: labels are copied as they are.
     config: its settings, {} if it does not show them. kinds: those that it serves.
     translated: the number of policies of each removed kind that `documents` has in their new form.
+    differences: how requests fare differently with those.
     """
 
     product: str
@@ -47,6 +49,7 @@ class Inventory:
     left: dict[str, tuple[int, str]] = field(default_factory=dict)
     denied: dict[str, str] = field(default_factory=dict)
     translated: Counter[str] = field(default_factory=Counter)
+    differences: list[Difference] = field(default_factory=list)
 
 
 def take_inventory(
@@ -80,7 +83,11 @@ def take_inventory(
             continue
         (found.documents if name in KINDS else older).extend(dict(item) for item in items)
     if translates:
-        _translate(found, older)
+        found.documents, found.translated, found.differences = translate(found.documents, older)
+        if found.mode == "global":
+            found.differences += [
+                _in_zones_of_kuma(each) for each in older if each["type"] == "ExternalService"
+            ]
     else:
         counts = Counter(str(each["type"]) for each in older)
         found.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
@@ -91,16 +98,13 @@ def _not_translated(kind: str) -> str:
     return f"stays in the zones that have it; write {REMOVED[kind].instead} for new zones"
 
 
-def _translate(found: Inventory, older: list[Document]) -> None:
-    """Add what replaces the policies of removed kinds."""
-    meshes = {each["name"]: each for each in found.documents if each["type"] == "Mesh"}
-    for old in older:
-        kind = str(old["type"])
-        try:
-            found.documents += translated(old, meshes.get(old.get("mesh", ""), {}))
-            found.translated[kind] += 1
-        except Untranslatable as reason:
-            found.left[kind] = (found.left.get(kind, (0, ""))[0] + 1, str(reason))
+def _in_zones_of_kuma(external: Document) -> Difference:
+    text = (
+        "zones that run Kuma reach its MeshExternalService only through an egress, also by its real host name"
+    )
+    return Difference(
+        "breaks", f"ExternalService {external['mesh']}/{external['name']}", f"{text}; start one in each"
+    )
 
 
 def _identified(client: Client) -> Inventory:

@@ -3,7 +3,7 @@
 First the plan: what is created, what is updated and how, what is skipped and why. Then, after confirmation,
 transactions; then a report. Nothing is ever written to the source, and nothing is deleted here; running it
 again copies what changed since. Exit status: 0 if everything that belongs to this control plane was copied,
-3 if something could not be, 1 if it failed.
+3 if something could not be or does not work as before, 1 if it failed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from cp.cli.migration import takeover
 from cp.cli.migration.kept_settings import kept_settings
 from cp.cli.migration.kuma import take_inventory
 from cp.cli.migration.reports import (
+    BREAKING_FLAG,
     INCOMPLETE,
+    may_write,
     missing,
     plan_lines,
     report_lines,
@@ -28,7 +30,7 @@ from cp.cli.migration.reports import (
 )
 from cp.cli.migration.selection import plan, write
 from cp.cli.resources.apply import add_reason_flag, reason_headers
-from cp.cli.resources.rollback import add_confirmation_flag, confirmed
+from cp.cli.resources.rollback import add_confirmation_flag
 from cp.cli.terminal import Progress, print_coloured
 
 
@@ -48,6 +50,11 @@ def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> N
         help="save the source's settings for `raftmesh cp run --config FILE`",
     )
     takeover.add_flags(parser)
+    add(
+        BREAKING_FLAG,
+        action="store_true",
+        help="write although some requests would fare differently with the translations of older kinds",
+    )
     add("--verbose", action="store_true", help="list every resource, unchanged ones included")
     add_confirmation_flag(parser)
     add_reason_flag(parser)
@@ -80,7 +87,7 @@ def handle(args: argparse.Namespace) -> int:
     if not writes:
         print("nothing to write")
         return INCOMPLETE if missing(found, made) else 0
-    if not confirmed(args):
+    if not may_write(args, found, made):
         return INCOMPLETE if missing(found, made) else 0
     reason = args.reason or f"migrated from {addresses[0]}"[:200]
     with Progress() as progress:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import argparse
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -12,14 +13,18 @@ from cp.cli.common import render
 from cp.cli.errors import CommandError
 from cp.cli.migration.kept_settings import what_they_allow
 from cp.cli.migration.kuma import COMPUTED, Inventory
-from cp.cli.migration.selection import Action, Item, Migration, Outcome
+from cp.cli.migration.older.mesh import TRANSLATED_FROM, listed
+from cp.cli.migration.selection import Action, Item, Migration, Outcome, key_of
 from cp.cli.resources.export import USER_KEYS
+from cp.cli.resources.rollback import confirmed
 from cp.cli.tables import table
 from cp.write.field_diff import of_document
+from mesh.health.service_ports import is_about_service
 from mesh.kinds.removed import REMOVED
 
 INCOMPLETE = 3  # the exit status if something could not be copied
-NAMED_MAX = 20  # of each kind and reason; all are counted
+BREAKING_FLAG = "--allow-breaking-changes"
+_EFFECTS = {"unused": "no effect in Kuma, not translated", "differs": "differs", "breaks": "breaking change"}
 
 
 def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
@@ -101,7 +106,7 @@ def plan_lines(found: Inventory, made: Migration, *, verbose: bool) -> Iterator[
     yield from _left(found, made)
     yield from _opened(found)
     if made.only_here:
-        yield f"only in the target, kept and in force: {_some([_name(Item(key, 'keep')) for key in made.only_here])}"
+        yield f"only in the target, kept and in force: {listed([_name(Item(key, 'keep')) for key in made.only_here])}"
     if any(item.key.name.startswith(USER_KEYS) for item in made.of("create", "update")):
         yield "the signing keys of user tokens are written last; they may invalidate this cluster's user tokens"
 
@@ -116,9 +121,15 @@ def _counts(made: Migration) -> Iterator[str]:
 
 def _left(found: Inventory, made: Migration) -> Iterator[str]:
     for kind, count in sorted(found.translated.items()):
-        yield f"translated: {count} {kind} into {REMOVED[kind].instead}; check them, as policies are merged now"
+        yield f"translated: {count} {kind} into {REMOVED[kind].instead}"
+    for effect, heading in _EFFECTS.items():
+        yield from (
+            f"{heading}: {each.subject}: {each.text}" for each in found.differences if each.effect == effect
+        )
+    for item in made.of("create", "update", "keep"):
+        yield from (f"warning: {_name(item)}: {each}" for each in item.warnings if is_about_service(each))
     for reason, items in _by_reason(made.of("skip")):
-        yield f"not copied: {_some([_name(item) for item in items])}: {reason}"
+        yield f"not copied: {listed([_name(item) for item in items])}: {reason}"
     for item in made.of("refuse"):
         yield f"cannot be copied: {_name(item)}: {item.reason}"
     for kind, (count, reason) in sorted(found.left.items()):
@@ -140,15 +151,28 @@ def _name(item: Item) -> str:
     return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
 
 
-def _some(names: Sequence[str]) -> str:
-    more = len(names) - NAMED_MAX
-    return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+def breaking_changes(found: Inventory, made: Migration) -> int:
+    """How many differences would make requests fail or escape a policy, including refused translations."""
+    translations = {key_of(each) for each in found.documents if TRANSLATED_FROM in (each.get("labels") or {})}
+    refused = sum(item.key in translations for item in made.of("refuse"))
+    return refused + sum(each.effect == "breaks" for each in found.differences)
+
+
+def may_write(args: argparse.Namespace, found: Inventory, made: Migration) -> bool:
+    """Whether the operator confirms the plan. Raises CommandError for --yes alone if it has breaking changes."""
+    if (count := breaking_changes(found, made)) and not args.allow_breaking_changes:
+        text = f"the plan has {count} breaking changes; resolve them at the source, or accept them with {BREAKING_FLAG}"
+        if args.yes:
+            raise CommandError(f"nothing was written: {text}")
+        print(f"nothing was written: {text}")
+        return False
+    return confirmed(args)
 
 
 def missing(found: Inventory, made: Migration) -> bool:
     """Whether something that belongs to this control plane could not be copied."""
     left = any(count and reason != COMPUTED for count, reason in found.left.values())
-    return bool(made.of("refuse") or found.denied or left)
+    return bool(made.of("refuse") or found.denied or left or breaking_changes(found, made))
 
 
 # --- the report ---------------------------------------------------------------------------

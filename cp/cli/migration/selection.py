@@ -38,6 +38,7 @@ class Item(NamedTuple):
     reason: str = ""
     changes: tuple[Mapping[str, Any], ...] = ()
     operation: Document | None = None
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass
@@ -162,7 +163,10 @@ def _planned(target: Client, batch: list[Document], first: list[Document]) -> It
     results = answer["results"][len(first) : len(first) + len(batch)]
     for operation, result in zip(batch, results, strict=True):
         changes = tuple(result["changes"]) if result["outcome"] == "updated" else ()
-        yield Item(key_of(operation["resource"]), _OUTCOMES[result["outcome"]], "", changes, operation)
+        warnings = tuple(result.get("warnings") or ())
+        yield Item(
+            key_of(operation["resource"]), _OUTCOMES[result["outcome"]], "", changes, operation, warnings
+        )
 
 
 def _dry_run(target: Client, operations: list[Document]) -> Mapping[str, Any]:

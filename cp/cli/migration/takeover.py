@@ -28,6 +28,7 @@ from cp.cli.migration.kept_settings import kept_settings
 from cp.cli.migration.manifests import add_manifests
 from cp.cli.migration.reports import (
     INCOMPLETE,
+    may_write,
     missing,
     plan_lines,
     report_lines,
@@ -38,7 +39,6 @@ from cp.cli.migration.selection import Migration, Outcome, is_user_key, plan, wr
 from cp.cli.migration.zone_copies import Copied, copy_zones
 from cp.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
 from cp.cli.resources.apply import reason_headers
-from cp.cli.resources.rollback import confirmed
 from cp.cli.terminal import Progress, print_coloured
 from kds.rules.producers import PRODUCER
 from mesh.resource import POLICY_ROLE, ResourceKey
@@ -145,7 +145,7 @@ def handle(args: argparse.Namespace) -> int:
     if takeover.is_complete:
         print("\n".join(next_lines(takeover.moves, takeover.address)))
         return status
-    if not confirmed(args):
+    if not may_write(args, found.own, made):
         return status
     headers = reason_headers(args.reason or f"taken over from {addresses[0]}"[:200])
     with Progress() as progress:

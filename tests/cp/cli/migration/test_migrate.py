@@ -107,19 +107,33 @@ async def test_legacy_kinds_and_faults_are_named_and_the_rest_is_copied(
     good = timeout(4) | {"mesh": "m"}
     older = {"type": "TrafficPermission", "mesh": "m", "name": "p"}
     older |= {"sources": [{"match": {"kuma.io/service": "a"}}], "destinations": [{"match": {}}]}
-    by_hand = {"type": "VirtualOutbound", "mesh": "m", "name": "r"}
+    by_hand = {"type": "VirtualOutbound", "mesh": "m", "name": "r", "selectors": [{"match": {}}]}
+    by_hand["conf"] = {"host": "all.mesh", "port": "80"}
+    inbound = {"port": 80, "tags": {"kuma.io/service": "api.v2"}}
+    proxy = {
+        "type": "Dataplane",
+        "mesh": "m",
+        "name": "d",
+        "networking": {"address": "10.0.0.1", "inbound": [inbound]},
+    }
     address = await serve(
-        Mesh=[MESH],
+        Mesh=[MESH | {"meshServices": {"mode": "Everywhere"}}],
+        Dataplane=[proxy],
         VirtualOutbound=[by_hand],
         TrafficPermission=[older],
         MeshTimeout=[bad, good],
         Secret=403,
     )
-    ran = await cli("migrate", "kuma", "--address", address, "--yes", api=target)
+    command = ("migrate", "kuma", "--address", address, "--yes")
+    refused = await cli(*command, api=target)
+    assert (refused.status, (await target.get("/meshes/m")).status) == (1, 404)
+    assert "--allow-breaking-changes" in refused.err
+    ran = await cli(*command, "--allow-breaking-changes", api=target)
     assert ran.status == INCOMPLETE, ran.err
-    assert "cannot be copied: 1 VirtualOutbound: VirtualOutbound was removed: use Host" in ran.out
+    assert "breaking change: VirtualOutbound m/r: is not translated" in ran.out
+    assert "warning: Dataplane m/d: service api.v2 gets no MeshService" in ran.out
     assert "translated: 1 TrafficPermission into MeshTrafficPermission" in ran.out
-    assert (await target.get("/meshes/m/meshtrafficpermissions/p")).status == 200
+    assert (await target.get("/meshes/m/meshtrafficpermissions")).json["total"] == 1
     assert "cannot be copied: Secret: access denied; use the --token of an administrator" in ran.out
     assert "cannot be copied: MeshTimeout m/bad: " in ran.out
     assert "1 could not be copied" in ran.out

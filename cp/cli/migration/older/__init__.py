@@ -1,0 +1,1 @@
+"""Translates the kinds that Kuma had before `targetRef`, so that requests fare as they did (ADR 79)."""

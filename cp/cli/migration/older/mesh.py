@@ -1,0 +1,209 @@
+"""One mesh of the source, and what its translation has produced so far: documents, and the differences to report."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Any, Literal, NamedTuple
+
+from mesh.admission.validation import validate
+from mesh.documents.codec import decode
+from mesh.errors import BadRequest, Invalid
+from mesh.kinds.removed import REMOVED
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG
+
+Document = dict[str, Any]
+Given = Mapping[str, Any]
+Tags = Mapping[str, str]
+
+TRANSLATED_FROM = "raftmesh.io/translated-from"
+"""The label of each translation; its value is the older kind."""
+NAMED_MAX = 20  # in one line; all are counted
+HTTP_PROTOCOLS = ("http", "http2", "grpc")
+
+
+class Difference(NamedTuple):
+    """How a resource of the source fares differently here. text: what happens, and the remedy.
+
+    effect: "breaks" if requests would fail, go elsewhere or escape a limit; "differs" if they might; "unused" if the
+    resource has no effect in Kuma.
+    """
+
+    effect: Literal["breaks", "differs", "unused"]
+    subject: str
+    text: str
+
+
+class OldMesh:
+    """document: the Mesh. translations, sources: what was written so far, and from which (kind, name).
+
+    references: for each tag of an ExternalService, the name of the MeshExternalService that replaces it.
+    """
+
+    def __init__(self, document: Given, resources: Iterable[Document]) -> None:
+        self.document = document
+        self.name = str(document["name"])
+        self._by_kind: dict[str, list[Document]] = defaultdict(list)
+        for each in resources:
+            self._by_kind[each["type"]].append(each)
+        self.translations: list[Document] = []
+        self.sources: set[tuple[str, str]] = set()
+        self.differences: dict[Difference, None] = {}
+        self.references: dict[str, str] = {}
+
+    def of(self, kind: str) -> list[Document]:
+        """The resources of a kind."""
+        return self._by_kind[kind]
+
+    def in_force(self, kind: str) -> list[Document]:
+        """The policies of a newer kind, without shadow policies."""
+        return [
+            each for each in self.of(kind) if (each.get("labels") or {}).get("kuma.io/effect") != "shadow"
+        ]
+
+    def for_all_destinations(self, kind: str) -> Iterator[tuple[Document, Given]]:
+        """(policy, config) of the policies of a newer kind that apply to all outbounds of all sidecars."""
+        for policy in filter(selects_all_sidecars, self.in_force(kind)):
+            for element in policy["spec"].get("to") or ():
+                if element["targetRef"]["kind"] == "Mesh":
+                    yield policy, element.get("default") or {}
+
+    @property
+    def has_mtls(self) -> bool:
+        return bool((self.document.get("mtls") or {}).get("enabledBackend"))
+
+    def routing(self, setting: str) -> bool:
+        return bool((self.document.get("routing") or {}).get(setting))
+
+    @cached_property
+    def newer_routes(self) -> list[Document]:
+        """The MeshHTTPRoutes and MeshTCPRoutes for sidecars. Kuma ignores older kinds at the outbounds of these."""
+        routes = (*self.in_force("MeshHTTPRoute"), *self.in_force("MeshTCPRoute"))
+        return [
+            each for each in routes if each["spec"].get("to") and target_of(each)["kind"] != "MeshGateway"
+        ]
+
+    @cached_property
+    def outbounds_ignore(self) -> str:
+        """Why Kuma applies no older policy to the outbounds of sidecars; "" if it applies them."""
+        if not self.of("TrafficRoute"):
+            return "Kuma applies it to sidecars only in a mesh that has a TrafficRoute"
+        route = next(filter(selects_all_sidecars, self.newer_routes), None)
+        return f"Kuma ignores it at the proxies that {title(route)} selects, which are all" if route else ""
+
+    @cached_property
+    def offered(self) -> list[Tags]:
+        """The different sets of tags of all inbounds and gateways, also in other zones."""
+        found = [tags for dataplane in self.of("Dataplane") for tags in tags_of(dataplane)]
+        for ingress in self.of("ZoneIngress"):
+            services = ingress.get("availableServices") or ()
+            found += [each.get("tags") or {} for each in services if each.get("mesh") == self.name]
+        return list({tuple(sorted(tags.items())): tags for tags in found}.values())
+
+    @cached_property
+    def protocols(self) -> Mapping[str, str]:
+        """The protocol of each service that is offered now, external ones included."""
+        found: dict[str, str] = {}
+        for tags in (*self.offered, *(each["tags"] for each in self.of("ExternalService"))):
+            protocol, service = tags.get(PROTOCOL_TAG, "tcp").lower(), tags.get(SERVICE_TAG, "")
+            found[service] = protocol if found.get(service, protocol) == protocol else "tcp"
+        found.pop("", None)
+        return found
+
+    @cached_property
+    def redirected(self) -> list[str]:
+        """The Dataplanes with transparent proxying, which find their destinations by host name and address."""
+        return [each["name"] for each in self.of("Dataplane") if "transparentProxying" in networking_of(each)]
+
+    def outbounds(self) -> Iterator[tuple[Document, Given]]:
+        """(Dataplane, outbound) of all outbounds that name their destination by tags."""
+        for dataplane in self.of("Dataplane"):
+            listed = networking_of(dataplane).get("outbound") or ()
+            yield from ((dataplane, each) for each in listed if each.get("tags"))
+
+    def report(self, effect: Literal["breaks", "differs", "unused"], old: Given, text: str) -> None:
+        self.differences[Difference(effect, f"{old['type']} {self.name}/{old['name']}", text)] = None
+
+    def add(self, old: Given, kind: str, name: str, spec: Given, labels: Tags | None = None) -> bool:
+        """Add a translation of `old`. If raftmesh would refuse it, report that instead, and return False."""
+        document = {"type": kind, "name": name, "labels": {TRANSLATED_FROM: old["type"], **(labels or {})}}
+        document |= {"spec": _with_decimals(spec)} | (
+            {} if kind == "HostnameGenerator" else {"mesh": self.name}
+        )
+        if errors := errors_of(document):
+            remedy = f"write {REMOVED[old['type']].instead} by hand"
+            self.report(
+                "breaks", old, f"is not translated, as its {kind} would be invalid ({errors}); {remedy}"
+            )
+            return False
+        self.translations.append(document)
+        self.sources.add((old["type"], old["name"]))
+        return True
+
+
+def errors_of(document: Given) -> str:
+    """Why raftmesh would refuse a document; "" if it is valid."""
+    try:
+        return "; ".join(f"{field}: {message}" for field, message, *_ in validate(decode(document)))
+    except (Invalid, BadRequest) as error:
+        return " ".join(str(error).split())
+
+
+def _with_decimals(value: Any) -> Any:
+    """Fractions as strings, as the newer kinds have them."""
+    if isinstance(value, Mapping):
+        return {name: _with_decimals(inner) for name, inner in value.items()}
+    if isinstance(value, list):
+        return [_with_decimals(inner) for inner in value]
+    return str(value) if isinstance(value, float) else value
+
+
+def networking_of(dataplane: Given) -> Given:
+    return dataplane.get("networking") or {}
+
+
+def tags_of(dataplane: Given) -> list[Tags]:
+    """The tags of each inbound of a Dataplane, or of its gateway."""
+    networking = networking_of(dataplane)
+    parts = (*(networking.get("inbound") or ()), networking.get("gateway") or {})
+    return [each["tags"] for each in parts if each.get("tags")]
+
+
+def target_of(policy: Given) -> Given:
+    return policy["spec"].get("targetRef") or {"kind": "Mesh"}
+
+
+def selects_all_sidecars(policy: Given) -> bool:
+    target = target_of(policy)
+    is_narrow = any(target.get(field) for field in ("name", "tags", "labels", "sectionName"))
+    role = (policy.get("labels") or {}).get("kuma.io/policy-role", "system")
+    return not is_narrow and role == "system" and "Sidecar" in (target.get("proxyTypes") or ("Sidecar",))
+
+
+def title(resource: Given) -> str:
+    return f"{resource['type']} {resource['name']}"
+
+
+def listed(names: Iterable[str]) -> str:
+    """Names without repetitions, at most NAMED_MAX of them."""
+    found = list(dict.fromkeys(names))
+    more = len(found) - NAMED_MAX
+    return ", ".join(found[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def some(**fields: Any) -> Document:
+    """The fields that are set."""
+    return {name: value for name, value in fields.items() if value not in (None, {}, [], "")}
+
+
+def header_changes(added: Iterable[Given]) -> Document:
+    """Headers to add, or to set in place of others."""
+    found: dict[str, list[Document]] = {"add": [], "set": []}
+    for each in added:
+        header = each.get("header") or each
+        name = header.get("key") or header["name"]
+        found["add" if each.get("append") else "set"].append(
+            {"name": name.lower(), "value": header.get("value", "")}
+        )
+    return some(**found)
