@@ -19,6 +19,7 @@ from typing import Any
 import yaml
 
 from dp.envoy.reconnection import reconnecting_soon
+from dp.envoy.stats_tags import FASTER
 
 TYPE = "type.googleapis.com/envoy."
 DELTA_FEATURE = "feature-delta-grpc"
@@ -129,7 +130,9 @@ def build(p: Parameters) -> dict[str, Any]:
         "layeredRuntime": {"layers": _runtime(p)},
         "node": _node(p),
         "staticResources": {"clusters": _clusters(p), "secrets": [_validation(p)]},
-        "statsConfig": {"statsTags": [{"tagName": name, "regex": regex} for name, regex in _STATS_TAGS]},
+        "statsConfig": {
+            "statsTags": [{"tagName": name, "regex": FASTER.get(regex, regex)} for name, regex in _STATS_TAGS]
+        },
     }
     if p.hds:
         config["hdsConfig"] = _api_config(p, "GRPC", p.reports_cluster)

@@ -1,7 +1,8 @@
 """Makes Envoy start faster: it applies the patterns of `statsConfig.statsTags` to the name of each new metric.
 
 With those of a bootstrap of Kuma, this is two thirds of what Envoy computes until it serves. The patterns here match
-the same names; Envoy skips those that begin with `^WORD\\.` for all other names.
+the same names; Envoy skips those that begin with `^WORD\\.` for all other names. The control plane writes them into all
+bootstraps; the runner replaces those in a bootstrap of Kuma or of an earlier release.
 """
 
 from __future__ import annotations

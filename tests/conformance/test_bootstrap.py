@@ -16,6 +16,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from cp.dp_server.bootstrap import Bootstrap, Settings
 from dp.envoy.reconnection import reconnecting_soon
+from dp.envoy.stats_tags import FASTER
 from mesh.documents.codec import decode
 from mesh.resource import Resource
 from tests.conformance.policy_cases import suite_folder
@@ -144,6 +145,8 @@ async def test_every_bootstrap_equals_its_golden() -> None:
     for path in sorted(suite_folder(SUITE).glob("*.golden.yaml")):
         with score.case(path.name):
             golden = yaml.safe_load(path.read_text())
-            # The only difference: shorter pauses between attempts (docs/compatibility.md).
+            # The only differences: shorter pauses between attempts, and faster patterns (docs/compatibility.md).
+            for tag in golden["statsConfig"]["statsTags"]:
+                tag["regex"] = FASTER.get(tag["regex"], tag["regex"])
             score.check(path.name, await answer(golden, ca(golden)), reconnecting_soon(golden))
     score.finish()
