@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from mesh.formats import go_templates
 from mesh.reader import Reader
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, Resource
+from mesh.resource import DISPLAY_NAME, ORIGIN, Resource
 from mesh.work import spend
 
 # kind of a destination -> the member of a generator's selector for it
@@ -48,7 +48,7 @@ def render(generator: Resource, service: Resource, zone: str) -> str:
     fields = {
         "Name": service.name,
         "DisplayName": service.display_name,
-        "Namespace": service.labels.get(K8S_NAMESPACE, ""),
+        "Namespace": service.namespace,
         "Mesh": service.mesh,
         "Zone": service.zone or zone,
     }

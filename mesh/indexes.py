@@ -66,7 +66,7 @@ def inbound_addresses(dataplane: Resource) -> Iterable[Parts]:
     """(mesh, address, port) at which other proxies reach each inbound, as declared."""
     networking = dataplane.spec.networking
     for inbound in networking.inbound if networking is not None else ():
-        address = networking.advertised_address or inbound.address or networking.address
+        address = networking.reached_at(inbound)
         yield dataplane.mesh, address, str(inbound.port)
 
 

@@ -18,7 +18,14 @@ from typing import Any, NamedTuple
 
 from mesh.limits import NAME_CHARS_MAX
 from mesh.registry import KINDS
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE, Resource
+from mesh.resource import (
+    SERVICE_TAG,
+    Resource,
+    display_name_in,
+    namespace_in,
+    section_of,
+    zone_in,
+)
 
 _KRI_PREFIX = "kri"
 _FNV64_OFFSET = 0xCBF29CE484222325
@@ -67,8 +74,9 @@ def identify(kind: str, mesh: str, name: str, labels: Mapping[str, str], section
 
     Raises KeyError for a kind without a short name.
     """
-    place = labels.get(ZONE, ""), labels.get(K8S_NAMESPACE, "")
-    return Kri(short_name(kind), mesh, *place, labels.get(DISPLAY_NAME) or name, section)
+    return Kri(
+        short_name(kind), mesh, zone_in(labels), namespace_in(labels), display_name_in(labels, name), section
+    )
 
 
 def identifier_of(resource: Resource, section: str = "") -> Kri:
@@ -128,8 +136,20 @@ def hashed_name(mesh: str, display_name: str, *, zone: str = "", namespace: str 
 
 def copy_name(resource: Resource) -> str:
     """`hashed_name` of a resource, from its labels."""
-    namespace = resource.labels.get(K8S_NAMESPACE, "")
-    return hashed_name(resource.mesh, resource.display_name, zone=resource.zone, namespace=namespace)
+    return hashed_name(resource.mesh, resource.display_name, zone=resource.zone, namespace=resource.namespace)
+
+
+# --- SPIFFE IDs --------------------------------------------------------------------------
+
+
+def domain_prefix(trust_domain: str) -> str:
+    """How all SPIFFE IDs of a trust domain begin. The trust domain of `Mesh.mtls` is the name of its mesh."""
+    return f"spiffe://{trust_domain}/"
+
+
+def service_id(mesh: str, service: str) -> str:
+    """The SPIFFE ID of a service in certificates of `Mesh.mtls`."""
+    return domain_prefix(mesh) + service
 
 
 # --- server names ------------------------------------------------------------------------
@@ -139,8 +159,8 @@ _OLD_SNI_KINDS: Mapping[str, str] = {"msvc": "ms", "extsvc": "mes", "mzsvc": "mz
 
 def sni_of_tags(tags: Mapping[str, str], mesh: str = "") -> str:
     """The old form for a set of tags: `<service>` or `<service>{key=value,...}`, keys sorted."""
-    service = tags.get("kuma.io/service", "")
-    pairs = {key: value for key, value in tags.items() if key != "kuma.io/service"}
+    service = tags.get(SERVICE_TAG, "")
+    pairs = {key: value for key, value in tags.items() if key != SERVICE_TAG}
     if mesh:
         pairs["mesh"] = mesh
     if not pairs:
@@ -172,7 +192,7 @@ def snis(resource: Resource) -> list[dict[str, Any]]:
     match = getattr(resource.spec, "match", None)
     ports = (match,) if match is not None else getattr(resource.spec, "ports", None) or ()
     own = identifier_of(resource)
-    return [{"port": p.port, "sni": sni(own, getattr(p, "name", None) or str(p.port))} for p in ports]
+    return [{"port": p.port, "sni": sni(own, section_of(getattr(p, "name", None), p.port))} for p in ports]
 
 
 # --- Envoy's resources -------------------------------------------------------------------
@@ -186,11 +206,11 @@ def cluster_name(destination: Kri, port: int) -> str:
 
 def local_cluster_name(port: int, section: str = "", *, unified: bool = False) -> str:
     """The cluster of the application behind an inbound."""
-    return contextual("inbound", section or str(port)) if unified else f"localhost:{port}"
+    return contextual("inbound", section_of(section, port)) if unified else f"localhost:{port}"
 
 
 def inbound_listener_name(address: str, port: int, section: str = "", *, unified: bool = False) -> str:
-    return contextual("inbound", section or str(port)) if unified else f"inbound:{address}:{port}"
+    return contextual("inbound", section_of(section, port)) if unified else f"inbound:{address}:{port}"
 
 
 def outbound_listener_name(address: str, port: int, kri_name: str = "", *, unified: bool = False) -> str:

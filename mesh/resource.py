@@ -33,6 +33,26 @@ ZONE_TAG = "kuma.io/zone"
 CREDENTIAL = "credential"  # in the metadata of a proxy's insight: mesh/proxies/credential.py
 
 
+def display_name_in(labels: Mapping[str, str], stored_name: str) -> str:
+    """The name of a resource in the cluster that wrote it; the stored names of copies have a suffix."""
+    return labels.get(DISPLAY_NAME) or stored_name
+
+
+def zone_in(labels: Mapping[str, str]) -> str:
+    """The zone in the identity of a resource; "" if it has none."""
+    return labels.get(ZONE, "")
+
+
+def namespace_in(labels: Mapping[str, str]) -> str:
+    """The Kubernetes namespace of a resource; "" if it has none."""
+    return labels.get(K8S_NAMESPACE, "")
+
+
+def section_of(name: str | None, port: int) -> str:
+    """The value by which `sectionName` and KRIs refer to a port, inbound or listener: its name, or else its number."""
+    return name or str(port)
+
+
 class ResourceKey(NamedTuple):
     """The identity of a resource. `mesh` is "" for kinds of global scope."""
 
@@ -66,7 +86,7 @@ class Resource:
     @property
     def display_name(self) -> str:
         """The name in the cluster that wrote it; the names of copies have a suffix."""
-        return self.labels.get(DISPLAY_NAME) or self.name
+        return display_name_in(self.labels, self.name)
 
     @property
     def origin(self) -> str:
@@ -76,7 +96,12 @@ class Resource:
     @property
     def zone(self) -> str:
         """The zone that wrote it; "" for resources of Global."""
-        return self.labels.get(ZONE, "")
+        return zone_in(self.labels)
+
+    @property
+    def namespace(self) -> str:
+        """Its Kubernetes namespace; "" if it has none."""
+        return namespace_in(self.labels)
 
     def __hash__(self) -> int:
         return hash((self.kind, self.mesh, self.name, self.version))

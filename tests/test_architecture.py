@@ -72,6 +72,40 @@ def test_yaml_is_read_in_one_place() -> None:
     assert offenders == {"mesh/formats/yaml_loader.py"}
 
 
+# An identity: (text that computes it, the module that may contain it). See ADR 75.
+RECIPES = {
+    "display name": (r"labels\.get\(DISPLAY_NAME\) or (?!labels)", "mesh/resource.py"),
+    "zone of a resource": (r'(?<!str\()labels\.get\(ZONE, ""\)', "mesh/resource.py"),
+    "namespace": (r"labels\.get\(K8S_NAMESPACE(, \"\")?\)(?! !=)", "mesh/resource.py"),
+    "section": (r"or str\([\w.]*(port|\[\"port\"\])\)", "mesh/resource.py"),
+    "zone of a zone proxy": (r"\.spec\.zone or", "mesh/proxies/identity.py"),
+    "name of a caller": (r"\.get\(WORKLOAD\) or \w+\.(display_)?name", "mesh/proxies/identity.py"),
+    "KRI": (r'f"kri_|\bKri\((?!short_name\(self|NamedTuple)', "mesh/naming.py"),
+    "server name": (r'f?"sni\.|\("sni", \w+\.short|\{digest:016x\}\.', "mesh/naming.py"),
+    "SPIFFE ID of a service": (r'f"spiffe://\{[\w.]+\}/', "mesh/naming.py"),
+    "protocol of an inbound": (r"\.protocol or .*PROTOCOL_TAG", "mesh/kinds/proxies/dataplane_networking.py"),
+    "advertised address": (
+        r"\.advertised_address or .*\.address",
+        "mesh/kinds/proxies/dataplane_networking.py",
+    ),
+    "mode of a mesh": (r'mesh_services\.mode|get\("meshServices"\)', "mesh/kinds/mesh.py"),
+    "admin listener": (r"\.free_admin_port", "xds/envoy/inputs/client.py"),
+}
+
+
+def test_each_identity_is_computed_in_one_place() -> None:
+    texts = {
+        str(path.relative_to(ROOT)): path.read_text()
+        for path in modules()
+        if not path.is_relative_to(ROOT / "chaos")
+    }
+    found = {
+        identity: [name for name, text in texts.items() if re.search(recipe, text)]
+        for identity, (recipe, _) in RECIPES.items()
+    }
+    assert found == {identity: [module] for identity, (_, module) in RECIPES.items()}
+
+
 def test_fixtures_store_what_admission_gives() -> None:
     """A fixture that made stored resources itself hid that production never wrote a zone into a Dataplane."""
     of_the_codec = {"documents/test_codec.py", "test_samples.py", "test_conformance_documents.py"}

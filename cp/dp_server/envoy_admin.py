@@ -7,10 +7,11 @@ CA in `envoy-admin-ca` with the name of its proxy, so that no proxy can pass the
 accepts clients with a certificate of that CA for the control plane. The secret is replicated, so every replica can
 issue itself a certificate, and needs no stream from the proxy.
 
-The proxy reported the address of the listener when it connected and was admitted
-(cp/proxy_lifecycle/reported_admin.py; kuma-dp uses port 9901, our runner a free port, so that many proxies can share a
-machine). The stored Dataplane is not used for this: a user who may write Dataplanes could otherwise make a replica
-send requests to any address in its network, and read the responses.
+The listener is bound to the address in the proxy's resource (kuma-dp uses port 9901, our runner a free port, so that
+many proxies can share a machine). A replica tries that address, the advertised one, and the one that the proxy reported
+(cp/proxy_lifecycle/reported_admin.py). Whoever may write Dataplanes chooses the first two. So nothing but a TLS
+handshake is sent before the peer has proved to be this proxy, all failures of that look the same, and the replica's own
+machine is only tried for a proxy that is connected from there, at the port that it reported.
 
 An Envoy whose admin port is on the proxy's own address (127.0.0.1, on a developer's machine) has no such listener. It
 is reached without TLS, on loopback only, after it has named its node; a response that is not from Envoy is discarded.
@@ -21,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import socket
 import ssl
 import tempfile
 import time
@@ -30,12 +32,17 @@ from pathlib import Path
 
 import aiohttp
 import orjson
+from aiohttp.abc import AbstractResolver, ResolveResult
 
 from cp.certificates.provisioned_authorities import admin_client
 from cp.problems import Problem
 from cp.proxy_lifecycle import reported_admin
 from cp.proxy_lifecycle.node_identity import key_of
 from cp.proxy_lifecycle.reported_admin import is_loopback
+from mesh.proxies.host_addresses import ip_of, is_ip
+from mesh.proxies.local_addresses import is_local
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from xds.config_source import NodeInfo, StreamRefused
@@ -64,12 +71,13 @@ _CREDENTIAL = re.compile(
 @dataclass(frozen=True, slots=True)
 class AdminTarget:
     """The address of an admin interface. tls: it is reached through the proxy's admin listener.
-    proxy: whose interface it must be."""
+    proxy: whose interface it must be. others: further IP addresses that may lead to the listener."""
 
     host: str
     port: int
     tls: bool
     proxy: ResourceKey
+    others: tuple[str, ...] = ()
 
     @property
     def url(self) -> str:
@@ -99,36 +107,72 @@ class CredentialFilter:
         return self._kept
 
 
-def target_of(proxy: Resource, insight: Resource | None) -> AdminTarget:
-    """The address of the admin interface of a Dataplane, ZoneIngress or ZoneEgress. Raises Problem (404)."""
+def target_of(reader: Reader, proxy: Resource) -> AdminTarget:
+    """The addresses of the admin interface of a Dataplane, ZoneIngress or ZoneEgress. Raises Problem (404)."""
+    insight = reader.get(INSIGHT_OF_KIND[proxy.kind], proxy.mesh, proxy.name)
     metadata = (insight.spec.metadata if insight is not None else None) or {}
     client = client_of(NodeInfo(f"{proxy.mesh}.{proxy.name}", metadata=metadata))
-    address = str(metadata.get(reported_admin.ADDRESS) or "")
-    if not address or not client.admin_port:
-        raise Problem(
-            404,
-            "No admin interface",
-            f"{proxy.kind} {proxy.name!r}: reported no admin {'port' if address else 'address'} when it connected; "
-            "restart the proxy without --admin-port 0",
+    reported = str(metadata.get(reported_admin.ADDRESS) or "")
+    if not reported or not client.admin_port:
+        missing = "port" if reported else "address"
+        raise _none(
+            proxy, f"reported no admin {missing} when it connected; restart the proxy without --admin-port 0"
         )
-    admin = proxy.spec.networking.admin
-    if client.listens_for_admin(address, admin.port if admin is not None else 0):
-        return AdminTarget(address, client.admin_port, tls=True, proxy=proxy.key)
+    networking = proxy.spec.networking
+    address = ip_of(reader, networking.address)
+    if bound := client.admin_listener(address, networking.admin.port or 0 if networking.admin else 0):
+        is_here = is_loopback(reported) and bound[1] == client.admin_port
+        declared = (address, ip_of(reader, getattr(networking, "advertised_address", "")))
+        hosts = [
+            each for each in declared if each and (not is_local(each) or (is_here and is_loopback(each)))
+        ]
+        hosts += [reported] if is_ip(reported) and (is_here or not is_local(reported)) else []
+        if hosts:
+            host, *others = dict.fromkeys(hosts)
+            return AdminTarget(host, bound[1], tls=True, proxy=proxy.key, others=tuple(others))
+        reason = f"its admin listener is at {networking.address}:{bound[1]}, to which replicas do not connect"
+        raise _none(proxy, f"{reason}; check networking.address, and restart the proxy")
     if client.admin_socket:
-        raise Problem(
-            404,
-            "No admin interface",
-            f"{proxy.kind} {proxy.name!r}: Envoy's admin interface is {client.admin_socket} on its host; to reach it "
-            "from elsewhere, set networking.admin.port to a port that no other proxy of that host has",
+        raise _none(
+            proxy,
+            f"Envoy's admin interface is {client.admin_socket} on its host; to reach it from elsewhere, set "
+            "networking.admin.port to a port that no other proxy of that host has",
         )
     if not is_loopback(address):
-        raise Problem(
-            404,
-            "No admin interface",
-            f"{proxy.kind} {proxy.name!r}: Envoy's admin interface listens on {address} without mutual TLS, open to "
-            "every client; bind it to 127.0.0.1",
-        )
+        reason = f"Envoy's admin interface listens on {address} without mutual TLS, open to every client"
+        raise _none(proxy, f"{reason}; bind it to 127.0.0.1")
+    if not is_loopback(reported):
+        reason = f"networking.address is {address}, but the proxy is connected from {reported}"
+        raise _none(proxy, f"{reason}; set it to an address that the control plane can reach")
     return AdminTarget(address, client.admin_port, tls=False, proxy=proxy.key)
+
+
+def _none(proxy: Resource, reason: str) -> Problem:
+    return Problem(404, "No admin interface", f"{proxy.kind} {proxy.name!r}: {reason}")
+
+
+class _Addresses(AbstractResolver):
+    """Resolves the name in a proxy's certificate to the addresses of its target. The client tries them in order, the
+    next one after a failure or a quarter of a second (RFC 8305)."""
+
+    def __init__(self, target: AdminTarget) -> None:
+        self._hosts = (target.host, *target.others)
+
+    async def resolve(self, host: str, port: int = 0, family: int = socket.AF_INET) -> list[ResolveResult]:
+        return [
+            ResolveResult(
+                hostname=host,
+                host=each,
+                port=port,
+                family=socket.AF_INET6 if ":" in each else socket.AF_INET,
+                proto=0,
+                flags=socket.AI_NUMERICHOST,
+            )
+            for each in self._hosts
+        ]
+
+    async def close(self) -> None:
+        return None
 
 
 class EnvoyAdmin:
@@ -147,7 +191,7 @@ class EnvoyAdmin:
         timeout = aiohttp.ClientTimeout(
             total=RESPONSE_TIMEOUT_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S
         )
-        connector = aiohttp.TCPConnector(ssl=context)
+        connector = aiohttp.TCPConnector(ssl=context, resolver=_Addresses(target))
         # Uncompressed: a malicious proxy could send a few bytes that expand without limit.
         headers = {"Accept-Encoding": "identity"}
         try:
@@ -156,15 +200,15 @@ class EnvoyAdmin:
             ) as session:
                 if not target.tls:
                     await _expect_node(session, target)
-                name = admin_name(target.proxy) if target.tls else None
-                async with session.get(
-                    target.url + path, params=query, allow_redirects=False, server_hostname=name
-                ) as response:
+                url = f"https://{admin_name(target.proxy)}:{target.port}" if target.tls else target.url
+                async with session.get(url + path, params=query, allow_redirects=False) as response:
                     _expect_envoy(response, target)
                     yield response
-        except aiohttp.ClientConnectorCertificateError as error:
-            raise _not_its_own(target) from error
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
+            if target.tls and isinstance(
+                error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError
+            ):
+                raise _unreachable(target) from error
             raise Problem(
                 502,
                 "Could not reach the admin interface of the proxy",
@@ -200,6 +244,17 @@ async def _expect_node(session: aiohttp.ClientSession, target: AdminTarget) -> N
         found = None
     if found != target.proxy:
         raise _not_its_own(target)
+
+
+def _unreachable(target: AdminTarget) -> Problem:
+    """Without the cause, which would tell what listens at an address that a user chose."""
+    return Problem(
+        502,
+        "Could not reach the admin interface of the proxy",
+        f"port {target.port} of {', '.join((target.host, *target.others))}: did not respond, or did not prove "
+        f"that it is {target.proxy.kind} {target.proxy.name!r}; check that the proxy runs, and that firewalls and "
+        "NAT let this replica reach its networking.address or advertisedAddress at that port",
+    )
 
 
 def _not_its_own(target: AdminTarget) -> Problem:

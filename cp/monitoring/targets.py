@@ -79,7 +79,7 @@ def targets_of(ctx: Context, mesh: str, name: str) -> tuple[Target, ...]:
     if resource is None or resource.spec.networking is None:
         return ()
     networking = resource.spec.networking
-    host = networking.advertised_address or networking.address
+    host = networking.reached_at()
     host = f"[{host}]" if ":" in host else host
     service = _service(resource.spec, resource.labels)
     found = match_policies(ctx, proxy_in(ctx, resource), KIND, selectors_of(ctx, KIND, mesh))

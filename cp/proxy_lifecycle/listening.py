@@ -65,7 +65,7 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
     if proxy.kind != "Dataplane" or networking is None:
         return
     for listener in networking.listeners:
-        if naming.zone_proxy_listener(listener.type or "", listener.name or str(listener.port)) in names:
+        if naming.zone_proxy_listener(listener.type or "", listener.section) in names:
             yield listener.port
     for inbound in networking.inbound:
         ip_version = 6 if ":" in (inbound.address or networking.address) else 4

@@ -1,7 +1,7 @@
-"""The address of a proxy's admin listener, which its insight records for all replicas.
+"""The address that a proxy reports for its admin listener, which its insight records for all replicas.
 
-It is taken from the resource that the proxy sent, or else from the source address of its stream. A stored Dataplane
-is not used: any user who may write it could choose the address to which replicas send requests.
+It is taken from the resource that the proxy sent, or else from the source address of its stream. Behind NAT or a load
+balancer that is not the proxy's own, so replicas try it last (cp/dp_server/envoy_admin.py).
 """
 
 from __future__ import annotations

@@ -126,7 +126,7 @@ def _addresses(proxy: Resource, view: View) -> Iterator[Address]:
         return
     if proxy.kind == "Dataplane":
         for inbound in networking.inbound:
-            address = networking.advertised_address or inbound.address or networking.address
+            address = networking.reached_at(inbound)
             yield ip_of(view, address), inbound.port
         return
     yield ip_of(view, networking.address), networking.port

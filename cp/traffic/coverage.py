@@ -9,6 +9,7 @@ from typing import Any
 from cp.traffic.edges import timestamp
 from cp.traffic.names import source_of
 from cp.traffic.summary import Summary
+from mesh.proxies.identity import zone_of_proxy
 from mesh.view import View
 
 # Of a period: restarts of proxies and replicas leave small gaps, which are not worth a warning.
@@ -44,7 +45,7 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
         yield f"some callers were observed for less than half of that time: {listed(briefly)}"
     if silent := [each.name for each in proxies if seconds[each] and summary.proxies[each] < proxies[each]]:
         yield f"not all proxies of {listed(silent)} report now"
-    zones = {each.spec.zone for each in view.list("ZoneIngress")}
+    zones = {zone_of_proxy(each) for each in view.list("ZoneIngress")}
     zones |= {each.zone for mesh in meshes for each in view.list("MeshService", mesh)}
     if others := zones - {"", zone}:
         yield f"callers in other zones ({listed(others)}) report to their own control plane, and are not included"

@@ -11,7 +11,8 @@ from typing import Any
 
 from cp.traffic.edges import INBOUND, TAGGED, Source, Target
 from mesh import naming
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource
+from mesh.proxies.identity import caller_name
+from mesh.resource import Resource
 from mesh.view import View
 from xds.engine import Query
 from xds.envoy.inputs.cross_mesh_listeners import cross_mesh_listeners
@@ -30,9 +31,7 @@ def source_of(dataplane: Resource) -> Source | None:
     networking = dataplane.spec.networking
     if networking is None or (networking.listeners and not networking.inbound):
         return None
-    first = networking.gateway or next(iter(networking.inbound), None)
-    service = (first.tags or {}).get(SERVICE_TAG) if first is not None else None
-    name = service or dataplane.labels.get(WORKLOAD) or dataplane.name
+    name = caller_name(dataplane)
     return Source(dataplane.mesh, name, "Service" if networking.gateway is None else "Gateway")
 
 
@@ -41,9 +40,7 @@ def inbound_of(dataplane: Resource, source: Source, cluster: str, zone: str) -> 
     for inbound in dataplane.spec.networking.inbound:
         port = inbound.service_port or inbound.port
         if cluster in (naming.local_cluster_name(port), naming.contextual("inbound", inbound.section)):
-            tags = inbound.tags or {}
-            protocol = _protocol(inbound.protocol or tags.get(PROTOCOL_TAG, ""))
-            name = tags.get(SERVICE_TAG) or source.name
+            name, protocol = inbound.service or source.name, _protocol(inbound.app_protocol)
             return Target(INBOUND, source.mesh, name, "", inbound.port, zone, protocol)
     return None
 

@@ -14,7 +14,7 @@ from cp.traffic.edges import TAGGED, Source, Target
 from cp.traffic.reachability import Reachability
 from cp.traffic.summary import Summary
 from mesh.documents.json_form import plain
-from mesh.naming import fnv1a64
+from mesh.naming import fnv1a64, service_id
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from mesh.view import View
 from xds.envoy.explain.paths import Caller, Server
@@ -148,7 +148,7 @@ def _permission_notes(
 
 def _identity(source: Source, caller: Caller) -> str:
     """The SPIFFE ID of a caller; without mTLS, the one that the mesh's own CA would give it."""
-    of_service = f"spiffe://{source.mesh}/{source.name}"
+    of_service = service_id(source.mesh, source.name)
     return caller.uris[0] if caller.uris and of_service not in caller.uris else of_service
 
 

@@ -24,6 +24,7 @@ from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
 from cp.settings.schema import Config
 from cp.view.live import LiveView
 from mesh.health.set_aside import effective
+from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -143,8 +144,8 @@ class Derivation:
 
     def _follow(self) -> int:
         """Follow the present proxies, up to the limit; returns how many are not followed."""
-        there = [*self.view.list("ZoneIngress")] if self._meshes else []
-        there = [each for each in there if each.spec.zone in ("", self._zone)]
+        there = [*self.view.list("ZoneIngress"), *self.view.list("ZoneEgress")] if self._meshes else []
+        there = [each for each in there if zone_of_proxy(each) in ("", self._zone)]
         for mesh in sorted(self._meshes):
             there += self.view.list("Dataplane", mesh)
         wanted = {each.key: each for each in there[: self._proxies_max]}

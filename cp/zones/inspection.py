@@ -28,7 +28,7 @@ from cp.zones.subscriptions import holder
 from kds.kuma.proxy_requests import ANSWER_TIMEOUT_S, ASPECTS, CannotInspect
 from kds.link_status import REPLICA, REQUEST_KEY
 from mesh.reader import Reader
-from mesh.resource import ENV, K8S_NAMESPACE, Resource, ResourceKey
+from mesh.resource import ENV, Resource, ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
 
@@ -53,7 +53,7 @@ class ProxyRequest(msgspec.Struct, frozen=True):
 
 def name_in_zone(proxy: Resource) -> str:
     """The name of a proxy's resource in its zone. On Kubernetes, it contains the namespace."""
-    namespace = proxy.labels.get(K8S_NAMESPACE)
+    namespace = proxy.namespace
     if namespace and proxy.labels.get(ENV) == "kubernetes":
         return f"{proxy.display_name}.{namespace}"
     return proxy.display_name

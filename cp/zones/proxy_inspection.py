@@ -9,7 +9,6 @@ from cp.problems import Problem
 from cp.view.live import LiveView
 from kds.kuma.messages import MESSAGE_BYTES_MAX
 from kds.kuma.proxy_requests import CannotInspect
-from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 
 CHUNK_BYTES = 1 << 16
@@ -33,7 +32,7 @@ class ProxyInspection:
             )
         sent = {name: "" if value == "true" else value for name, value in query.items()}
         try:
-            target = target_of(proxy, view.get(KINDS[key.kind].has_insight, key.mesh, key.name))
+            target = target_of(view, proxy)
             async with self._admin.get(view, target, _PATHS[aspect], sent) as answer:
                 if answer.status != 200:
                     raise CannotInspect(f"the proxy's Envoy responds with status {answer.status}")

@@ -30,7 +30,7 @@ from mesh.kinds.mesh import Mesh, MeshServices
 from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import K8S_NAMESPACE, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 
 MESH_FIELDS_3_0 = ("skip_creating_initial_policies",)
 """What a Mesh of Kuma 3.0 has."""
@@ -222,8 +222,8 @@ def _has_priority(new: Resource, stored: Resource) -> bool:
 
 
 def _place(copy: Resource) -> str:
-    return copy.zone + copy.labels.get(K8S_NAMESPACE, "")
+    return copy.zone + copy.namespace
 
 
 def _is_steerable(copy: Resource) -> bool:
-    return bool(copy.labels.get(K8S_NAMESPACE)) or len(copy.display_name) > HASHED_NAME_CHARS_MAX
+    return bool(copy.namespace) or len(copy.display_name) > HASHED_NAME_CHARS_MAX

@@ -236,7 +236,7 @@ def _labelled(resource: Resource, origin: str) -> dict[str, str]:
 
 def _name_parts(resource: Resource) -> tuple[str, str]:
     """Display name and namespace: with mesh and zone they determine the name of copies."""
-    return resource.display_name, resource.labels.get(K8S_NAMESPACE, "")
+    return resource.display_name, resource.namespace
 
 
 @cache

@@ -115,7 +115,7 @@ def _selection(ref: Json, policy: Resource) -> Json:
 
 def _labels(name: str, namespace: str, policy: Resource) -> dict[str, str]:
     """The labels of the resource that a policy refers to by name: one of its own zone, if it has one."""
-    namespace = namespace or policy.labels.get(K8S_NAMESPACE, "")
+    namespace = namespace or policy.namespace
     labels = {DISPLAY_NAME: name, K8S_NAMESPACE: namespace, ZONE: policy.zone}
     return {label: value for label, value in labels.items() if value}
 

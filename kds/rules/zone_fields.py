@@ -117,7 +117,7 @@ def label_fault(copy: Resource) -> str:
             return f"labels: the key {key[:40]!r} is not a qualified name"
         if not _LABEL_VALUE.fullmatch(value):
             return f'labels["{key}"]: must have at most {NAME_CHARS_MAX} letters, digits, "-", "_" or "."'
-    namespace = copy.labels.get(K8S_NAMESPACE)
+    namespace = copy.namespace
     if namespace and not is_1123_label(namespace):
         return f'labels["{K8S_NAMESPACE}"]: must be a DNS label'
     return ""

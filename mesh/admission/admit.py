@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesh.admission import kuma_lines, labels, patterns, removed_forms, sizes
+from mesh.admission import between_zones, kuma_lines, labels, patterns, removed_forms, sizes
 from mesh.admission.available_services import with_available_services, with_serving_kept
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, without_effect
@@ -107,6 +107,7 @@ def admit_document(
             *without_effect(resource),
             *patterns.warnings(resource),
             *selecting_by_tags(resource, before),
+            *between_zones.warnings(resource, control_plane, before),
             *states_without_effect(decoded, resource, are_probed=control_plane.probes_services),
         ),
     )

@@ -68,7 +68,7 @@ def to_kubernetes(resource: Resource, system_namespace: str = SYSTEM_NAMESPACE) 
     labels = {k: v for k, v in resource.labels.items() if k not in _OF_UNIVERSAL}
     metadata: dict[str, Any] = {"name": resource.name}
     if kind.name not in _OF_CLUSTER:
-        metadata["namespace"] = resource.labels.get(K8S_NAMESPACE) or system_namespace
+        metadata["namespace"] = resource.namespace or system_namespace
     if resource.created_ms:
         metadata["creationTimestamp"] = rfc3339(resource.created_ms // 1000 * 1000)
     if kind.scope == "mesh" and (kind.wrapped or kind.name in SECRET_TYPES):

@@ -7,6 +7,7 @@ from functools import cache
 from typing import NamedTuple
 
 from mesh.admission.labels import PROXY_TYPE
+from mesh.naming import domain_prefix
 from mesh.policy.matching.proxy import Proxy, gateway_proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
@@ -71,7 +72,7 @@ def _with_identities(policy: Resource) -> Iterator[Mismatch]:
     denied = [
         each.spiffe_id.value for rule in spec.rules for each in rule.default.deny or () if each.spiffe_id
     ]
-    old = [each for each in denied if each.startswith(f"spiffe://{policy.mesh}/")]
+    old = [each for each in denied if each.startswith(domain_prefix(policy.mesh))]
     if old and old == denied:
         message = (
             f"denies {old[0]}, an ID of Mesh.mtls: a client with a MeshIdentity is only denied while this zone "

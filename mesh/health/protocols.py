@@ -18,7 +18,7 @@ from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
 from mesh.policy.values import Item, TargetRef, elements, target_of
 from mesh.reader import Reader
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, Resource
+from mesh.resource import SERVICE_TAG, Resource
 
 # Bounds of the work for one policy: further entries are not examined, and nothing is said of more proxies.
 ENTRIES_MAX = 32
@@ -104,7 +104,7 @@ def _known(protocol: str | None) -> str:
 
 
 def _of_inbound(inbound: Any) -> str:
-    return _known(inbound.protocol or (inbound.tags or {}).get(PROTOCOL_TAG))
+    return _known(inbound.app_protocol)
 
 
 def _of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]:

@@ -16,8 +16,9 @@ from mesh.kinds.observability.insights import (
     RejectedResource,
     Version,
 )
+from mesh.proxies.identity import caller_name
 from mesh.proxies.serving import ClosedPorts, takes_traffic
-from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import Resource
 
 ProxyStatus = Literal["online", "degraded", "unready", "rejecting", "offline"]
 _NONE = ("", "0")
@@ -125,12 +126,11 @@ def _of_dataplane(proxy: Resource, refused: ClosedPorts) -> dict[str, Any]:
     inbounds = [each for each in networking.inbound if each.state != "Ignored"]
     unready = [each for each in inbounds if not takes_traffic(each, refused)]
     ready_services = {each.service for each in inbounds if takes_traffic(each, refused)}
-    first_service = tag_sets[0].get(SERVICE_TAG) if tag_sets else None
     return {
         "role": _role(networking),
         "status": "online" if not unready else "degraded" if ready_services else "unready",
         "tags": _pairs(proxy.labels, *tag_sets),
-        "caller": first_service or proxy.labels.get(WORKLOAD) or proxy.display_name,
+        "caller": caller_name(proxy),
         "calls": _destinations(networking),
         "services": services,
         "unready_services": tuple(sorted({each.service for each in unready} - ready_services)),

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from mesh.health.proxies import ProxySummary, zone_of
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
-from mesh.resource import K8S_NAMESPACE, Resource, ResourceKey
+from mesh.resource import Resource, ResourceKey
 
 Proxies = Mapping[ResourceKey, ProxySummary]
 _ROLES = {"MeshService": "service", "MeshExternalService": "external", "MeshMultiZoneService": "multizone"}
@@ -89,7 +89,7 @@ def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[Service
 
 def service_name(resource: Resource) -> str:
     """The name of the service that a resource declares."""
-    namespace = resource.labels.get(K8S_NAMESPACE)
+    namespace = resource.namespace
     return f"{resource.display_name}.{namespace}" if namespace else resource.display_name
 
 
@@ -104,7 +104,7 @@ def _add_declared(
     members = (proxies[key] for key in keys)
     service = services.add(resource.mesh, service_name(resource), zone, _ROLES[resource.kind], members)
     service.type, service.resource = resource.kind, resource.name
-    service.namespace = resource.labels.get(K8S_NAMESPACE, "")
+    service.namespace = resource.namespace
     if has_proxies:
         # Unless proxies are found. Of another zone's service, only the state that its zone wrote is known.
         is_available_elsewhere = zone != own_zone and resource.spec.state == "Available"

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from mesh.errors import FieldError
 from mesh.limits import LABEL_NAME_CHARS_MAX, NAME_CHARS_MAX
-from mesh.resource import SERVICE_TAG, Resource
+from mesh.resource import SERVICE_TAG, Resource, section_of
 
 Errors = Iterator[FieldError]
 
@@ -132,7 +132,7 @@ def warn_of_server_names(resource: Resource) -> Iterable[str]:
     match = getattr(spec, "match", None)
     ports = (match,) if match is not None else spec.ports
     for port in ports:
-        section = getattr(port, "name", None) or str(port.port)
+        section = section_of(getattr(port, "name", None), port.port)
         fault = _label_fault(resource.display_name)
         if fault:
             yield (

@@ -192,6 +192,11 @@ _CA_TYPES = ("builtin", "provided", *EXTERNAL_TYPES)
 _BACKENDS_MAX = 1
 
 
+def restricts_outbound(setting: bool | None, *, is_3_0: bool) -> bool:
+    """Whether a redirected proxy that declares no destinations reaches none. setting: `defaults.restrictOutbound`."""
+    return is_3_0 if setting is None else setting
+
+
 def validate(resource: Resource, reader: Reader) -> Errors:
     mesh: Mesh = resource.spec
     if len(resource.name) > MESH_NAME_CHARS_MAX:

@@ -11,13 +11,21 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class PolicyKind:
-    """Shape of one policy: lists for outbound (`to`) and inbound traffic (`from`, `rules`), or one `default`."""
+    """Shape of one policy: lists for outbound (`to`) and inbound traffic (`from`, `rules`), or one `default`.
+
+    to_of_gateways: only builtin gateways apply its `to`.
+    """
 
     name: str
     order: int
     has_to: bool = False
     has_from: bool = False
     has_rules: bool = False
+    to_of_gateways: bool = False
+
+    def has_to_for(self, gateway: str) -> bool:
+        """Whether `to` applies to a proxy. gateway: its type, "" for a sidecar."""
+        return self.has_to and (gateway == "BUILTIN" or not self.to_of_gateways)
 
     @property
     def single(self) -> bool:
@@ -33,8 +41,8 @@ POLICY_KINDS = (
     PolicyKind("MeshPassthrough", 500),
     PolicyKind("MeshAccessLog", 600, has_to=True, has_from=True, has_rules=True),
     PolicyKind("MeshTrace", 700),
-    PolicyKind("MeshFaultInjection", 800, has_to=True, has_from=True, has_rules=True),
-    PolicyKind("MeshRateLimit", 900, has_to=True, has_from=True, has_rules=True),
+    PolicyKind("MeshFaultInjection", 800, has_to=True, has_from=True, has_rules=True, to_of_gateways=True),
+    PolicyKind("MeshRateLimit", 900, has_to=True, has_from=True, has_rules=True, to_of_gateways=True),
     PolicyKind("MeshTimeout", 1000, has_to=True, has_from=True, has_rules=True),
     PolicyKind("MeshTrafficPermission", 1100, has_from=True, has_rules=True),
     PolicyKind("MeshHealthCheck", 1200, has_to=True),

@@ -17,7 +17,14 @@ from enum import IntEnum
 from functools import cached_property
 
 from mesh import naming
-from mesh.resource import DISPLAY_NAME, EFFECT, K8S_NAMESPACE, ORIGIN, POLICY_ROLE, ZONE
+from mesh.resource import (
+    EFFECT,
+    ORIGIN,
+    POLICY_ROLE,
+    display_name_in,
+    namespace_in,
+    zone_in,
+)
 
 
 class Origin(IntEnum):
@@ -66,7 +73,7 @@ class Meta:
     @cached_property
     def display_name(self) -> str:
         """The name that the author chose, without the suffix of copies."""
-        return self.labels.get(DISPLAY_NAME) or self.name
+        return display_name_in(self.labels, self.name)
 
     @cached_property
     def origin(self) -> Origin:
@@ -80,7 +87,7 @@ class Meta:
     @cached_property
     def zone(self) -> str:
         """The zone in the identity."""
-        return self.labels.get(ZONE, "")
+        return zone_in(self.labels)
 
     @cached_property
     def is_of_other_zone(self) -> bool:
@@ -95,7 +102,7 @@ class Meta:
 
     @cached_property
     def namespace(self) -> str:
-        return self.labels.get(K8S_NAMESPACE, "")
+        return namespace_in(self.labels)
 
     @property
     def shadow(self) -> bool:

@@ -12,7 +12,7 @@ from mesh.formats import go_templates
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.security.meshidentity import is_trust_domain
 from mesh.reader import Reader
-from mesh.resource import K8S_NAMESPACE, WORKLOAD, Resource
+from mesh.resource import SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 
 TRUST_DOMAIN = "{{ .Mesh }}.{{ .Zone }}.mesh.local"
 PATH = "/workload/{{ .Workload }}"
@@ -84,7 +84,7 @@ def spiffe_id(identity: Resource, dataplane: Resource, zone: str) -> str:
         "TrustDomain": trust_domain(identity, zone),
         "Mesh": dataplane.mesh,
         "Zone": dataplane.zone or zone,
-        "Namespace": labels.get(K8S_NAMESPACE, ""),
+        "Namespace": dataplane.namespace,
         "ServiceAccount": labels.get(SERVICE_ACCOUNT, ""),
         "Workload": labels.get(WORKLOAD, ""),
         "Service": next(iter(services_of(dataplane)), ""),
@@ -109,3 +109,16 @@ def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:
 def services_of(dataplane: Resource) -> tuple[str, ...]:
     """The names of a proxy in a certificate of `Mesh.mtls`: its services, sorted; without any, its workload."""
     return dataplane.spec.services or tuple({dataplane.labels.get(WORKLOAD, "")} - {""})
+
+
+def caller_name(dataplane: Resource) -> str:
+    """The name of a proxy in logs, spans and graphs of calls: its first service, else its workload, else its own."""
+    first = next((tags.get(SERVICE_TAG) for tags in dataplane.spec.tag_sets), "")
+    return first or dataplane.labels.get(WORKLOAD) or dataplane.display_name
+
+
+def zone_of_proxy(proxy: Resource) -> str:
+    """The zone in which a Dataplane, ZoneIngress or ZoneEgress runs; "" if it names none, which means the local one."""
+    if proxy.kind != "Dataplane":
+        return str(proxy.spec.zone or proxy.zone)
+    return next((str(tags[ZONE_TAG]) for tags in proxy.spec.tag_sets if tags.get(ZONE_TAG)), proxy.zone)

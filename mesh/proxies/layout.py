@@ -3,29 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 from mesh import naming
-from mesh.policy.matching.destination import resolve
+from mesh.kinds.mesh import restricts_outbound
+from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.identity import identity_for, is_in_use, valid_id
 from mesh.reader import Reader
-from mesh.resource import PROTOCOL_TAG, Resource
+from mesh.resource import Resource
 
 Json = dict[str, Any]
 
 DESTINATION_KINDS = ("MeshService", "MeshExternalService", "MeshMultiZoneService")
 
 
-def layout_document(reader: Reader, dataplane: Resource, zone: str) -> Json:
-    """The body of `…/dataplanes/<name>/_layout`. `zone` is the local one."""
+def layout_document(
+    reader: Reader, dataplane: Resource, zone: str, restrict_outbound: bool | None = None
+) -> Json:
+    """The body of `…/dataplanes/<name>/_layout`. zone: the local one. restrict_outbound: the setting of that name."""
+    mesh = reader.get("Mesh", "", dataplane.mesh)
+    restricted = restricts_outbound(restrict_outbound, is_3_0=mesh is not None and mesh.spec.is_3_0)
     networking = dataplane.spec.networking
     document: Json = {
         "kri": naming.kri_of(dataplane),
         "labels": dict(dataplane.labels),
         "inbounds": [_inbound(dataplane, inbound) for inbound in networking.inbound],
         "listeners": [_listener(reader, dataplane, each) for each in networking.listeners if each.type],
-        "outbounds": _destinations(reachable(reader, dataplane)),
+        "outbounds": _destinations(reachable(reader, dataplane, restricted=restricted)),
     }
     identifier = _spiffe_id(reader, dataplane, zone)
     return document | ({"spiffeId": identifier} if identifier else {})
@@ -35,13 +41,13 @@ def _inbound(dataplane: Resource, inbound: Any) -> Json:
     return {
         "kri": naming.kri_of(dataplane, inbound.section),
         "port": inbound.port,
-        "protocol": inbound.protocol or (inbound.tags or {}).get(PROTOCOL_TAG) or "tcp",
+        "protocol": inbound.app_protocol,
         "proxyResourceName": naming.contextual("inbound", inbound.section),
     }
 
 
 def _listener(reader: Reader, dataplane: Resource, listener: Any) -> Json:
-    section = listener.name or str(listener.port)
+    section = listener.section
     serves = _ingress_destinations if listener.type == "ZoneIngress" else _egress_destinations
     return {
         "kri": naming.kri_of(dataplane, section),
@@ -89,36 +95,37 @@ def protocol_of(port: Any) -> str:
     return str(getattr(port, "app_protocol", None) or getattr(port, "protocol", None) or "tcp")
 
 
-def reachable(reader: Reader, dataplane: Resource) -> Iterator[tuple[Resource, Any]]:
-    """The ports of destinations that a proxy can reach: those in its outbounds, else those in its
-    `reachableBackends`, else all of the mesh."""
+def reachable(reader: Reader, dataplane: Resource, *, restricted: bool) -> Iterator[tuple[Resource, Any]]:
+    """The ports of destinations that a proxy can reach: those of its outbounds, and with redirection those in its
+    `reachableBackends`, else all of the mesh. restricted: none instead of all.
+
+    A proxy without outbounds is taken for a redirected one, which only its runner may know.
+    """
     networking = dataplane.spec.networking
     refs = [outbound.backend_ref for outbound in networking.outbound if outbound.backend_ref is not None]
-    named = [found for ref in refs for found in _ports_of(reader, dataplane, ref, ref.port)]
+    for ref in refs:
+        yield from islice(_ports_of(reader, dataplane, ref), 1)
     proxying = networking.transparent_proxying
-    backends = proxying.reachable_backends if proxying is not None else None
-    if named:
-        yield from named
-    elif backends is not None:
-        for ref in backends.refs:
-            yield from _ports_of(reader, dataplane, ref, ref.port or 0)
-    else:
+    if proxying is not None and proxying.reachable_backends is not None:
+        for ref in proxying.reachable_backends.refs:
+            yield from _ports_of(reader, dataplane, ref)
+    elif not restricted and (not refs if proxying is None else not proxying.reachable_services):
         for kind in DESTINATION_KINDS:
             for service in reader.list(kind, dataplane.mesh):
                 yield from ((service, port) for port in ports_of(service))
 
 
-def _ports_of(reader: Reader, dataplane: Resource, ref: Any, port: int) -> Iterator[tuple[Resource, Any]]:
-    """The port that a reference names; all ports of the destination if it names none that exists."""
-    target = {"kind": ref.kind, "name": ref.name, "labels": dict(ref.labels or {})}
-    if namespace := getattr(ref, "namespace", ""):
-        target["namespace"] = namespace
-    for destination in resolve(reader, item_of(dataplane).meta, target):
-        service = reader.get(*destination.meta.key)
-        if service is not None:
-            ports = ports_of(service)
-            exact = [each for each in ports if port and each.port == port]
-            yield from ((service, each) for each in exact or ports)
+def _ports_of(reader: Reader, dataplane: Resource, ref: Any) -> Iterator[tuple[Resource, Any]]:
+    """The port that a reference names, or all, of each of its destinations."""
+    target = {
+        "kind": ref.kind,
+        "name": ref.name,
+        "labels": dict(ref.labels or {}),
+        "namespace": getattr(ref, "namespace", ""),
+    }
+    for key in resolve_outbound(reader, item_of(dataplane).meta, target):
+        if (service := reader.get(*key)) is not None:
+            yield from ((service, each) for each in ports_of(service) if ref.port in (None, 0, each.port))
 
 
 class _Match:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 import aiohttp
+import msgspec
 import pytest
 
 from cp.certificates.x509 import self_signed
@@ -62,7 +63,7 @@ async def test_envoys_configuration_statistics_and_clusters(mesh: Services) -> N
 
 async def test_without_the_control_planes_certificate_only_readiness_is_told(mesh: Services) -> None:
     await until("the admin listener serves", lambda: reachable(mesh))
-    target = target_of(stored(mesh, "Dataplane"), stored(mesh, "DataplaneInsight"))
+    target = target_of(mesh.worker.live.view, stored(mesh, "Dataplane"))
     assert target.tls
     plain = f"http://{target.host}:{target.port}"
     async with mesh.session.get(plain + "/ready") as response:
@@ -123,8 +124,36 @@ async def test_keys_reach_envoy_only_as_secrets(mesh: Services) -> None:
 
 async def test_a_proxy_cannot_pass_the_admin_listener_of_another_for_its_own(mesh: Services) -> None:
     await until("the admin listener serves", lambda: reachable(mesh))
-    target = target_of(stored(mesh, "Dataplane"), stored(mesh, "DataplaneInsight"))
+    target = target_of(mesh.worker.live.view, stored(mesh, "Dataplane"))
     of_other_mesh = replace(target, proxy=target.proxy._replace(mesh="other"))
     with pytest.raises(Problem, match="did not prove"):
         async with EnvoyAdmin().get(mesh.worker.live.view, of_other_mesh, "/stats", {}):
             pass
+
+
+async def test_a_proxy_whose_stream_comes_from_another_address(mesh: Services) -> None:
+    """As behind NAT or a load balancer. Whoever else listens at one of its addresses is sent no request."""
+    await until("the admin listener serves", lambda: reachable(mesh))
+    view, insight = mesh.worker.live.view, stored(mesh, "DataplaneInsight")
+    metadata = {**insight.spec.metadata, "dataplane.address": "127.0.0.50"}
+    translated = replace(insight, spec=msgspec.structs.replace(insight.spec, metadata=metadata))
+    view, _ = view.with_changes(view.index + 1, [(insight.key, translated)])
+    target = target_of(view, stored(mesh, "Dataplane"))
+    received: list[bytes] = []
+
+    async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        received.append(await reader.read(1))
+        writer.close()
+
+    async with await asyncio.start_server(listen, "127.0.0.50", target.port):
+        for each in (target, replace(target, host="127.0.0.50", others=(target.host,))):
+            async with EnvoyAdmin().get(view, each, "/stats", {}) as response:
+                assert response.status == 200
+        failures = set()
+        for host in ("127.0.0.50", "127.0.0.51"):
+            with pytest.raises(Problem) as raised:
+                async with EnvoyAdmin().get(view, replace(target, host=host, others=()), "/stats", {}):
+                    pass
+            failures.add(raised.value.detail.replace(host, "HOST"))
+    assert set(received) == {b"\x16"}, "the first byte of a TLS handshake"
+    assert len(failures) == 1, "an open and a closed port look the same"

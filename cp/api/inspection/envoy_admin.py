@@ -17,7 +17,6 @@ from cp.auth.access import Look
 from cp.dp_server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.problems import bad_parameter, not_found
 from cp.zones.inspection import inspect
-from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 
 CHUNK_BYTES = 1 << 16
@@ -88,8 +87,7 @@ class _Handler:
             if query.get("format") == "prometheus":
                 raise bad_parameter("format", "'prometheus' is only available in the proxy's zone")
             return _answer(await inspect(context.config, context.store, view, proxy, self._name, query))
-        insight = view.get(KINDS[self._kind].has_insight, key.mesh, key.name)
-        target = target_of(proxy, insight)
+        target = target_of(view, proxy)
         async with self._admin.get(view, target, aspect.path, query) as answer:
             response = web.StreamResponse(status=answer.status, headers={"X-Content-Type-Options": "nosniff"})
             # A proxy must not be able to serve an HTML page under this origin.

@@ -91,9 +91,9 @@ class _Inspect:
 
     async def layout(self, request: web.Request) -> web.Response:
         view, dataplane = await self._exclusive(request, "_layout")
-        return await _computed(
-            partial(layout_document, view, dataplane, self._context.config.multizone.zone.name)
-        )
+        config = self._context.config
+        zone, restrict = config.multizone.zone.name, config.defaults.restrict_outbound
+        return await _computed(partial(layout_document, view, dataplane, zone, restrict))
 
     async def policies(self, request: web.Request) -> web.Response:
         view, dataplane = await self._exclusive(request, "_policies")

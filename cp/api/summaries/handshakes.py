@@ -85,7 +85,7 @@ class HandshakeCheck:
     async def _read(self, view: View, topology: Topology, key: ResourceKey) -> Failures | None:
         """The counters of a proxy; None if it does not answer."""
         try:
-            target = target_of(*topology.sources[key])
+            target = target_of(view, topology.sources[key][0])
             self._reads += 1
             async with (
                 asyncio.timeout(READ_TIMEOUT_S),

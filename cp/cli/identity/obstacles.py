@@ -21,6 +21,7 @@ from mesh.documents.codec import decode
 from mesh.formats.pem import certificates_in
 from mesh.kinds.security.meshidentity import creates_trust
 from mesh.kinds.security.transition import Transition
+from mesh.naming import service_id
 from mesh.proxies.coverage import allows_plain_text, gap_of, has_mesh_ca, intended_identity, needs_identity
 from mesh.proxies.identity import services_of, valid_id
 from mesh.resource import Resource
@@ -69,7 +70,7 @@ def renamings(state: MeshState, transition: Transition) -> list[Renaming]:
 def _ids(state: MeshState, proxy: Resource) -> tuple[tuple[str, ...], bool]:
     identity = intended_identity(state.view, proxy, on_global=state.on_global)
     if identity is None:
-        return tuple(f"spiffe://{state.mesh}/{each}" for each in services_of(proxy)), True
+        return tuple(service_id(state.mesh, each) for each in services_of(proxy)), True
     return (valid_id(identity, proxy, state.zone_of(proxy)),), False
 
 

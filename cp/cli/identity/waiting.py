@@ -12,7 +12,7 @@ from cp.restore.witnesses import DIFFERS
 from cp.write.lost_identities import some_of
 from mesh.kinds.security.meshidentity import origin_name, origin_of
 from mesh.kinds.security.transition import Transition
-from mesh.naming import kri_of
+from mesh.naming import domain_prefix, kri_of
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.proxies.identity import valid_id
 from mesh.proxies.serving import said_goodbye
@@ -95,7 +95,7 @@ def _authorities(state: MeshState, transition: Transition) -> Iterator[str]:
             continue
         for zone in sorted(zones - {state.zone_of(each) for each in zone_trusts(state, identity)}):
             yield f'MeshIdentity "{name}" is not ready in zone {zone}: {fault_of(identity) or "see its status there"}'
-    domains = tuple(f"spiffe://{each.spec.trust_domain}/" for each in state.all("MeshTrust"))
+    domains = tuple(domain_prefix(each.spec.trust_domain) for each in state.all("MeshTrust"))
     leaving = {each["name"] for each in transition.old.identities}
     for proxy in filter(needs_identity, state.all("Dataplane")) if leaving else ():
         own = _spiffe_id(state, proxy)

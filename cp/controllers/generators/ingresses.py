@@ -17,13 +17,14 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from mesh.features import Feature
+from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.zoneproxy import OFFERS_BYTES_MAX, AvailableService, fitting_offers, offers_bytes
 from mesh.proxies.serving import said_goodbye, takes_traffic
 from mesh.proxies.silence import LAST_RESORT, STANDBY, is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.engine import Context, DerivationFailed, derivation
 from xds.envoy.inputs.dataplanes import closed_ports
-from xds.envoy.inputs.facts import Pairs
+from xds.envoy.inputs.facts import Pairs, pairs
 from xds.envoy.inputs.services import services_of
 from xds.envoy.plans.zone_ingress import route_subsets
 
@@ -198,4 +199,9 @@ def _of_dataplane(
         return ()
     closed = closed_ports(ctx, "Dataplane", mesh, name)
     ready = (each for each in networking.inbound if each.service == service and takes_traffic(each, closed))
-    return tuple(tuple(sorted((inbound.tags or {}).items())) for inbound in ready)
+    return tuple(pairs(_tags_of(inbound)) for inbound in ready)
+
+
+def _tags_of(inbound: Inbound) -> dict[str, str]:
+    """Zones learn the protocol of a service from its tag, also if the inbound has it in a field."""
+    return {**(inbound.tags or {}), **({PROTOCOL_TAG: inbound.app_protocol} if inbound.protocol else {})}

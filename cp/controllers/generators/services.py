@@ -20,7 +20,7 @@ from mesh.kinds.services.meshservice import Identity, MeshService, Port, Selecto
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.serving import takes_traffic
 from mesh.proxies.silence import is_silent
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, Resource
+from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.envoy.identity.spiffe import spiffe_ids_of
@@ -124,10 +124,9 @@ def _inbounds(dataplane: Resource, service: str) -> list[Inbound]:
 
 
 def _port(inbound: Inbound) -> Port:
-    tags = inbound.tags or {}
     return Port(
         port=inbound.port,
         name=inbound.section,
         target_port=inbound.port,
-        app_protocol=inbound.protocol or tags.get(PROTOCOL_TAG) or "tcp",
+        app_protocol=inbound.app_protocol,
     )

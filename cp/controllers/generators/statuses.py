@@ -20,7 +20,7 @@ from mesh.kinds.services.meshservice import (
     MeshServiceStatus,
     Tls,
 )
-from mesh.resource import K8S_NAMESPACE, Resource
+from mesh.resource import Resource
 from xds.engine import Context, derivation
 from xds.envoy.identity.server_identities import certified_behind
 from xds.envoy.inputs.endpoints import multi_zone_members, service_selector
@@ -94,10 +94,9 @@ def _tls(before: str | None, found: Found) -> Tls:
 def member(ctx: Context, mesh: str, name: str) -> MatchedMeshService:
     """A MeshService as listed by a MeshMultiZoneService."""
     service = ctx.get("MeshService", mesh, name)
-    labels = service.labels if service is not None else {}
     return MatchedMeshService(
         name=service.display_name if service is not None else name,
-        namespace=labels.get(K8S_NAMESPACE, ""),
+        namespace=service.namespace if service is not None else "",
         zone=service.zone if service is not None else "",
         mesh=mesh,
     )

@@ -14,7 +14,7 @@ from mesh.kinds import checks
 from mesh.kinds.base import Duration, Labels, Model, Tags, UInt32
 from mesh.kinds.checks import Errors
 from mesh.kinds.common import EnvoyAdmin
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
+from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG, section_of
 
 InboundState = Literal["Ready", "NotReady", "Ignored"]
 
@@ -72,9 +72,14 @@ class Inbound(Model):
         return (self.tags or {}).get(SERVICE_TAG, "")
 
     @property
+    def app_protocol(self) -> str:
+        """The protocol of the application: that of the field, else of the tag, else tcp."""
+        return self.protocol or (self.tags or {}).get(PROTOCOL_TAG) or "tcp"
+
+    @property
     def section(self) -> str:
         """The value by which `sectionName` refers to it: the name, or else the port."""
-        return self.name or str(self.port)
+        return section_of(self.name, self.port)
 
 
 class BackendRef(Model):
@@ -158,6 +163,11 @@ class Listener(Model):
     name: str = ""
     state: InboundState = "Ready"
 
+    @property
+    def section(self) -> str:
+        """The value by which `sectionName` refers to it: the name, or else the port."""
+        return section_of(self.name, self.port)
+
 
 class Networking(Model):
     """Addresses and ports of the proxy. address: where it listens. advertisedAddress: where others reach it, if
@@ -171,6 +181,10 @@ class Networking(Model):
     transparent_proxying: TransparentProxying | None = None
     admin: EnvoyAdmin | None = None
     listeners: tuple[Listener, ...] = ()
+
+    def reached_at(self, inbound: Inbound | None = None) -> str:
+        """The address or host name at which others reach the proxy, or one of its inbounds."""
+        return self.advertised_address or (inbound.address if inbound is not None else "") or self.address
 
 
 _LOOPBACK = "127.0.0.1"

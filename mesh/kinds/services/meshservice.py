@@ -13,7 +13,7 @@ from mesh.kinds.checks import Errors
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, LabelSelector, Vip
 from mesh.limits import SERVICE_NAME_CHARS_MAX
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import Resource, section_of
 
 
 class DataplaneRef(Model):
@@ -49,7 +49,7 @@ class Port(Model, kw_only=True):
     @property
     def section(self) -> str:
         """The value by which `sectionName` refers to it: the name, or else the port."""
-        return self.name or str(self.port)
+        return section_of(self.name, self.port)
 
     @property
     def target(self) -> IntOrString:
@@ -101,7 +101,7 @@ class MultiZonePort(Model, kw_only=True):
 
     @property
     def section(self) -> str:
-        return self.name or str(self.port)
+        return section_of(self.name, self.port)
 
 
 class MeshServiceSelector(Model):

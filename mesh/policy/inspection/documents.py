@@ -10,12 +10,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from mesh.naming import parse_kri
 from mesh.policy.kinds import POLICY_KINDS, ROUTE_KINDS, PolicyKind
 from mesh.policy.matching.proxy import Endpoint, Proxy, gateway_proxy, item_of, proxy_of
-from mesh.policy.matching.targetref import MatchedPolicies, consider, match_proxy
+from mesh.policy.matching.targetref import MatchedPolicies, consider, find_route, match_proxy
 from mesh.policy.merging.inbound import InboundRule, InboundRules, from_entries, inbound_rules
 from mesh.policy.merging.merge import hash_matches
-from mesh.policy.merging.outbound import OutboundRules, ResourceRule, outbound_rules
+from mesh.policy.merging.outbound import (
+    OutboundRules,
+    ResourceRule,
+    Rule,
+    merge_entries,
+    outbound_entries,
+    outbound_rules,
+)
 from mesh.policy.merging.single import single_rule
 from mesh.policy.merging.subset import (
     Steps,
@@ -25,8 +33,9 @@ from mesh.policy.merging.subset import (
     from_subset_rules,
     to_subset_rules,
 )
-from mesh.policy.metadata import Meta
-from mesh.policy.values import Item, Source
+from mesh.policy.metadata import Meta, with_section
+from mesh.policy.precedence import sort_outbound
+from mesh.policy.values import Entry, Item, Source
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -55,13 +64,10 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
         matched = match_proxy(reader, proxy, kind.name, shadow=shadow)
         if not matched.policies:
             continue
-        to_resources = outbound_rules(reader, kind.name, proxy.meta.mesh, matched.policies)
+        outward = matched.policies if kind.has_to_for(proxy.gateway) else ()
+        to_resources = outbound_rules(reader, kind.name, proxy.meta.mesh, outward)
         try:
-            to_tags = (
-                []
-                if exclusive
-                else to_subset_rules(kind.name, expand_routes(reader, matched.policies), steps)
-            )
+            to_tags = [] if exclusive else to_subset_rules(kind.name, expand_routes(reader, outward), steps)
             rule = _rule_json(kind, matched, to_resources, to_tags, steps)
         except TooManySubsets as error:
             raise too_many(matched, error) from None
@@ -76,8 +82,7 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
 def meshservices_exclusive(reader: Reader, mesh: str) -> bool:
     """Whether the mesh only uses MeshServices, so that it has no rules by tags."""
     stored = reader.get("Mesh", "", mesh)
-    mode = (item_of(stored).spec.get("meshServices") or {}).get("mode") if stored is not None else None
-    return mode == "Exclusive"
+    return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
 
 
 def too_many(matched: MatchedPolicies, error: TooManySubsets) -> TooManySubsets:
@@ -213,11 +218,11 @@ def _inbound_list(rules: InboundRules) -> list[Json]:
 
 
 def outbound_policies_document(reader: Reader, dataplane: Resource, destination: str) -> Json:
-    """Policy configs for one outbound, given as the KRI of the destination with its section, without routes."""
+    """Policy configs for one outbound, given as the KRI of the destination with its section."""
     policies = []
-    for kind, rules in _outbound_kinds(reader, dataplane):
-        rule = rules.config_for(destination, destination.rpartition("_")[2])
-        if rule is not None and kind.name not in ROUTE_KINDS:
+    for kind, rules, _ in _outbound_kinds(reader, dataplane):
+        rule = rules.config_for(destination, parse_kri(destination).section)
+        if rule is not None:
             configs = list(rule.configs)
             policies.append({"kind": kind.name, "conf": configs, "origins": _kris(rule.origins)})
     return {"policies": policies}
@@ -226,19 +231,31 @@ def outbound_policies_document(reader: Reader, dataplane: Resource, destination:
 def route_policies_document(reader: Reader, dataplane: Resource, destination: str, route: str) -> Json:
     """Policy configs for one route of an outbound, both given by their KRI."""
     policies = []
-    for kind, rules in _outbound_kinds(reader, dataplane):
-        rule = rules.config_for_route(route, destination, destination.rpartition("_")[2])
+    for kind, rules, selected in _outbound_kinds(reader, dataplane):
+        rule: Rule | None = rules.config_for_route(route, destination, parse_kri(destination).section)
+        if at_top := [
+            each for each in sort_outbound(outbound_entries(selected)) if _selects(reader, each, route)
+        ]:
+            rule = merge_entries(kind.name, [*(rule.entries if rule is not None else ()), *at_top])
         if rule is not None and kind.name not in ROUTE_KINDS:
             configs = list(rule.configs)
             policies.append({"kind": kind.name, "conf": configs, "origins": _kris(rule.origins)})
     return {"policies": policies}
 
 
+def _selects(reader: Reader, entry: Entry, route: str) -> bool:
+    """Whether the policy of an element has a MeshHTTPRoute, given by its KRI, as its top-level targetRef."""
+    if entry.top["kind"] != "MeshHTTPRoute":
+        return False
+    found = find_route(reader, entry.source.meta, entry.top.get("name") or "")
+    return found is not None and found.meta.kri == with_section(route, "")
+
+
 def routes_document(reader: Reader, dataplane: Resource, destination: str) -> Json:
     """Routes of one outbound, given as the KRI of the destination with its section."""
     routes = []
-    for kind, rules in _outbound_kinds(reader, dataplane):
-        rule = rules.config_for(destination, destination.rpartition("_")[2])
+    for kind, rules, _ in _outbound_kinds(reader, dataplane):
+        rule = rules.config_for(destination, parse_kri(destination).section)
         if rule is not None and kind.name in ROUTE_KINDS:
             bodies = _http_routes(rule) if kind.name == "MeshHTTPRoute" else _tcp_routes(rule)
             routes.append({"kind": kind.name, "origins": _kris(rule.origins), "rules": bodies})
@@ -269,10 +286,13 @@ def _matched_kinds(reader: Reader, dataplane: Resource) -> Iterator[tuple[Policy
             yield kind, matched
 
 
-def _outbound_kinds(reader: Reader, dataplane: Resource) -> Iterator[tuple[PolicyKind, OutboundRules]]:
+def _outbound_kinds(
+    reader: Reader, dataplane: Resource
+) -> Iterator[tuple[PolicyKind, OutboundRules, Sequence[Item]]]:
+    gateway = proxy_of(reader, item_of(dataplane)).gateway
     for kind, matched in _matched_kinds(reader, dataplane):
-        if kind.has_to:
-            yield kind, outbound_rules(reader, kind.name, dataplane.mesh, matched.policies)
+        if kind.has_to_for(gateway):
+            yield kind, outbound_rules(reader, kind.name, dataplane.mesh, matched.policies), matched.policies
 
 
 def selected_dataplanes(reader: Reader, policy: Resource) -> list[Resource]:

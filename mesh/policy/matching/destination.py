@@ -2,8 +2,8 @@
 
 `to` may name a destination, select destinations by labels, or use the old service name
 `<name>_<namespace>_svc_<port>`.  A name refers to the resource of the same origin as the policy (same zone, same
-namespace), found by its display name, since copies have other stored names.  All searches use indexes, so a result
-depends only on the resources that could match.
+namespace), or else to that of Global, found by its display name, since copies have other stored names.  All searches
+use indexes, so a result depends only on the resources that could match.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Any
 
 from mesh.naming import parse_service_tag
 from mesh.policy.matching.proxy import item_of
-from mesh.policy.metadata import Meta, with_section
+from mesh.policy.metadata import Meta, Origin, with_section
 from mesh.policy.values import Item, TargetRef
 from mesh.reader import Reader
-from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, ResourceKey
+from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, ResourceKey, section_of
 
 REAL_KINDS = frozenset({"MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"})
 
@@ -69,6 +69,32 @@ def resolve_backend(reader: Reader, author: Meta, ref: TargetRef, zone: str) -> 
     return sorted(found, key=distance) if len(found) > 1 else found
 
 
+def resolve_outbound(reader: Reader, proxy: Meta, ref: TargetRef) -> list[ResourceKey]:
+    """The resources to which a reference in a Dataplane refers, best first.
+
+    A name refers to the resource of the proxy's zone; if there is none, to the oldest one of Global and other zones,
+    preferably in the namespace of the reference.
+    """
+    kind, name, namespace = ref["kind"], ref.get("name") or "", ref.get("namespace") or ""
+    if name and not namespace and reader.get(kind, proxy.mesh, name) is not None:
+        return [ResourceKey(kind, proxy.mesh, name)]
+    found = [ResourceKey(*each.meta.key) for each in resolve_backend(reader, proxy, ref, proxy.zone)]
+    if found or ref.get("labels"):
+        return found
+    copies = [
+        each for key in reader.lookup("by_display_name", kind, proxy.mesh, name) if (each := reader.get(*key))
+    ]
+    copies.sort(
+        key=lambda each: (
+            bool(namespace) and each.namespace != namespace,
+            each.name != name,
+            each.created_ms,
+            each.name,
+        )
+    )
+    return [each.key for each in copies[:1]]
+
+
 def _labels(target: TargetRef) -> tuple[Mapping[str, str], int]:
     """The labels to select by, and the port in an old service name."""
     if labels := target.get("labels"):
@@ -93,10 +119,14 @@ def _by_labels(reader: Reader, kind: str, mesh: str, labels: Mapping[str, str]) 
 def _by_name(reader: Reader, kind: str, policy: Meta, target: TargetRef) -> Iterator[Item]:
     name = target.get("name") or ""
     wanted = policy.written_in, target.get("namespace") or policy.namespace
+    of_global = []
     for item in _items(reader, reader.lookup("by_display_name", kind, policy.mesh, name)):
         if (item.meta.written_in, item.meta.namespace) == wanted:
             yield item
             return
+        if item.meta.origin is Origin.GLOBAL and not item.meta.written_in and not target.get("namespace"):
+            of_global.append(item)
+    yield from of_global[:1] if kind != "MeshService" else ()
 
 
 def _items(reader: Reader, keys: Iterable[ResourceKey]) -> Iterator[Item]:
@@ -113,7 +143,7 @@ def _sections(items: Iterable[Item], section: str, port: int) -> Iterator[Destin
             continue
         for declared in _ports(item.spec):
             if section in (declared.get("name"), str(declared["port"])) or port == declared["port"]:
-                yield Destination(item.meta, declared.get("name") or str(declared["port"]))
+                yield Destination(item.meta, section_of(declared.get("name"), declared["port"]))
                 break
 
 

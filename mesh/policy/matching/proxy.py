@@ -21,7 +21,7 @@ from mesh.policy.producers import NotConfined, confined
 from mesh.policy.values import Item
 from mesh.reader import Reader
 from mesh.registry import KINDS
-from mesh.resource import Resource
+from mesh.resource import Resource, section_of
 
 
 @dataclass(frozen=True)
@@ -36,7 +36,7 @@ class Endpoint:
 
     @property
     def section(self) -> str:
-        return self.name or str(self.port)
+        return section_of(self.name, self.port)
 
     @property
     def socket(self) -> tuple[str, int]:

@@ -11,7 +11,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from chaos.stored_resources import transaction_of
+from chaos.stored_resources import transaction_of, view_of
 from cp.dp_server import envoy_admin
 from cp.dp_server.envoy_admin import CREDENTIAL_BYTES_MAX, AdminTarget, CredentialFilter, target_of
 from cp.problems import Problem
@@ -24,11 +24,12 @@ WEB = ResourceKey("Dataplane", "default", "web")
 PATH = "/meshes/default/dataplanes/web"
 
 
-def target(metadata: dict[str, Any] | None = None) -> AdminTarget:
-    """Of a proxy whose stored Dataplane names another address and port: whoever wrote it decides nothing."""
-    proxy = decode(DATAPLANE | {"networking": {"address": "169.254.169.254", "admin": {"port": 80}}})
-    insight = decode(DATAPLANE | {"type": "DataplaneInsight", "metadata": metadata}) if metadata else None
-    return target_of(proxy, insight)
+def target(metadata: dict[str, Any] | None = None, **networking: Any) -> AdminTarget:
+    """networking: of the stored Dataplane; by default it has the address that the proxy reported."""
+    networking.setdefault("address", (metadata or {}).get("dataplane.address", "10.0.0.1"))
+    proxy = decode(DATAPLANE | {"networking": networking})
+    insights = [decode(DATAPLANE | {"type": "DataplaneInsight", "metadata": metadata})] if metadata else []
+    return target_of(view_of(insights), proxy)
 
 
 def reported(at: str = "10.0.0.1", **more: str) -> dict[str, Any]:
@@ -40,6 +41,27 @@ def reported(at: str = "10.0.0.1", **more: str) -> dict[str, Any]:
 def test_the_address_is_the_one_that_the_proxy_reported() -> None:
     assert target(reported()) == AdminTarget("10.0.0.1", 9902, tls=True, proxy=WEB)
     assert target(reported("::1")) == AdminTarget("::1", 9902, tls=True, proxy=WEB)
+
+
+@pytest.mark.parametrize("source", ["10.8.0.50", "127.0.0.1"])
+def test_the_address_of_the_listener_is_tried_before_the_source_of_the_stream(source: str) -> None:
+    found = target(reported(source), address="10.8.0.1", advertisedAddress="192.0.2.1")
+    assert found == AdminTarget("10.8.0.1", 9902, tls=True, proxy=WEB, others=("192.0.2.1", source))
+
+
+@pytest.mark.parametrize("address", ["169.254.169.254", "127.0.0.2", "0.0.0.0", "::ffff:127.0.0.1"])
+def test_a_stored_dataplane_does_not_lead_to_the_machine_of_the_replica(address: str) -> None:
+    found = target(reported(), address=address, advertisedAddress=address, admin={"port": 80})
+    assert (found.host, found.others, found.tls) == ("10.0.0.1", (), True)
+    with pytest.raises(Problem, match="to which replicas do not connect"):
+        target(reported("127.0.0.1"), address=address, admin={"port": 80})
+
+
+def test_a_loopback_address_of_another_machine_is_named_as_the_cause() -> None:
+    with pytest.raises(
+        Problem, match=r"networking.address is 127.0.0.1, but the proxy is connected from 10.0.0.1"
+    ):
+        target(reported(), address="127.0.0.1")
 
 
 def test_an_interface_on_the_address_of_the_proxy_is_asked_itself() -> None:
@@ -56,7 +78,7 @@ def test_an_interface_on_the_address_of_the_proxy_is_asked_itself() -> None:
         ({"dataplane.admin.port": "9902"}, "no admin address"),
         ({"dataplane.address": "10.0.0.1", "dataplane.admin.socket": "/run/admin.sock"}, "no admin port"),
         (reported("10.0.0.5", address="10.0.0.5"), "without mutual TLS"),
-        (reported("localhost", address="localhost"), "without mutual TLS"),
+        (reported("localhost", address="localhost"), "to which replicas do not connect"),
     ],
 )
 def test_nothing_else_is_asked(metadata: dict[str, Any] | None, reason: str) -> None:

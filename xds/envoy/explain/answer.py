@@ -77,7 +77,7 @@ def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shado
     others = needed(probe.without, probe.value, _others(view, found.keys, found.index_keys))
     parts = (*reversed(policies.parts), *others.parts)
     causes = tuple(_cause(view, probe, key, parts) for key in dict.fromkeys(part.key for part in parts))
-    passed = (*unused(view, probe, decided.chosen, policies.parts)[:PASSED_OVER_MAX], *decided.passed)
+    passed = (*unused(view, probe, proxy, decided.chosen, policies.parts)[:PASSED_OVER_MAX], *decided.passed)
     used = {part.key for part in policies.parts}
     return Why(
         probe.path,

@@ -120,7 +120,7 @@ def _stored(view: View, policy: Item) -> Resource:
 
 
 def unused(
-    view: View, probe: Probe, chosen: Sequence[tuple[Item, Selection]], causes: Iterable[Part]
+    view: View, probe: Probe, proxy: Proxy, chosen: Sequence[tuple[Item, Selection]], causes: Iterable[Part]
 ) -> list[PassedOver]:
     """The policies that select the proxy but have no effect on the value of the probe, with the reasons."""
     place = served_traffic(probe)
@@ -136,6 +136,8 @@ def unused(
             continue
         for part in parts:
             reason = _of_part(view, policy, part, place)
+            if part.field == "to" and not BY_NAME[policy.meta.kind].has_to_for(proxy.gateway):
+                reason = "only applies to builtin gateways"
             if reason:
                 found.append(PassedOver(stored, part.rule, reason))
             else:

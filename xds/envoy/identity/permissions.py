@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.formats.go_templates import TemplateError
+from mesh.naming import domain_prefix, service_id
 from mesh.policy.matching.destination import resolve
 from mesh.policy.merging.inbound import from_entries, inbound_rules
 from mesh.policy.merging.last_match import Clients, are_exact, chosen_clients, small_alternatives
@@ -223,7 +224,7 @@ def _aliases_of(matcher: Mapping[str, str], aliases: Aliases) -> Iterator[str]:
 
 def _candidates(ctx: Context, mesh: str, zone: str, matcher: Mapping[str, str]) -> Aliases:
     """The clients among which are those that a denial names by an ID that they may not present."""
-    own = f"spiffe://{mesh}/"
+    own = domain_prefix(mesh)
     if matcher["value"].startswith(own) and matcher["type"] != "Prefix":
         return _of_service(ctx, mesh, zone, matcher["value"].removeprefix(own))
     may_be_old = matcher["value"].startswith(own) or matches_id(matcher, own)
@@ -255,7 +256,7 @@ def _aliases(ctx: Context, mesh: str, zone: str, proxies: Iterable[str], service
     for facts in (destination(ctx, "MeshService", mesh, name) for name in services):
         if facts is not None and facts.zone not in ("", zone):
             own = _domains_of(ctx, mesh, facts.zone)
-            old = (f"spiffe://{mesh}/{value}" for kind, value in facts.identities if kind == "ServiceTag")
+            old = (service_id(mesh, value) for kind, value in facts.identities if kind == "ServiceTag")
             found.add((*old, *(value for _, value in facts.identities if value.startswith(own))))
     return tuple(sorted((each, ids) for ids in found for each in ids))
 
@@ -267,12 +268,12 @@ def _domains_of(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
     for identity in ctx.list("MeshIdentity", mesh):
         with contextlib.suppress(TemplateError):
             domains |= set() if identity.zone else {trust_domain(replace(identity, status=None), zone)}
-    return tuple(f"spiffe://{domain}/" for domain in sorted(domains))
+    return tuple(domain_prefix(domain) for domain in sorted(domains))
 
 
 @derivation
 def _of_proxy(ctx: Context, mesh: str, name: str, zone: str) -> tuple[str, ...]:
     """The IDs of a Dataplane in a certificate of `Mesh.mtls`, and those of the MeshIdentities that select it."""
     dataplane = ctx.get("Dataplane", mesh, name)
-    old = (f"spiffe://{mesh}/{service}" for service in services_of(dataplane)) if dataplane else ()
+    old = (service_id(mesh, service) for service in services_of(dataplane)) if dataplane else ()
     return (*old, *spiffe_ids_of(ctx, mesh, name, zone))

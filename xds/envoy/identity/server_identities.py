@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from mesh.naming import parse_service_tag
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.identity.spiffe import spiffe_ids_of, spiffe_of
@@ -66,12 +67,16 @@ def service_certified(ctx: Context, mesh: str, service: str, zone: str) -> bool:
 
 @derivation
 def service_ids(ctx: Context, mesh: str, service: str, zone: str) -> tuple[str, ...]:
-    """The SPIFFE IDs of the proxies of a service known by tags; in other zones, those of its MeshServices there."""
+    """The SPIFFE IDs of the proxies of a service known by tags; in other zones, those of its MeshServices there.
+
+    The tag of a Kubernetes service contains the name and namespace of its MeshService.
+    """
     proxies = ctx.lookup("dataplane_by_service", mesh, service)
     found = {each for key in proxies for each in spiffe_ids_of(ctx, mesh, key.name, zone)}
-    for key in ctx.lookup("by_display_name", "MeshService", mesh, service):
+    name, namespace, _ = parse_service_tag(service) or (service, "", 0)
+    for key in ctx.lookup("by_display_name", "MeshService", mesh, name):
         facts = destination(ctx, *key)
-        if facts is not None and facts.zone not in ("", zone):
+        if facts is not None and facts.zone not in ("", zone) and namespace in ("", facts.namespace):
             found |= {value for kind, value in facts.identities if kind == "SpiffeID"}
     return tuple(sorted(found))
 

@@ -86,7 +86,7 @@ def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -
     settings = mesh_facts(ctx, mesh)
     if settings is None:
         return None
-    prefixes = tuple(f"spiffe://{domain}/" for domain, _ in trusts(ctx, mesh))
+    prefixes = tuple(naming.domain_prefix(domain) for domain, _ in trusts(ctx, mesh))
     if spiffe is None:
         own = mesh_security(settings, unified=unified)
         if own is None or own.trust_prefixes[0] not in prefixes:

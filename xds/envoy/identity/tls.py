@@ -57,7 +57,7 @@ def mesh_security(mesh: MeshFacts, *, unified: bool) -> Security | None:
     return Security(
         identity_secret=naming.identity_secret_name(mesh.name, unified=unified),
         ca_secret=naming.ca_secret_name(mesh.name, unified=unified),
-        trust_prefixes=(f"spiffe://{mesh.name}/",),
+        trust_prefixes=(naming.domain_prefix(mesh.name),),
         permissive=mesh.permissive,
         accepts_plain=mesh.accepts_plain,
     )
@@ -101,7 +101,7 @@ def _sans(security: Security, destination: Destination) -> Iterable[str]:
     for wanted in kinds if security.names_servers else ():
         for kind, value in destination.identities:
             if kind == wanted:
-                yield value if kind == "SpiffeID" else f"spiffe://{destination.mesh}/{value}"
+                yield value if kind == "SpiffeID" else naming.service_id(destination.mesh, value)
 
 
 def readable_sni(destination: Destination, port: DestinationPort) -> str:
@@ -124,15 +124,10 @@ def hashed_sni(destination: Destination, port: DestinationPort) -> str:
     return naming.hashed_sni(destination.identifier, port.number)
 
 
-def sni_of(security: Security, destination: Destination, port: DestinationPort) -> str:
-    """The server name of a port in the own zone; its form depends on whether identities are SPIFFE ones."""
-    return (readable_sni if security.spiffe else hashed_sni)(destination, port)
-
-
 def service_tls(security: Security, mesh: str, service: str, sni: str, ids: tuple[str, ...]) -> UpstreamTls:
     """The TLS settings for a service known by its tag. ids: the SPIFFE IDs of its proxies."""
     return UpstreamTls(
-        security.identity_secret, security.ca_secret, (*ids, f"spiffe://{mesh}/{service}"), sni
+        security.identity_secret, security.ca_secret, (*ids, naming.service_id(mesh, service)), sni
     )
 
 

@@ -112,13 +112,15 @@ class Client:
         """The path of a socket of the runner, truncated to the maximum length in the same way as by the runner."""
         return posixpath.join(self.work_dir, stem)[:SOCKET_STEM_CHARS_MAX] + ".sock"
 
-    def listens_for_admin(self, address: str, own_port: int) -> bool:
-        """Whether the proxy at an address has a listener for its admin interface. own_port: that its resource names.
+    def admin_listener(self, address: str, own_port: int) -> tuple[str, int] | None:
+        """The address and port of the listener for the admin interface of the proxy at an address; None if it has none.
+        own_port: that its resource names, or 0.
 
         On the address of the interface itself, another proxy of the host may have the same port.
         """
-        free = self.free_admin_port or (bool(self.admin_socket) and own_port != 0)
-        return free or address != self.admin_address
+        port = own_port or self.admin_port
+        is_free = self.free_admin_port or (bool(self.admin_socket) and own_port != 0)
+        return (address, port) if port and (is_free or address != self.admin_address) else None
 
     @property
     def latency(self) -> bool:

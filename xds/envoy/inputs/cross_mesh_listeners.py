@@ -16,9 +16,10 @@ from mesh.kinds.mesh import EXTERNAL_TYPES, external_roots
 from mesh.kinds.security.transition import rotating_roots
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
+from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG, ZONE_TAG
+from mesh.resource import SERVICE_TAG
 from xds.encode import socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy.inputs.dataplanes import closed_ports
@@ -85,10 +86,10 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
         networking = resource.spec.networking
         tags = networking.gateway.tags or {}
         served = gateway_for(ctx, item_of(resource).meta, tags)
-        tagged_zone = tags.get(ZONE_TAG, "") or resource.zone
+        tagged_zone = zone_of_proxy(resource)
         if served is None or served.meta.display_name != listener.gateway or tagged_zone not in ("", zone):
             continue
-        address = ip_of(ctx, networking.advertised_address or networking.address)
+        address = ip_of(ctx, networking.reached_at())
         if not address or listener.port in closed_ports(ctx, *key):
             continue
         frame = socket_endpoint_frame(address, listener.port, endpoint_rest((), ()))

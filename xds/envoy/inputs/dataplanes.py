@@ -8,9 +8,10 @@ from typing import Any, NamedTuple
 
 from mesh.naming import kri_of
 from mesh.proxies.host_addresses import at_ips
+from mesh.proxies.identity import caller_name, zone_of_proxy
 from mesh.proxies.serving import ClosedPorts, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
-from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
+from mesh.resource import SERVICE_TAG, WORKLOAD
 from xds.engine import Context, derivation
 from xds.envoy.inputs.client import Redirect
 from xds.envoy.inputs.facts import Pairs, pairs, protocol_of
@@ -72,7 +73,7 @@ class TransparentProxy:
     outbound_port: int
     ipv6: bool
     direct_access: tuple[str, ...] = ()
-    reachable: tuple[tuple[str, str, Pairs, int], ...] | None = None
+    reachable: tuple[tuple[str, str, Pairs, int, str], ...] | None = None
     reachable_services: tuple[str, ...] = ()
 
 
@@ -86,12 +87,13 @@ class Probes:
 
 @dataclass(frozen=True, slots=True)
 class DataplaneFacts:
-    """What the configuration of a proxy depends on of its Dataplane."""
+    """What the configuration of a proxy depends on of its Dataplane. caller: its name in logs and spans."""
 
     mesh: str
     name: str
     kri: str
     zone: str
+    caller: str
     address: str
     labels: Pairs
     inbounds: tuple[InboundFacts, ...]
@@ -157,7 +159,8 @@ def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None
         mesh=mesh,
         name=name,
         kri=kri_of(resource),
-        zone=_zone(resource),
+        zone=zone_of_proxy(resource),
+        caller=caller_name(resource),
         address=networking.address,
         labels=pairs(resource.labels),
         inbounds=tuple(_inbound(inbound, networking) for inbound in networking.inbound),
@@ -190,13 +193,6 @@ def _probes(found: Any) -> Probes | None:
     return Probes(found.port, paths)
 
 
-def _zone(resource: Resource) -> str:
-    for tags in resource.spec.tag_sets:
-        if tags.get(ZONE_TAG):
-            return str(tags[ZONE_TAG])
-    return resource.zone
-
-
 def _inbound(inbound: Any, networking: Any) -> InboundFacts:
     tags = inbound.tags or {}
     return InboundFacts(
@@ -204,12 +200,12 @@ def _inbound(inbound: Any, networking: Any) -> InboundFacts:
         port=inbound.port,
         service_address=inbound.service_address,
         service_port=inbound.service_port or inbound.port,
-        protocol=protocol_of(inbound.protocol or tags.get(PROTOCOL_TAG, "tcp")),
+        protocol=protocol_of(inbound.app_protocol),
         section=inbound.section,
         named=bool(inbound.name),
         tags=pairs(tags),
         ready=inbound.is_ready,
-        advertised=networking.advertised_address or inbound.address or networking.address,
+        advertised=networking.reached_at(inbound),
     )
 
 
@@ -218,7 +214,7 @@ def _listener(listener: Any, address: str) -> ListenerFacts:
         kind=listener.type or "",
         address=listener.address or address,
         port=listener.port,
-        section=listener.name or str(listener.port),
+        section=listener.section,
         ready=listener.state in (None, "Ready"),
     )
 
@@ -256,7 +252,9 @@ def _transparent(proxying: Any) -> TransparentProxy | None:
     refs = proxying.reachable_backends
     reachable = None
     if refs is not None:
-        reachable = tuple((ref.kind, ref.name, pairs(ref.labels), ref.port or 0) for ref in refs.refs)
+        reachable = tuple(
+            (ref.kind, ref.name, pairs(ref.labels), ref.port or 0, ref.namespace) for ref in refs.refs
+        )
     return TransparentProxy(
         inbound_port=proxying.redirect_port_inbound,
         outbound_port=proxying.redirect_port_outbound,

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
+from mesh.kinds.mesh import restricts_outbound
 from mesh.naming import Kri, identifier_of, short_name
 from mesh.proxies import mtls_rollout
 from mesh.proxies.silence import silence_labels
@@ -67,7 +68,7 @@ class MeshFacts:
 
     def restricts(self, client: Client) -> bool:
         """Whether a transparent proxy that declares no destinations reaches none."""
-        return self.is_3_0 if client.restrict_outbound is None else client.restrict_outbound
+        return restricts_outbound(client.restrict_outbound, is_3_0=self.is_3_0)
 
 
 @derivation

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import NamedTuple, Protocol
 
+from mesh.naming import service_id
 from xds.encode import encode
 from xds.envoy.draft import Draft, serialized
 from xds.types import SECRET, Encoded
@@ -40,7 +41,7 @@ class Identity(NamedTuple):
         """The URIs in the certificate: its SPIFFE ID, or one for each service and one for each tag."""
         if self.spiffe_id:
             return [self.spiffe_id]
-        services = [f"spiffe://{self.mesh}/{service}" for service in self.services]
+        services = [service_id(self.mesh, service) for service in self.services]
         return services + [f"kuma://{tag}/{value}" for tag, value in self.tags]
 
     @property

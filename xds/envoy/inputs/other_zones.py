@@ -16,6 +16,7 @@ from typing import NamedTuple, TypeVar
 
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
 from mesh.proxies.host_addresses import ip_of
+from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.local_addresses import is_local
 from mesh.proxies.serving import is_serving
 from mesh.proxies.silence import SILENT, is_silent
@@ -96,7 +97,7 @@ def ingresses(
     found = []
     updated_ms: dict[tuple[str, int], int] = {}
     for resource in ctx.list("ZoneIngress", ""):
-        if (resource.spec.zone or resource.zone) != zone or not resource.spec.is_advertised:
+        if zone_of_proxy(resource) != zone or not resource.spec.is_advertised:
             continue
         networking = resource.spec.networking
         services = tuple(
@@ -127,7 +128,7 @@ def silent_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, 
     found = []
     for resource in ctx.list("ZoneEgress", ""):
         networking = resource.spec.networking
-        if (resource.spec.zone or resource.zone) in ("", zone) and networking is not None:
+        if zone_of_proxy(resource) in ("", zone) and networking is not None:
             address = ip_of(ctx, networking.address) or networking.address
             found.append(((address, networking.port), is_silent(ctx, *resource.key)))
     for key in ctx.lookup("by_label", "Dataplane", mesh, ZONE_EGRESS_LISTENER, "enabled"):
@@ -146,7 +147,7 @@ def _all_silent(proxies: Iterable[tuple[T, bool]]) -> frozenset[T]:
 @derivation
 def other_zones(ctx: Context, own: str) -> tuple[str, ...]:
     """All zones with a ZoneIngress except `own`."""
-    found = {resource.spec.zone or resource.zone for resource in ctx.list("ZoneIngress", "")}
+    found = {zone_of_proxy(resource) for resource in ctx.list("ZoneIngress", "")}
     return tuple(sorted(found - {"", own}))
 
 
@@ -170,8 +171,14 @@ class RemoteEndpoint(NamedTuple):
 
 @derivation
 def ingress_endpoints(ctx: Context, mesh: str, zone: str) -> tuple[Endpoint, ...]:
-    """The endpoints through which a mesh in another zone is reached."""
-    return tuple(remote.endpoint() for remote in _at_ingresses(ctx, mesh, zone))
+    """The endpoints through which the external services that are assigned to another zone are reached. Only a
+    ZoneIngress forwards such calls; one may also be behind a MeshZoneAddress."""
+    shared = _open_addresses(ctx, zone) if zone_enabled(ctx, zone) else ()
+    silent = _silent_ingresses(ctx, zone)
+    return tuple(
+        RemoteEndpoint(zone, *at, ((ZONE_TAG, zone),), silent=at in silent).endpoint()
+        for at in shared or zone_ingresses(ctx, mesh, zone)
+    )
 
 
 def _at_ingresses(ctx: Context, mesh: str, zone: str, *, silent: bool = False) -> Iterator[RemoteEndpoint]:
@@ -194,7 +201,7 @@ def zone_egresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
     found = []
     for resource in ctx.list("ZoneEgress", ""):
         networking = resource.spec.networking
-        if (resource.spec.zone or resource.zone) in ("", zone) and networking is not None:
+        if zone_of_proxy(resource) in ("", zone) and networking is not None:
             # One whose address is not known yet still counts: traffic must not pass it by.
             found.append(
                 (resource.name, ip_of(ctx, networking.address) or networking.address, networking.port)

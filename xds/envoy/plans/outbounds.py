@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.policy.matching.destination import resolve_backend
+from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.metadata import Meta
 from mesh.proxies.external_access import opened_to, stand_in
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
@@ -177,25 +177,20 @@ def _declared(ctx: Context, profile: Profile, origin: Pairs, found: OutboundFact
 
 
 def _targets(
-    ctx: Context, mesh: str, origin: Pairs, kind: str, name: str, labels: Pairs
+    ctx: Context, mesh: str, origin: Pairs, kind: str, name: str, labels: Pairs, namespace: str = ""
 ) -> list[tuple[str, str]]:
-    """(kind, stored name) of the resources to which a reference in a Dataplane refers. A name refers to the resource of
-    the own zone; if there is none, to the oldest one of Global and other zones."""
-    if name and destination(ctx, kind, mesh, name) is not None:
-        return [(kind, name)]
-    ref = {"kind": kind, "name": name} | ({"labels": dict(labels)} if labels else {})
-    meta = Meta("Dataplane", mesh, "", dict(origin))
-    found = [(target.meta.kind, target.meta.name) for target in resolve_backend(ctx, meta, ref, meta.zone)]
-    if found or labels:
-        return found
-    copies = (ctx.get(*key) for key in ctx.lookup("by_display_name", kind, mesh, name))
-    oldest = sorted((each.created_ms, each.name) for each in copies if each is not None)
-    return [(kind, stored) for _, stored in oldest[:1]]
+    """(kind, stored name) of the resources to which a reference in a Dataplane refers."""
+    if name and not namespace and destination(ctx, kind, mesh, name) is not None:
+        return [(kind, name)]  # the usual case, without a dependency on the status of the resource
+    ref = {"kind": kind, "name": name, "namespace": namespace, "labels": dict(labels)}
+    return [
+        (key.kind, key.name) for key in resolve_outbound(ctx, Meta("Dataplane", mesh, "", dict(origin)), ref)
+    ]
 
 
 def _reachable(
     ctx: Context, facts: DataplaneFacts, proxying: TransparentProxy
 ) -> Iterator[tuple[str, str, int]]:
-    for kind, name, labels, port in proxying.reachable or ():
-        for target_kind, target in _targets(ctx, facts.mesh, _origin(facts), kind, name, labels):
+    for kind, name, labels, port, namespace in proxying.reachable or ():
+        for target_kind, target in _targets(ctx, facts.mesh, _origin(facts), kind, name, labels, namespace):
             yield target_kind, target, port

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from mesh import naming
-from mesh.resource import WORKLOAD, ResourceKey
+from mesh.resource import WORKLOAD, ResourceKey, namespace_in
 from xds.engine import Context, Query, derivation
 from xds.envoy.identity import tls
 from xds.envoy.identity.admin_tls import admin_tls
@@ -44,9 +44,6 @@ from xds.envoy.resources.dns import dns_item
 from xds.envoy.resources.gateway.plan import gateway_items
 from xds.envoy.resources.zone_proxy import zone_proxy_items
 from xds.types import CLUSTER, LISTENER, SECRET
-
-UNKNOWN_SERVICE = "unknown"
-"""The name in logs and spans of a proxy without a service tag, for example a zone proxy."""
 
 
 class ProxyPlan(NamedTuple):
@@ -147,14 +144,17 @@ def _listeners(
 
 def source_of(facts: DataplaneFacts, client: Client, clusters: Pairs) -> TelemetrySource:
     """The identity of the proxy in logs and spans. clusters: of the collectors of log records."""
-    workload = dict(facts.labels).get(WORKLOAD, "")
+    labels = dict(facts.labels)
+    workload = labels.get(WORKLOAD, "")
     return TelemetrySource(
-        facts.service or UNKNOWN_SERVICE,
+        facts.caller,
         facts.mesh,
         facts.zone,
         facts.address,
         client.socket(f"kuma-al-{facts.name}-{facts.mesh}") if client.collects_logs else "",
-        naming.kri("wl", facts.mesh, workload, zone=facts.zone) if workload else "",
+        naming.kri("wl", facts.mesh, workload, zone=facts.zone, namespace=namespace_in(labels))
+        if workload
+        else "",
         clusters,
         client.unified,
         client.log_dirs,
@@ -281,10 +281,10 @@ def admin_items(
         ready = naming.readiness_name(unified=client.unified)
         query = admin.readiness_cluster.query(*client.readiness_address, client.unified)
         yield Item(CLUSTER, ready, query)
-    if client.listens_for_admin(address, own_port):
+    if bound := client.admin_listener(address, own_port):
         value = admin.Admin(
-            address=address,
-            admin_port=port,
+            address=bound[0],
+            admin_port=bound[1],
             readiness=client.readiness_address is not None,
             unified=client.unified,
             reuse_port=client.reuse_port,

@@ -13,6 +13,7 @@ from dataclasses import replace
 from mesh import naming
 from mesh.policy.matching.proxy import Proxy
 from mesh.policy.metadata import Meta
+from mesh.proxies.identity import zone_of_proxy
 from mesh.resource import ORIGIN, ZONE
 from xds.engine import Context, derivation
 from xds.envoy.identity import tls
@@ -49,7 +50,7 @@ def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan
     resource = ctx.get("ZoneEgress", mesh, name)
     if resource is None or resource.spec.networking is None:
         return None
-    zone = resource.spec.zone or resource.zone or client.zone
+    zone = zone_of_proxy(resource) or client.zone
     chains: list[Chain] = []
     items: list[Item] = []
     identities: list[Identity] = []
@@ -159,7 +160,8 @@ def _external(
         for port in facts.ports if facts is not None else ():
             assert facts is not None
             name = shared_cluster_name(facts, port, unified=client.unified)
-            sni = tls.sni_of(security, facts, port)
+            is_readable = external_service.has_namesake(ctx, mesh, stored)
+            sni = (tls.readable_sni if is_readable else tls.hashed_sni)(facts, port)
             if facts.zone not in ("", zone):  # only an egress of that zone may connect to it
                 query = entrance_assignment.query(name, mesh, facts.zone)
                 items = passed_items(ctx, name, query)

@@ -13,6 +13,7 @@ from typing import Any
 from mesh import naming
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.host_addresses import ip_of
+from mesh.proxies.identity import zone_of_proxy
 from mesh.resource import ORIGIN, SERVICE_TAG, Resource
 from xds.engine import Context, derivation
 from xds.envoy.identity import tls
@@ -35,7 +36,7 @@ def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPla
     resource = ctx.get("ZoneIngress", mesh, name)
     if resource is None or resource.spec.networking is None:
         return None
-    zone = resource.spec.zone or resource.zone or client.zone
+    zone = zone_of_proxy(resource) or client.zone
     chains: list[Chain] = []
     items: list[Item] = []
     for found in ctx.list("Mesh", ""):
@@ -90,6 +91,8 @@ def mesh_chains(
             known = (tls.hashed_sni(facts, port), *tls.readable_snis(facts, port))
             chains += [Chain(sni, name) for sni in known]
             query = assignments.assignment.query(name, kind, mesh, stored, port.number, ClientLocality(zone))
+            if kind == "MeshExternalService":
+                query = assignments.egress_assignment.query(name, mesh, stored, zone)
             items[name] = passed_items(ctx, name, query)
     return tuple(chains), tuple(item for both in items.values() for item in both)
 

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from mesh.limits import REGEX_LITERAL_CHARS_MAX
+from mesh.naming import domain_prefix, service_id
 from mesh.policy.merging.last_match import Clients
 from mesh.policy.merging.subset import Subset, Tag
 from mesh.resource import SERVICE_TAG
@@ -168,7 +169,7 @@ def _all_of(principals: list[Draft]) -> Draft:
 def _uri(tag: Tag, mesh: str) -> str:
     """The identity for a tag in certificates: spiffe://<mesh>/<service> for the service, kuma://<tag>/<value> for
     others."""
-    return f"spiffe://{mesh}/{tag.value}" if tag.key == SERVICE_TAG else f"{TAG_SCHEME}{tag.key}/{tag.value}"
+    return service_id(mesh, tag.value) if tag.key == SERVICE_TAG else f"{TAG_SCHEME}{tag.key}/{tag.value}"
 
 
 def _tag_principal(tag: Tag, mesh: str) -> Draft:
@@ -230,7 +231,7 @@ def predicate(match: Json, mesh: str = "") -> Draft:
         prefix, value = spiffe["type"] == "Prefix", spiffe["value"]
         text: Draft = {"prefix" if prefix else "exact": value}
         # No certificate has a longer name, and RE2 would not compile every length.
-        if mesh and value.startswith(f"spiffe://{mesh}/") and len(value) <= REGEX_LITERAL_CHARS_MAX:
+        if mesh and value.startswith(domain_prefix(mesh)) and len(value) <= REGEX_LITERAL_CHARS_MAX:
             rest = ".*" if prefix else "(,.*)?"
             text = {"safe_regex": {"google_re2": {}, "regex": f"(.*,)?{re.escape(value)}{rest}"}}
         found.append(_single("envoy.matching.inputs.uri_san", URI_SAN, text))

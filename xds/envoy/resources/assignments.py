@@ -16,10 +16,16 @@ def assignment(
 ) -> Encoded:
     """The assignment of one port of a destination."""
     if kind == "MeshExternalService":
-        found = external_endpoints(ctx, mesh, name, place.zone)
+        found = external_endpoints(ctx, mesh, name, place.zone, False)
     else:
         found = endpoints_for_zone(ctx, kind, mesh, name, port, place.zone, place.cross_zone)
     return locality_assignment(cluster, found, place)
+
+
+@derivation
+def egress_assignment(ctx: Context, cluster: str, mesh: str, name: str, zone: str) -> Encoded:
+    """The egresses to which a ZoneIngress forwards the calls of other zones to an external service."""
+    return locality_assignment(cluster, external_endpoints(ctx, mesh, name, zone, True), ClientLocality(zone))
 
 
 @derivation

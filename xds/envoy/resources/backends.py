@@ -51,6 +51,7 @@ from xds.envoy.resources.external_service import (
     client_secret_name,
     egress_ids,
     external_cluster,
+    has_namesake,
     presents_certificate,
 )
 from xds.envoy.resources.outbound import backend_cluster
@@ -261,7 +262,9 @@ def _upstream_tls(
         return None
     key = (facts.kind, facts.mesh, facts.name)
     target = answering(ctx, *key, profile.zone) or facts
-    readable = profile.security.spiffe and egress_ids != _zone_egress_ids(profile.mesh)
+    readable = profile.security.spiffe
+    if facts.kind == "MeshExternalService":  # the egress decides
+        readable = _has_own_egress(ctx, profile) or has_namesake(ctx, facts.mesh, facts.name)
     names = server_names(ctx, *key, port.number, profile.zone, readable)
     if names is None:
         return None
@@ -278,18 +281,24 @@ def _egress_ids(ctx: Context, profile: Profile, facts: Destination) -> tuple[str
     are any. None if the sidecar connects to it itself."""
     if _is_direct(ctx, profile, facts):
         return None
-    if profile.security is not None and profile.security.spiffe:
-        ids = egress_ids(ctx, profile.mesh, profile.zone)
-        if ids or not profile.security.has_mesh_ca:
-            return ids
-    return _zone_egress_ids(profile.mesh)
+    if _has_own_egress(ctx, profile):
+        return egress_ids(ctx, profile.mesh, profile.zone)
+    # A ZoneEgress always has a certificate of `Mesh.mtls`.
+    return (naming.service_id(profile.mesh, EGRESS_SERVICE),)
+
+
+def _has_own_egress(ctx: Context, profile: Profile) -> bool:
+    """Whether a client's egresses are Dataplanes of its mesh: if there are any, or if no ZoneEgress can serve it."""
+    if profile.security is None:
+        return False
+    return not profile.security.has_mesh_ca or bool(egress_ids(ctx, profile.mesh, profile.zone))
 
 
 def is_traced_by_egress(ctx: Context, profile: Profile, facts: Destination) -> bool:
     """Whether requests to a destination leave through an egress that is a Dataplane, to which a MeshTrace applies."""
     if facts.kind != "MeshExternalService":
         return False
-    return _egress_ids(ctx, profile, facts) not in (None, _zone_egress_ids(profile.mesh))
+    return _has_own_egress(ctx, profile) and not _is_direct(ctx, profile, facts)
 
 
 def _is_direct(ctx: Context, profile: Profile, facts: Destination) -> bool:
@@ -303,11 +312,6 @@ def _is_direct(ctx: Context, profile: Profile, facts: Destination) -> bool:
         settings.sends_plain or not has_issuing_identity(ctx, profile.mesh)
     )
     return facts.name in profile.direct or is_open_to_all(ctx, service, is_plain=is_plain)
-
-
-def _zone_egress_ids(mesh: str) -> tuple[str, ...]:
-    """The identity of a ZoneEgress, which always has a certificate of `Mesh.mtls`."""
-    return (f"spiffe://{mesh}/{EGRESS_SERVICE}",)
 
 
 def _direct_items(

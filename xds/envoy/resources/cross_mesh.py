@@ -77,7 +77,7 @@ def _items(
         tls=UpstreamTls(
             security.identity_secret,
             ca,
-            (f"spiffe://{target.mesh}/{target.service}",),
+            (naming.service_id(target.mesh, target.service),),
             naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh),
         ),
         configs=policy_config.only(policies, BACKEND_KINDS),
@@ -128,6 +128,6 @@ def cross_mesh_assignment(ctx: Context, cluster: str, target: CrossMeshListener,
 def open_to_all(ctx: Context, security: Security, *, unified: bool) -> tuple[Security, Item]:
     """The security of a cross-mesh listener, which accepts proxies of any mesh, and the secret with their CAs."""
     name = naming.ca_secret_name(ALL_MESHES, unified=unified)
-    prefixes = tuple(f"spiffe://{mesh}/" for mesh in secured_meshes(ctx))
+    prefixes = tuple(naming.domain_prefix(mesh) for mesh in secured_meshes(ctx))
     opened = replace(security, ca_secret=name, trust_prefixes=prefixes)
     return opened, Item(SECRET, name, authorities.query(name, ALL_MESHES))

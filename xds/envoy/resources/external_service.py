@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from mesh.kinds.services.meshexternalservice import DataSource
-from mesh.resource import ZONE_TAG
+from mesh.naming import service_id
+from mesh.resource import ORIGIN, ZONE_TAG
 from xds.encode import encode, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy import policies
@@ -23,7 +24,7 @@ from xds.envoy.identity.spiffe import spiffe_ids_of
 from xds.envoy.identity.tls import SOCKET, TLS, sds
 from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, endpoint_rest
-from xds.envoy.inputs.facts import Pairs, destination
+from xds.envoy.inputs.facts import Pairs, destination, mesh_facts
 from xds.envoy.inputs.identity_provider import certificate_secret
 from xds.envoy.inputs.other_zones import ingress_endpoints, open_egresses, silent_egresses, zone_egresses
 from xds.envoy.inputs.secret_material import secret_value, without_private_keys
@@ -65,24 +66,41 @@ def egresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, str, int], 
 
 @derivation
 def egress_ids(ctx: Context, mesh: str, zone: str) -> tuple[str, ...]:
-    """SPIFFE IDs that the egresses of a zone may present."""
+    """The SPIFFE IDs that the egresses of a mesh in a zone may present, of a MeshIdentity or of `Mesh.mtls`."""
     names = dict.fromkeys(name for name, _, _ in egresses(ctx, mesh, zone))
-    return tuple(dict.fromkeys(each for name in names for each in spiffe_ids_of(ctx, mesh, name, zone)))
+    found = [each for name in names for each in spiffe_ids_of(ctx, mesh, name, zone)]
+    settings = mesh_facts(ctx, mesh)
+    for facts in (dataplane_facts(ctx, mesh, name) for name in names if settings and settings.ca):
+        found += [service_id(mesh, service) for service in facts.services] if facts else []
+    return tuple(dict.fromkeys(found))
 
 
 @derivation
-def external_endpoints(ctx: Context, mesh: str, name: str, zone: str) -> tuple[Endpoint, ...]:
+def has_namesake(ctx: Context, mesh: str, name: str) -> bool:
+    """Whether an external service of the local zone has the name of one of Global. Their hashed server names may be
+    equal, so the ZoneEgress and its clients use the readable one for it."""
+    facts = destination(ctx, "MeshExternalService", mesh, name)
+    if facts is None or dict(facts.labels).get(ORIGIN) == "global":
+        return False
+    return len(ctx.lookup("by_display_name", facts.kind, mesh, facts.display_name)) > 1
+
+
+@derivation
+def external_endpoints(
+    ctx: Context, mesh: str, name: str, zone: str, from_outside: bool
+) -> tuple[Endpoint, ...]:
     """The endpoints at which a sidecar reaches an external service: the egresses of its zone.
 
     Egresses of the mesh have priority over those of all meshes. Without any, those of the zone to which the service is
-    assigned are used.
+    assigned are used. from_outside: for calls of other zones, whose clients only know the identity of a ZoneEgress.
     """
     facts = destination(ctx, "MeshExternalService", mesh, name)
     if facts is None:
         return ()
     rest = endpoint_rest(facts.labels, ())
     place = dict(facts.labels).get(ZONE_TAG, "")
-    exits = open_egresses(ctx, "Dataplane", mesh, egresses(ctx, mesh, zone)) or zone_egresses(ctx, zone)
+    own = () if from_outside else egresses(ctx, mesh, zone)
+    exits = open_egresses(ctx, "Dataplane", mesh, own) or zone_egresses(ctx, zone)
     if not exits and facts.zone not in ("", zone):
         return ingress_endpoints(ctx, mesh, facts.zone)
     silent = silent_egresses(ctx, mesh, zone)

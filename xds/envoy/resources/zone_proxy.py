@@ -187,7 +187,7 @@ def _egress(
     names = matched.of_inbound(listener.address, listener.port)
     by_sni = permissions_by_sni(ctx, facts.mesh, dict(names).get("MeshTrafficPermission", ()), client.zone)
     for target, port, name in _ports(ctx, facts.mesh, "MeshExternalService"):
-        sni = tls.sni_of(security, target, port)
+        sni = tls.readable_sni(target, port)
         policies = policy_config.sni_configs(ctx, facts.mesh, names, sni)
         rules = policy_config.sni_rules_by_client(ctx, facts.mesh, names, sni)
         service, permissions = target.display_name, by_sni.get(sni, by_sni[""])

@@ -211,6 +211,13 @@ def test_requests_that_leave_are_limited_by_server_name() -> None:
     assert limited["tokenBucket"]["maxTokens"] == 3
 
 
+def test_a_fault_for_one_server_name_is_not_injected_for_others() -> None:
+    fault = {"http": [{"abort": {"httpStatus": 555, "percentage": 100}}]}
+    elsewhere = {"sni": {"type": "Exact", "value": "other.test"}}
+    assert "555" in str(leaving(ruled("MeshFaultInjection", (TO_PAYPAL, fault))))
+    assert "555" not in str(leaving(ruled("MeshFaultInjection", (elsewhere, fault))))
+
+
 def test_requests_that_leave_are_limited_by_who_sends_them() -> None:
     both = CALLER | TO_PAYPAL
     policies = ruled("MeshRateLimit", (both, limit(1)), (TO_PAYPAL, limit(3)), (None, limit(9)))

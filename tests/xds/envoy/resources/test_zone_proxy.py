@@ -259,4 +259,4 @@ def test_spans_of_a_zone_proxy_name_a_service() -> None:
     found = config("egress", EGRESS, external(), *IDENTITY, policy("MeshTrace", "t", default=datadog))
     (listener,) = (each for name, each in found[LISTENER].items() if "zoneegress" in name)
     manager = listener["filterChains"][0]["filters"][-1]["typedConfig"]
-    assert manager["tracing"]["provider"]["typedConfig"]["serviceName"] == "unknown"
+    assert manager["tracing"]["provider"]["typedConfig"]["serviceName"] == "egress"
