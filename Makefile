@@ -108,6 +108,10 @@ soak: setup ## simulate replicas, then proxies, for MINUTES=n each, with new see
 	$(BIN)/python -m chaos.sim --minutes $(MINUTES) --jobs $(JOBS) --stats --first-seed $(SOAK_SEED)
 	$(BIN)/python -m chaos.proxies --minutes $(PROXY_MINUTES) --jobs $(JOBS) --first-seed $(SOAK_SEED)
 
+.PHONY: agreement
+agreement: setup ## compare inspection, configurations and peers in SEEDS=n random worlds, new ones or from FIRST_SEED=k on
+	$(BIN)/python -m tests.agreement.check --seeds $(SEEDS) --first-seed $(SOAK_SEED) $(ARGS)
+
 .PHONY: judges
 judges: setup ## verify that the tests detect deliberately broken builds and servers
 	$(BIN)/python -m chaos.judges

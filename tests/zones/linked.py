@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -63,13 +63,17 @@ class Zone:
 
 
 class Zones:
-    """Global and its zones. `settle` runs controllers and links until nothing changes."""
+    """Global and its zones. `settle` runs controllers and links until nothing changes.
+
+    without_controllers: zones of Kuma, whose documents already contain what its controllers write.
+    """
 
     def __init__(
         self,
         on_global: Iterable[Document],
         in_zones: Mapping[str, Iterable[Document]],
         receivers: Mapping[str, Receiver] | None = None,
+        without_controllers: Collection[str] = (),
     ) -> None:
         top = ControlPlane(mode="global")
         of_global = [complete(decode(each), top) for each in on_global]
@@ -80,7 +84,11 @@ class Zones:
             for name, documents in in_zones.items()
         }
         self.clusters = Clusters(of_global, of_zones, receivers)
-        self.zones = {name: Zone(name, cluster) for name, cluster in self.clusters.zones.items()}
+        self.zones = {
+            name: Zone(name, cluster)
+            for name, cluster in self.clusters.zones.items()
+            if name not in without_controllers
+        }
         self.settle()
 
     def settle(self) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -11,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.stored_resources import unvalidated
+from tests.xds.envoy.identity.rbac import passes
 from tests.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, identified, rules
 from tests.xds.envoy.worlds import dataplane, mesh_service, policy
 
@@ -45,39 +45,10 @@ def old(service: str, **tags: str) -> list[str]:
 
 def admits(sidecar: Sidecar, uris: Sequence[str], field: str = "rules") -> bool:
     """field: "shadowRules" asks whether the client is counted as denied."""
-
-    def text(matcher: Json, value: str) -> bool:
-        if "safeRegex" in matcher:
-            return re.fullmatch(matcher["safeRegex"]["regex"], value) is not None
-        return bool(value.startswith(matcher["prefix"]) if "prefix" in matcher else value == matcher["exact"])
-
-    def holds(found: Json) -> bool:
-        ((kind, inner),) = found.items()
-        if kind == "andIds":
-            return all(map(holds, inner["ids"]))
-        if kind == "orIds":
-            return any(map(holds, inner["ids"]))
-        if kind == "orMatcher":
-            return any(map(holds, inner["predicate"]))
-        if kind == "singlePredicate":
-            return text(inner["valueMatch"], ",".join(uris))
-        if kind == "authenticated":
-            return any(text(inner["principalName"], uri) for uri in uris)
-        return kind == "any" or not holds(inner)
-
-    def passes(rbac: Json) -> bool:
-        if "rules" in rbac:
-            return any(
-                map(holds, rbac.get(field, {}).get("policies", {}).get(KIND, {}).get("principals", ()))
-            )
-        matchers = rbac["matcher"].get("matcherList", {}).get("matchers", ())
-        actions = (each["onMatch"]["action"]["typedConfig"] for each in matchers if holds(each["predicate"]))
-        return next(actions, {"action": "DENY"}).get("action") != "DENY"
-
     assert not sidecar.failures
     filters = [each for each in sidecar.manager(HTTP_IN)["httpFilters"] if each["name"].endswith("rbac")]
     assert filters
-    return all(passes(each["typedConfig"]) for each in filters)
+    return all(passes(each["typedConfig"], uris, field) for each in filters)
 
 
 TAGS = st.fixed_dictionaries({}, optional={key: st.sampled_from("ab") for key in ("service", "team", "env")})

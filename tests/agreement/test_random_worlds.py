@@ -1,0 +1,48 @@
+"""The parts of a control plane agree with each other in random worlds; `make agreement` tries more of them."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh import naming
+from mesh.policy.metadata import Meta, Origin, kri
+from tests.agreement.check import Seen, complete_world, disagreements
+from tests.agreement.hops import kuma_server_name
+from tests.agreement.policies import DEFAULTS, ROUTES
+
+SEEDS = range(1, 41)
+REGRESSIONS: tuple[int, ...] = ()
+"""Further seeds that once failed. A change of the generators changes their worlds, so test_found.py has the cases."""
+
+
+def test_inspection_and_peers_agree_with_the_configuration() -> None:
+    seen = Seen()
+    found = {seed: list(disagreements(complete_world(seed), seen))[:3] for seed in (*SEEDS, *REGRESSIONS)}
+    assert {seed: each for seed, each in found.items() if each} == {}
+    assert {kind for kind, _ in seen.effective} == {*DEFAULTS, *ROUTES}, "each kind was in effect somewhere"
+    hops = {hop for way in seen.ways for hop in way}
+    assert hops >= {"ingress", "egress", "own-ingress", "own-egress", "door", "kube"}
+
+
+def is_found(rule: str) -> bool:
+    return any(rule in each.rule for seed in SEEDS for each in disagreements(complete_world(seed), Seen()))
+
+
+def test_it_finds_policies_that_miss_the_services_of_other_zones(monkeypatch: pytest.MonkeyPatch) -> None:
+    def without_zone_of_copies(meta: Meta) -> str:
+        zone = "" if meta.origin is Origin.GLOBAL else meta.zone
+        return kri(meta.kind, meta.mesh, zone, meta.namespace, meta.display_name)
+
+    monkeypatch.setattr(Meta, "kri", property(without_zone_of_copies))
+    assert is_found("_rules lists one without effect")
+
+
+def test_it_finds_a_server_name_without_the_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
+    right = naming.hashed_sni
+    monkeypatch.setattr(naming, "hashed_sni", lambda found, port: right(found._replace(namespace=""), port))
+    assert is_found("no filter chain at Kuma's ingress")
+
+
+def test_the_model_of_kumas_ingress_knows_the_name_that_a_real_one_does() -> None:
+    recorded = "a4ba7a33338984fe3.backend.demo.80.default.ms"
+    assert kuma_server_name("default", "backend.demo", "ms") == recorded
