@@ -140,7 +140,7 @@ async def with_proxy(api: Api, port: int) -> None:
         ("xds", "/config_dump"),
         ("xds?include_eds=true", "/config_dump?include_eds="),
         ("xds?include_eds=false", "/config_dump"),
-        ("stats", "/stats"),
+        ("stats", "/stats?usedonly="),
         ("stats?format=json&usedonly", "/stats?format=json&usedonly="),
         ("clusters?format=json", "/clusters?format=json"),
         ("clusters?format=text", "/clusters"),
