@@ -145,11 +145,11 @@ _SELECTORS = (
         path=_NOT_BUILTIN,
     ),
     impossible(
-        "A name refers to a resource of the policy's origin, which these destinations do not have.",
+        "A name in a zone's policy refers to a resource of that zone or of Global.",
         policy=fields("to"),
         by={By.NAME},
         written={Written.ZONE},
-        destination={To.OTHER_ZONE, To.MULTI_ZONE},
+        destination={To.OTHER_ZONE},
         path=_NOT_BUILTIN,
     ),
     impossible(

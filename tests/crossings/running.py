@@ -18,7 +18,7 @@ from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, path_of
 from tests.crossings import clients
 from tests.crossings.behaviours import BEHAVIOURS
-from tests.crossings.dimensions import Case
+from tests.crossings.dimensions import Case, Proxy
 from tests.crossings.rules import Rule
 from tests.crossings.scene import Declined, Scene, Target, Violated
 from tests.crossings.services import EAST
@@ -74,6 +74,8 @@ class Run:
                 await scene.prepare()
                 if scene.case not in self.plan.declined:
                     await _until_reached(scene)
+                if scene.case.proxy is Proxy.BEHIND_NAT:
+                    await _inspect(scene)
                 await behave(scene)
             finally:
                 await scene.remove()
@@ -140,6 +142,17 @@ async def _until_reached(scene: Scene) -> None:
             await scene.until(f"without a policy, {target.name} is reached on this path", is_reached)
         except Violated as error:
             raise Violated(f"{error}; the last call got {seen[-1]}") from None
+
+
+async def _inspect(scene: Scene) -> None:
+    """The control plane reaches the admin interface of the caller."""
+    (replica,) = (await scene.world.site.zone(EAST)).replicas
+
+    async def has_statistics() -> bool:
+        response = await replica.ask("GET", f"/meshes/{scene.mesh}/dataplanes/{scene.caller.name}/stats")
+        return response is not None and response.status == 200
+
+    await scene.until(f"the API has the statistics of {scene.caller.name}", has_statistics)
 
 
 async def _stop_zone_proxies(scene: Scene) -> None:
