@@ -240,6 +240,12 @@ def backend_ref(mesh: OldMesh, route: Given, tags: Tags) -> Document:
         is_same = route["type"] == "TrafficRoute" and not mesh.routing("zoneEgress")
         text = f"leads to all endpoints of {service}, whatever their tags; write a {KIND} for each subset"
         mesh.report("differs" if is_same else "breaks", route, text)
+    if route["type"] == "MeshGatewayRoute" and mesh.outbounds_ignore:  # otherwise its labels restrict it
+        gateways = [exact(each) for each in selectors(route, "selectors")]
+        for clients in (_permitted(mesh, each) for each in group):
+            if not all(any(has_tags(client, gateway) for client in clients) for gateway in gateways):
+                text = f"now reaches {service}, although no TrafficPermission allows that for its gateways"
+                mesh.report("breaks", route, f"{text}; remove that backend, or allow them")
     return {"kind": KIND, "name": mesh.references[service], "port": _address(group[0])[1]}
 
 

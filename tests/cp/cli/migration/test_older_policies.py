@@ -279,3 +279,11 @@ def test_what_cannot_be_expressed_is_told(resources: list[Json], text: str) -> N
     result = translated(*resources)
     assert text in said(result)
     assert {errors_of(each) for each in result.documents if "spec" in each} == {""}
+
+
+@pytest.mark.parametrize(("client", "is_told"), [("db", True), ("edge", False), ("*", False)])
+def test_a_gateway_that_gains_access_to_an_external_service_is_told(client: str, is_told: bool) -> None:
+    rule = {"matches": GATEWAY_RULE["matches"], "backends": [{"destination": {SERVICE: "bank"}}]}
+    route = old("MeshGatewayRoute", selectors=match("edge"), conf={"http": {"rules": [rule]}})
+    result = translate([MESH, GATEWAY], [bank(), route, between("TrafficPermission", client, "bank")])
+    assert ("now reaches bank" in said(result)) == is_told
