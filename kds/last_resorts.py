@@ -22,6 +22,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
 from mesh.proxies.silence import LAST_RESORT, SILENT, Pair
 from mesh.resource import Resource, ResourceKey
@@ -89,7 +90,7 @@ class _Zones:
         self._view, self._receiver, self._own = view, receiver, own
         self._ingresses: dict[str, list[Resource]] = defaultdict(list)
         for each in view.list("ZoneIngress"):
-            zone = each.spec.zone or each.zone or own
+            zone = zone_of_proxy(each) or own
             if is_serving(each) and each.spec.is_advertised and self._is_enabled(zone):
                 self._ingresses[zone].append(each)
         heard = {

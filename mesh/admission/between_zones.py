@@ -52,7 +52,12 @@ def _hides_identities(resource: Resource, reader: Reader) -> bool:
 
 
 def _of_assigned(service: Resource, reader: Reader) -> Iterator[str]:
-    """An external service that Global assigns to a zone is reached through that zone's proxies for all meshes."""
+    """An external service that Global assigns to a zone is reached through that zone's proxies for all meshes.
+
+    Nothing is said while the mesh has no proxies: those of the zone may still be to come.
+    """
+    if not reader.list("Dataplane", service.mesh):
+        return
     mesh = reader.get("Mesh", "", service.mesh)
     missing = [] if mesh is None or mesh.spec.enabled_ca is not None else ["mtls in the Mesh"]
     for kind in ("ZoneIngress", "ZoneEgress"):

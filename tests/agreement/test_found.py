@@ -207,7 +207,7 @@ OUTBOUND = [{"port": 1, "tags": {"kuma.io/service": "cart", "version": "v1"}}]
 )
 def test_a_write_warns(document: Json, control_plane: ControlPlane, text: str) -> None:
     def warns(where: ControlPlane) -> Any:
-        view = View.of([resource({"type": "Mesh", "name": MESH})])
+        view = View.of([resource({"type": "Mesh", "name": MESH}), resource(WEB)])
         return any(text in each for each in admit_document(document, where, view).warnings)
 
     assert warns(control_plane)

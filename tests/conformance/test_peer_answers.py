@@ -38,6 +38,10 @@ EXACT_GET = re.compile(
     r"/Listener/kuma:metrics:prometheus/\S+/"
     r'(normalizePath: NONE -> true|match/(headers: NONE -> .*"GET".*|path: NONE -> "\S+"|prefix: "\S+" -> MISSING))\s*$'
 )
+# A TCP listener of a gateway has no TLS inspector, which would wait for a client that waits for the server (ADR 74).
+NO_INSPECTOR = re.compile(
+    r'/Listener/\S+:TCP:\d+/listenerFilters: \[\{"name": "[\w.]+tls_inspector", [^]]*\] -> MISSING\s*$'
+)
 RAFTMESH = str(Path(sys.executable).with_name("raftmesh"))
 
 
@@ -67,7 +71,9 @@ def test_answers(tmp_path: Path) -> None:
     assert found, done.stdout[-4000:]
     for verdict, name, text in found:
         lines = text.strip("\n").splitlines()
-        faults = [line for line in lines if not MAPPED.search(line) and not EXACT_GET.search(line)]
+        faults = [
+            line for line in lines if not any(each.search(line) for each in (MAPPED, EXACT_GET, NO_INSPECTOR))
+        ]
         score.judge(name, faults if verdict == "FAIL" else [])
     score.finish()
 

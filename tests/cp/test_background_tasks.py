@@ -165,6 +165,8 @@ WATCHED = {
     "cp/up/traffic.py": "the clients' ends are awaited",
     "cp/up/zone_scenario.py": "the end of the stream of changes is awaited",
     "cp/process/worker.py": "run_until awaits the worker's start",
+    "cp/process/child.py": "without its heartbeats, the supervisor kills an idle worker",
+    "cp/process/supervisor.py": "it ends by killing the child, whose end is awaited",
     "cp/cli/processes/up.py": "the command awaits its body",
     "cp/zones/zone_side.py": "their ends are noticed each second",
 }

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from chaos.stored_resources import unvalidated
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.receiver import Receiver
 from kds.rules.sent import all_copies, changed_copies
-from mesh.documents.codec import decode
 from mesh.proxies.silence import LAST_RESORT, SILENT
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.view import View
@@ -73,7 +73,7 @@ def whole(name: str = "api", **labels: str) -> Json:
 
 
 def view_of(*documents: Json) -> View:
-    return View.of(decode(each) for each in (MESH, *documents))
+    return View.of(unvalidated(each) for each in (MESH, *documents))
 
 
 def of_west(kind: str, *documents: Json, rules: OutgoingRules | None = None) -> Resource:
@@ -151,7 +151,7 @@ def test_only_kuma_is_spared_also_as_global() -> None:
 
 def test_the_offer_returns_when_the_other_instance_goes() -> None:
     rules, before = ToZone(kuma_2_14("east")), view_of(SILENT_V2, other := proxy("east", "api"))
-    after, changes = before.with_changes(1, [(decode(other).key, None)])
+    after, changes = before.with_changes(1, [(unvalidated(other).key, None)])
     (copy,) = (
         each for each in changed_copies(rules, before, after, changes).copies if each.kind == "ZoneIngress"
     )

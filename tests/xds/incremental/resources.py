@@ -167,6 +167,8 @@ EXTERNAL: Variants = (
     ),
     external([{"address": "192.0.2.1", "port": 8080}]),
     external([{"address": "paypal.test", "port": 443}], "tcp"),
+    external([{"address": "paypal.test", "port": 443}])
+    | {"labels": {"kuma.io/origin": "global", "kuma.io/zone": ZONE}},
 )
 
 # --- gateways, other zones, identities ---------------------------------------------------------------

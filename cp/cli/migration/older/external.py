@@ -22,6 +22,7 @@ from cp.cli.migration.older.mesh import (
     title,
 )
 from cp.cli.migration.older.ranking import Choice, exact, rank_of, ranked, selectors
+from mesh.documents.codec import decode
 from mesh.formats import go_templates
 from mesh.kinds.checks import is_ip
 from mesh.limits import SERVICE_NAME_CHARS_MAX
@@ -198,7 +199,7 @@ def _report_outbounds(mesh: OldMesh, service: str, group: Sequence[Document]) ->
             mesh.report(
                 "breaks", group[0], f"{text}; give it a backendRef to a {KIND} with only those that it needs"
             )
-    if mesh.redirected and (mesh.document.get("meshServices") or {}).get("mode") == "ReachableBackends":
+    if mesh.redirected and decode(mesh.document).spec.mesh_services_mode == "ReachableBackends":
         text = f"in this mesh, {listed(mesh.redirected)} reach it only if they list it"
         mesh.report("breaks", group[0], f"{text}; add its {KIND} to their reachableBackends")
 

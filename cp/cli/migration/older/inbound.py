@@ -30,6 +30,7 @@ from cp.cli.migration.older.ranking import (
     top_level,
 )
 from cp.cli.migration.older.settings import report_newer
+from mesh.naming import service_id
 from mesh.policy.matching.proxy import has_tags, proxy_of
 from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
@@ -180,7 +181,7 @@ def translate_rate_limits(mesh: OldMesh) -> None:
             "requestRate": rate,
             "onRateLimit": {"status": limited.get("status", 429), "headers": headers},
         }
-        identity = {"spiffeID": {"type": "Exact", "value": f"spiffe://{mesh.name}/{choice.service}"}}
+        identity = {"spiffeID": {"type": "Exact", "value": service_id(mesh.name, choice.service)}}
         rule = some(matches=[identity] if choice.service else None, default={"local": {"http": limit}})
         spec = {"targetRef": _sidecars(choices, position), "rules": [rule]}
         mesh.add(choice.old, "MeshRateLimit", choice.name, spec)

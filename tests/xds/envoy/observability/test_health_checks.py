@@ -18,7 +18,7 @@ def checks(probe: dict[str, Any] | None, transparent: bool = False, **metadata: 
     inbound = {"port": 80, "servicePort": 8080, **({} if probe is None else {"serviceProbe": probe})}
     networking: dict[str, Any] = {"address": "10.0.0.1", "inbound": [inbound]}
     if transparent:
-        networking["transparentProxying"] = {"redirectPortInbound": 15006}
+        networking["transparentProxying"] = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
     dataplane = decode({"type": "Dataplane", "mesh": "default", "name": "web", "networking": networking})
     client = client_of(NodeInfo("default.web", metadata=metadata))
     found = health_check_specifier(dataplane.spec.networking, client, CheckDefaults())
