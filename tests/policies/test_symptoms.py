@@ -29,7 +29,7 @@ async def symptoms(mesh: Services) -> set[str]:
     before = await statistics(mesh)
     await asyncio.gather(*(mesh.request(mesh.ports.v1) for _ in range(4)))
     after = await statistics(mesh)
-    return {each.name for name in after for each in failures(name, after[name], before[name])}
+    return {each.name for name in after for each in failures(name, after[name], before[name], {})}
 
 
 async def shows(mesh: Services, *wanted: str) -> None:

@@ -107,7 +107,7 @@ async def test_meshmetric_serves_envoys_metrics(mesh: Services) -> None:
 
         async def scraped() -> bool:
             await mesh.request(inbound)
-            reply = await mesh.request(metrics, "/metrics")
+            reply = await mesh.request(metrics, "/metrics", accept_encoding="identity")
             lines = [
                 line
                 for line in reply.text.splitlines()

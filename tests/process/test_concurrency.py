@@ -115,11 +115,13 @@ def dataplane(mesh: str, name: str) -> dict[str, Any]:
 
 async def test_a_mesh_is_deleted_or_joined_but_never_both(cluster: LocalMesh, api: Api) -> None:
     outcomes: list[int] = []
+    creating = asyncio.Lock()  # each mesh gets a new key; on a busy machine, many at once exceed the timeout
 
     async def contest(session: aiohttp.ClientSession, number: int) -> None:
         mesh, replicas = f"m{number}", [replica.api for replica in cluster.replicas]
         body = {"type": "Mesh", "name": mesh, "skipCreatingInitialPolicies": ["*"]}
-        index = await api.put(replicas[0], f"/meshes/{mesh}", body)
+        async with creating:
+            index = await api.put(replicas[0], f"/meshes/{mesh}", body)
 
         async def join(n: int) -> int:
             url = f"{replicas[n % 3]}/meshes/{mesh}/dataplanes/d{n}"

@@ -180,4 +180,4 @@ async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
     finally:
         await failed.process.kill()
     counters = statistics.parse((await admin.request("GET", "/stats"))[1])
-    assert not [each for each in statistics.failures("", counters, None) if "system_" in each.message]
+    assert not [each for each in statistics.failures("", counters, None, {}) if "system_" in each.message]
