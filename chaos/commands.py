@@ -7,6 +7,7 @@ import contextlib
 import os
 import shutil
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 COMMAND_S = 60.0
 
@@ -46,3 +47,8 @@ def missing(commands: Sequence[str]) -> list[str]:
     """Those of `commands` that are not installed."""
     path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
     return [command for command in commands if shutil.which(command, path=path) is None]
+
+
+def cli_module(checkout: Path) -> str:
+    """Return the module that `python -m` runs as the command `raftmesh` of a checkout, which may be a former build."""
+    return "raftmesh.cli" if (checkout / "raftmesh").is_dir() else "cp.cli"

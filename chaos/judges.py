@@ -25,6 +25,7 @@ from concurrent.futures import ProcessPoolExecutor
 from itertools import repeat
 
 from chaos import wrong_servers
+from chaos.guarantees import Violation
 from chaos.hostile import broken_builds as insecure
 from chaos.hostile import trial
 from chaos.kds import broken_cores, simulated_link
@@ -38,7 +39,6 @@ from chaos.workload.clients import Workload
 from chaos.workload.history import History, judge
 from chaos.wrong_servers import RIGHT, WRONG, Wrong
 from chaos.zones import broken_links, directed
-from raftstore.guarantees import Violation
 
 RANDOM_SEEDS = 6
 KDS_SEEDS = 30

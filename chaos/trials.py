@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+from chaos.guarantees import Violation
 from mesh.registry import KINDS
-from raftstore.guarantees import Violation
 
 T = TypeVar("T")
 # By "module:name" or "module:Class.name", a function from the original to its replacement.

@@ -13,15 +13,15 @@ from dataclasses import dataclass, replace
 
 from msgspec import structs
 
+from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_KEYS
 from chaos.workload.history import KIND, told_by_log
 from cp.process.worker import Worker
-from cp.settings.loader import load
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from cp.write.writer import ResourceWriter
 from raftstore.port import Checksum, Status, Store
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.records import Requests
 from raftstore.types import Bookmark, Commit, FeedItem, Outcome, Put, Txn
 

@@ -129,7 +129,8 @@ services:
     entrypoint: ["python", "-m", "chaos.containers", "--inside"]
     command: []
     environment: {SSL_CERT_FILE: /certs/ca.pem}
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock", "certs:/certs:ro"]
+    working_dir: /source  # the image has only the product
+    volumes: ["../chaos:/source/chaos:ro", "/var/run/docker.sock:/var/run/docker.sock", "certs:/certs:ro"]
     networks: [clients]
 
 networks:

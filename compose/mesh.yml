@@ -228,7 +228,7 @@ services:
 
   backend-1:
     <<: *image
-    entrypoint: ["python", "-m", "cp.up.service", "--name", "backend", "--version", "v1", "--port", "8080"]
+    entrypoint: ["python", "-m", "raftmesh.demo.service", "--name", "backend", "--version", "v1", "--port", "8080"]
     networks: {clients: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.211"}}
   backend-1-proxy:
     <<: *proxy
@@ -239,7 +239,7 @@ services:
 
   backend-2:
     <<: *image
-    entrypoint: ["python", "-m", "cp.up.service", "--name", "backend", "--version", "v2", "--port", "8080"]
+    entrypoint: ["python", "-m", "raftmesh.demo.service", "--name", "backend", "--version", "v2", "--port", "8080"]
     networks: {clients: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.212"}}
   backend-2-proxy:
     <<: *proxy
@@ -250,7 +250,7 @@ services:
 
   web:
     <<: *image
-    entrypoint: ["python", "-m", "cp.up.service", "--name", "web", "--port", "8080", "--upstream", "http://127.0.0.1:10001"]
+    entrypoint: ["python", "-m", "raftmesh.demo.service", "--name", "web", "--port", "8080", "--upstream", "http://127.0.0.1:10001"]
     networks: {clients: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.210"}}
     ports: ["${RAFTMESH_PORT_WEB:-10080}:10000"]
   web-proxy:
@@ -268,7 +268,8 @@ services:
     entrypoint: ["python", "-m", "chaos.containers", "--inside"]
     command: []
     environment: {SSL_CERT_FILE: /certs/ca.pem}
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock", "certs:/certs:ro"]
+    working_dir: /source  # the image has only the product
+    volumes: ["../chaos:/source/chaos:ro", "/var/run/docker.sock:/var/run/docker.sock", "certs:/certs:ro"]
     networks: [clients]
 
 # The addresses are fixed, because each Dataplane contains the address of its proxy.

@@ -15,5 +15,5 @@ services:
     cap_add: [SYS_ADMIN]
     security_opt: ["apparmor=unconfined"]
     network_mode: none
-    environment: {OUTAGES_KIT: /kit}
-    volumes: ["../run/outages:/kit:ro"]
+    environment: {OUTAGES_KIT: /kit, PYTHONPATH: /source}
+    volumes: ["../chaos:/source/chaos:ro", "../run/outages:/kit:ro"]

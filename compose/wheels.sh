@@ -14,7 +14,7 @@ export PYTHONPATH=$temporary/tools
 
 rm -f "$wheels"/*.whl
 mkdir "$temporary/source"  # a copy, because the next build would take the files that a build leaves behind for source
-tar -c --exclude=__pycache__ pyproject.toml README.md LICENSE NOTICE mesh raftstore xds kds dp cp chaos |
+tar -c --exclude=__pycache__ pyproject.toml README.md LICENSE NOTICE mesh raftstore xds kds dp cp raftmesh |
     tar -x -C "$temporary/source"
 pip wheel --no-build-isolation --wheel-dir "$wheels" "$temporary/source"
 if [[ ! -e $wheels/.made || requirements/run.txt -nt $wheels/.made ]]; then

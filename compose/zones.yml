@@ -270,7 +270,7 @@ services:
   web:
     <<: *image
     # It listens on all addresses, since its proxy accepts only proxies of the mesh.
-    entrypoint: ["python", "-m", "cp.up.service", "--name", "web", "--host", "0.0.0.0", "--port", "8080", "--upstream", "http://127.0.0.1:10001"]
+    entrypoint: ["python", "-m", "raftmesh.demo.service", "--name", "web", "--host", "0.0.0.0", "--port", "8080", "--upstream", "http://127.0.0.1:10001"]
     networks: {inside-1: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.72"}}
     ports: ["${RAFTMESH_PORT_WEB:-10080}:8080"]
   web-proxy:
@@ -328,7 +328,7 @@ services:
 
   backend:
     <<: *image
-    entrypoint: ["python", "-m", "cp.up.service", "--name", "backend", "--version", "zone-2", "--port", "8080"]
+    entrypoint: ["python", "-m", "raftmesh.demo.service", "--name", "backend", "--version", "zone-2", "--port", "8080"]
     networks: {inside-2: {ipv4_address: "${RAFTMESH_SUBNET:-10.89.7}.136"}}
   backend-proxy:
     <<: *proxy
@@ -346,7 +346,8 @@ services:
     user: root
     entrypoint: ["python", "-m", "chaos.containers.zones"]
     command: []
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
+    working_dir: /source  # the image has only the product
+    volumes: ["../chaos:/source/chaos:ro", "/var/run/docker.sock:/var/run/docker.sock"]
     networks: [inside-1, between]
 
 # The addresses are fixed, because the documents of the proxies contain them.

@@ -114,7 +114,8 @@ CATCH_UP_RETRY_S = 0.2
 
 # --- proxies ------------------------------------------------------------------------------
 # Timeout of a connecting proxy for the confirmation by a quorum that this replica's configuration is current
-# (cp/view/catch_up.py). A new proxy cannot serve without configuration, so its timeout is just longer than an election.
+# (cp/runtime/view/catch_up.py). A new proxy cannot serve without configuration, so its timeout is just
+# longer than an election.
 NEW_PROXY_WAIT_S = 5.0
 # A proxy with a configuration can wait longer; after this time another replica may be reachable.
 RESUMED_PROXY_WAIT_S = 60.0
@@ -136,3 +137,5 @@ UNRETURNED_S_MAX = 90.0
 CLOCK_CHECK_S = 60.0
 # Tokens that are checked in one event-loop iteration after a signing key has changed, at some 0.1 ms each.
 TOKENS_AT_ONCE = 32
+
+TOKEN_CHARS_MAX = 16_384

@@ -202,7 +202,7 @@ async def fetch_bootstrap(options: Options, envoy_version: str, clock: Callable[
 
 
 async def enroll(options: Options, join_token: str, secret: str, clock: Callable[[], float]) -> str:
-    """Exchange a join token for a token of this proxy (cp/dp_server/enrollment.py). Raises as `fetch_bootstrap`."""
+    """Exchange a join token for a token of this proxy. Raises as `fetch_bootstrap`."""
     body = {"dataplane": {"mesh": options.mesh, **(options.resource or {})}, "secret": secret}
 
     async def ask(context: ssl.SSLContext, address: str) -> str:

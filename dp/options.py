@@ -33,7 +33,7 @@ _VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Options:
-    """The options of the runner; cp/cli/processes/dp.py makes them from the command line.
+    """The options of the runner; raftmesh/cli/processes/dp.py makes them from the command line.
 
     drain_time_set: whether the user set a drain time. refusals_s: how long the runner retries with a refused token.
     keep_envoy: whether Envoy goes on if the runner is killed, for the next runner.

@@ -1,6 +1,6 @@
 """What the runner tells the control planes itself: its goodbye (ADR 66), and problems of its host.
 
-The response says whether the proxy gets traffic. cp/dp_server/runner_reports.py has the protocol.
+The response says whether the proxy gets traffic. cp/proxies/server/runner_reports.py has the protocol.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ class Entry(Protocol):
 
 
 class History(Protocol):
-    """The most recent commits (cp.view.history.History)."""
+    """The most recent commits (cp.runtime.view.history.History)."""
 
     @property
     def base_index(self) -> int:
@@ -33,7 +33,7 @@ class History(Protocol):
 
 
 class LiveViews(Protocol):
-    """The newest view of the local store (cp.view.live.LiveView)."""
+    """The newest view of the local store (cp.runtime.view.live.LiveView)."""
 
     view: View
 

@@ -2,8 +2,8 @@
 
     KUMACTL=… KUMA_DP=… KUMACTL_3=… KUMA_DP_3=… python -m scripts.record_kuma_flags
 
-writes cp/cli/kuma/recorded.txt. Flags come from the help texts, and kuma-dp's variables from the binary. What neither
-shows is listed here.
+writes raftmesh/cli/kuma/recorded.txt. Flags come from the help texts, and kuma-dp's variables from the binary.
+What neither shows is listed here.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from cp.cli.kuma.recorded import KUMA_DP, KUMACTL, LINES, PATH, SWITCH, VARIABLE
+from raftmesh.cli.kuma.recorded import KUMA_DP, KUMACTL, LINES, PATH, SWITCH, VARIABLE
 
 Entry = tuple[str, str, str]  # name, short name, type
 Recording = dict[str, set[Entry]]

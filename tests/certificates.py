@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from cp.certificates.x509 import self_signed
+from cp.pki.certificates.x509 import self_signed
 
 
 class Certificate(NamedTuple):

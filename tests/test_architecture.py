@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "chaos")
+PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos")
 
 
 def modules() -> list[Path]:
@@ -110,10 +110,13 @@ def test_fixtures_store_what_admission_gives() -> None:
     """A fixture that made stored resources itself hid that production never wrote a zone into a Dataplane."""
     of_the_codec = {"documents/test_codec.py", "test_samples.py", "test_conformance_documents.py"}
     # What real control planes answered is compared as it is.
-    # A hostile peer sends what was never admitted.
-    exempt = {"chaos/stored_resources.py", "tests/zones/stores.py", "tests/kds/rules/test_containment.py"} | {
-        f"tests/mesh/{name}" for name in of_the_codec
-    }
+    # A hostile peer sends what was never admitted, and copies from other clusters are not admitted again.
+    exempt = {
+        "chaos/stored_resources.py",
+        "tests/zones/stores.py",
+        "tests/kds/rules/test_containment.py",
+        "chaos/zones/expected.py",
+    } | {f"tests/mesh/{name}" for name in of_the_codec}
     offenders = [
         name
         for folder in ("tests", "bench", "chaos")

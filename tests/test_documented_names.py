@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from cp.settings.kuma_names import WITHOUT_EFFECT
-from cp.settings.loader import load, redacted
-from cp.settings.schema import Config
+from cp.runtime.settings.kuma_names import WITHOUT_EFFECT
+from cp.runtime.settings.loader import load, redacted
+from cp.runtime.settings.schema import Config
 
 ROOT = Path(__file__).parent.parent
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)
@@ -46,7 +46,7 @@ def constants() -> str:
     """Every string of the program, one per line; a formatted string is cut where values are put in."""
     found = [
         node.value
-        for package in ("bench", "chaos", "cp", "dp", "mesh", "raftstore", "xds")
+        for package in ("bench", "chaos", "cp", "dp", "mesh", "raftmesh", "raftstore", "xds")
         for path in sorted((ROOT / package).rglob("*.py"))
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos import guarantees
 from chaos.containers import faults as container_faults
 from chaos.hostile import broken_builds as insecure
 from chaos.hostile import promises, trial
@@ -24,7 +25,6 @@ from chaos.sim.world import invariants
 from chaos.workload import linearizability
 from chaos.wrong_servers import WRONG
 from chaos.zones import broken_links
-from raftstore import guarantees
 
 ROOT = Path(__file__).parent.parent
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md")], key=str)

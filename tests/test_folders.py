@@ -12,7 +12,7 @@ from pathlib import Path
 import grimp
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "chaos", "bench")
+PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos", "bench")
 MODULES_MAX = 15
 FUNCTION_LINES_MAX = 65
 

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-PACKAGES = ("cp", "dp", "kds", "mesh", "raftstore", "xds")
+PACKAGES = ("cp", "dp", "kds", "mesh", "raftmesh", "raftstore", "xds")
 _RECOMMENDED = re.compile(r"(?:kumactl|kuma-dp|kuma-cp) [a-z]+")
 # Its keys are the commands of Kuma.
-EXEMPT = ROOT / "cp/cli/kuma/verdicts.py"
+EXEMPT = ROOT / "raftmesh/cli/kuma/verdicts.py"
 _DOCUMENTED = ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
 
 

@@ -14,7 +14,7 @@ from mesh.formats.urls import is_confidential
 ROOT = Path(__file__).parent.parent
 COMPOSE = sorted((ROOT / "compose").glob("*.yml"))
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-SOURCES = [*PAGES, *COMPOSE, ROOT / "cp/cli/manual/examples.py"]
+SOURCES = [*PAGES, *COMPOSE, ROOT / "raftmesh/cli/manual/examples.py"]
 # URLs of the API, of the port for proxies, and of the port for zones.
 _PLAIN_TEXT = re.compile(r"http://[^\s\"'`/,]+:\d?(?:5681|5678)\b|grpc://[\w.\[-][^\s\"'`/,]*")
 _BOUND = re.compile(r" (?:-f|--dataplane-file) |--tag kuma\.io/service=|--workload ")

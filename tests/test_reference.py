@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.settings.loader import LEAVES
+from cp.runtime.settings.loader import LEAVES
 from mesh.documents.json_schema import schema_of
 from mesh.registry import KINDS
 from scripts.reference.__main__ import COMMAND, FOLDER, pages

@@ -16,11 +16,11 @@ import sys
 import uvloop
 from aiohttp import web
 
+from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK
 from chaos.stored_resources import transaction_of
 from cp.process.worker import Worker
-from cp.settings.loader import load
-from raftstore.service.in_memory import MemoryStore
+from cp.runtime.settings.loader import load
 
 ENVIRON = LOOPBACK
 BATCH = 500

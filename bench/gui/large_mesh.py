@@ -13,15 +13,15 @@ from dataclasses import dataclass, replace
 from itertools import cycle, islice
 from typing import Any
 
+from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import transaction_of
 from cp.process.worker import Worker
-from cp.reconciliation.provisioning import ACTOR
-from cp.settings.loader import load
-from cp.view.history import History
+from cp.runtime.settings.loader import load
+from cp.runtime.view.history import History
+from cp.write.provisioning import ACTOR
 from mesh.documents.codec import rfc3339
 from raftstore.port import Member, Status
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Txn
 
 PROXIES, SERVICES, EVENTS = 2_000, 200, 100_000

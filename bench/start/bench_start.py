@@ -18,10 +18,10 @@ from pathlib import Path
 
 from bench.api.server import BATCH, dataplane
 from bench.harness import Report, scratch_directory
-from bench.start.processes import RAFTMESH, Checkout, resident_mb, wait_for
+from bench.start.processes import Checkout, resident_mb, wait_for
 from chaos.stored_resources import transaction_of
 from cp.process.store import store_config
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from raftstore.service.embedded import EmbeddedStore
 
 OURS, FORMER, KUMACTL, LIBRARIES = "raftmesh", "the other build", "kumactl", "importing its libraries"
@@ -58,7 +58,7 @@ def _commands(report: Report, builds: Mapping[str, Checkout], samples: Samples) 
     """Each side reads its configuration file, and asks the same replica."""
     ours = builds[OURS]
     programs: dict[str, tuple[Checkout, tuple[str, ...]]] = {
-        side: (build, RAFTMESH) for side, build in builds.items()
+        side: (build, build.program) for side, build in builds.items()
     }
     if kumactl := os.environ.get("KUMACTL"):
         programs[KUMACTL] = ours, (os.path.abspath(kumactl),)

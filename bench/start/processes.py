@@ -14,15 +14,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.harness import cpu_s
+from chaos.commands import cli_module
 from chaos.minimal_settings import LOOPBACK
 from dp.ports import free_ports
 
 READY_S = 300.0
 POLL_S = 0.005
-RAFTMESH = (sys.executable, "-m", "cp.cli")
 # The modules of third-party libraries that a replica has imported when it is ready.
 _LIST_LIBRARIES = """
-import sys, cp.cli.processes.run, cp.process.single_process
+import sys, {cli}.processes.run, cp.process.single_process
 print(*(name for name, module in sys.modules.items() if "-packages/" in (getattr(module, "__file__", "") or "")))
 """
 _IMPORT_AND_WAIT = """
@@ -48,6 +48,11 @@ class Checkout:
     source: Path
     home: Path
 
+    @property
+    def program(self) -> tuple[str, ...]:
+        """The command `raftmesh` of this build."""
+        return sys.executable, "-m", cli_module(self.source)
+
     def environment(self) -> dict[str, str]:
         """Without the variables of the caller: PYTHONDONTWRITEBYTECODE would make each start compile everything."""
         return {"HOME": str(self.home), "PATH": os.environ["PATH"], "PYTHONPATH": str(self.source)}
@@ -64,7 +69,7 @@ class Checkout:
 
     def libraries(self) -> list[str]:
         """The modules of third-party libraries that a replica imports."""
-        command = [sys.executable, "-c", _LIST_LIBRARIES]
+        command = [sys.executable, "-c", _LIST_LIBRARIES.format(cli=cli_module(self.source))]
         return subprocess.check_output(command, env=self.environment(), cwd=self.home, text=True).split()
 
     def imported(self, modules: Sequence[str]) -> tuple[Started, float]:
@@ -96,7 +101,7 @@ class Checkout:
         began = time.perf_counter()
         with (self.home / "log").open("ab") as log:
             process = subprocess.Popen(
-                [*RAFTMESH, "cp", "run"], env=self.environment() | settings, cwd=self.home, stderr=log
+                [*self.program, "cp", "run"], env=self.environment() | settings, cwd=self.home, stderr=log
             )
         try:
             wait_for(port, "/ready", process)

@@ -28,7 +28,7 @@ import uvloop
 from bench.harness import Report, scratch_directory
 from bench.store.stall_store import Gap, Gauge
 from cp.process.store import store_config
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.errors import StoreError
 from raftstore.types import Key, Put, Txn

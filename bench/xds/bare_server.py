@@ -14,8 +14,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
+from cp.net.grpc_wakeup import unblock
 from xds.server.ads_server import DELTA_METHOD, SERVICE
-from xds.server.grpc_wakeup import unblock
 
 # By default gRPC refuses or cancels streams when thousands wait to be accepted.
 OPTIONS = (

@@ -30,13 +30,13 @@ import yaml
 
 from bench.harness import Report, fdatasync_s, percentile, scratch_directory, tls_round_trip_s
 from bench.xds.tap import Tap
-from cp.up.client import Api
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.processes import Process, python
-from cp.up.proxies import MESH, dataplane
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.processes import Process, python
+from raftmesh.demo.proxies import MESH, dataplane
+from raftmesh.demo.scenario import until
 from xds.types import ENDPOINT, ROUTE
 
 BACKEND = "backend-bench"
@@ -136,7 +136,7 @@ async def _start_client(mesh: LocalMesh, api: Api, replica: Replica, number: int
     document = dataplane(name, "client", "v1", inbound, 8080, outbound)
     path.write_text(yaml.safe_dump(document))
     token_path.write_text(await api.dataplane_token(replica.api, MESH, "", dataplane=document))
-    command = python("cp.cli", "dp", "run", "--dataplane-file", str(path), "--cp-address", tap.address)
+    command = python("raftmesh.cli", "dp", "run", "--dataplane-file", str(path), "--cp-address", tap.address)
     command += ["--ca-cert-file", str(mesh.ca_path), "--dataplane-token-file", str(token_path)]
     command += ["--work-dir", str(mesh.directory / f"{name}-proxy"), "--concurrency", "1"]
     command += ["--drain-time", "1s"]

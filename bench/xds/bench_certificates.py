@@ -20,9 +20,9 @@ import uvloop
 from bench.harness import Report, scratch_directory
 from bench.zones.control_planes import ControlPlane, a_zone
 from bench.zones.proxy import MESH, Proxy
-from cp.certificates.x509 import Authority, KeyType, Pair, new_authority
-from cp.up.processes import python
+from cp.pki.certificates.x509 import Authority, KeyType, Pair, new_authority
 from mesh import naming
+from raftmesh.demo.processes import python
 
 ALGORITHMS: dict[KeyType, str] = {"rsa": "rsa2048", "ecdsa": "ecdsap256"}
 URI = "spiffe://default/web"
@@ -114,7 +114,7 @@ async def _rotated(zone: ControlPlane, count: int) -> tuple[float, float]:
     zone.call("PUT", f"/meshes/{MESH}", {"type": "Mesh", "name": MESH, "mtls": mtls})
     secrets = naming.identity_secret_name(MESH, unified=False), naming.ca_secret_name(MESH, unified=False)
     proxies = [Proxy(zone, f"proxy-{number}", secrets) for number in range(count)]
-    command = python("cp.cli", "mesh", "rotate-ca", "--yes", "--no-config", f"--cp-address={zone.api}")
+    command = python("raftmesh.cli", "mesh", "rotate-ca", "--yes", "--no-config", f"--cp-address={zone.api}")
     try:
         for start in range(0, count, CONNECTING_AT_ONCE):
             await asyncio.gather(*(each.connect() for each in proxies[start : start + CONNECTING_AT_ONCE]))

@@ -21,6 +21,7 @@ from typing import Any
 
 from bench.harness import cpu_s
 from bench.zones.postgres import Postgres, binary
+from chaos.commands import cli_module
 from dp.ports import free_ports
 
 START_S = 120.0  # twelve may start at once
@@ -168,7 +169,8 @@ def _running(home: Path, name: str, program: str, settings: Mapping[str, str]) -
     }
     environment = {"HOME": str(home), "PATH": os.environ["PATH"], **_COMMON, **own, **settings}
     environment |= {f"KUMA_{part}_PORT": str(port) for part, port in ports.items()}
-    command = [program, "run"] if program else [sys.executable, "-m", "cp.cli", "cp", "run"]
+    module = cli_module(Path(environment["PYTHONPATH"]))
+    command = [program, "run"] if program else [sys.executable, "-m", module, "cp", "run"]
     log = home / "log"
     with open(log, "wb") as opened:
         process = subprocess.Popen(command, env=environment, stdout=opened, stderr=opened, cwd=home)

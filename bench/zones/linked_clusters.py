@@ -8,11 +8,11 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import cache
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from kds.events.link import Cluster, Link
 from mesh.resource import Resource
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.records import State
 
 WRITES = 1_000  # resources per transaction when a cluster is filled

@@ -26,10 +26,10 @@ import aiohttp
 from chaos.containers.docker_api import SOCKET, Engine, EngineError
 from chaos.containers.faults import FAULTS, possible
 from chaos.containers.rig import POLL_S, PROJECT, SETTLE_S, Containers, NothingToTest
+from chaos.guarantees import Violation
 from chaos.workload.history import Stalled
 from chaos.workload.trial import Fault, Report, summary, trial
-from cp.up.traffic import Traffic
-from raftstore.guarantees import Violation
+from raftmesh.demo.traffic import Traffic
 
 PROJECT_ELSE = "compose"  # compose's default for files in that folder
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from chaos.containers.docker_api import Engine, EngineError
 from chaos.workload.history import Stalled
 from chaos.workload.replica_log import from_lines
-from cp.http.api_client import FAILURES, ApiClient
+from cp.net.api_client import FAILURES, ApiClient
 from raftstore.types import Commit
 
 SERVICE, PROJECT = "com.docker.compose.service", "com.docker.compose.project"

@@ -26,7 +26,7 @@ from chaos.containers.__main__ import flows, own_project
 from chaos.containers.docker_api import SOCKET, Engine, EngineError
 from chaos.containers.rig import PROJECT, SERVICE, NothingToTest
 from chaos.workload.history import Stalled
-from cp.up.traffic import Tally, Traffic
+from raftmesh.demo.traffic import Tally, Traffic
 
 URL = "http://web:8080/"
 BETWEEN = "_between"  # the end of the network's name

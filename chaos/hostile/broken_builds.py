@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from chaos.trials import Patches, apply, returns
 from cp.auth.users import ADMIN
-from cp.cli import main
+from raftmesh.cli import main
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ def _except_for_patches(redacted: Any) -> Any:
     return lambda each, **options: each if each.kind == "MeshProxyPatch" else redacted(each, **options)
 
 
-_ADMISSION = "cp.dp_server.stream_authorization:TokenAdmission"
+_ADMISSION = "cp.proxies.server.stream_authorization:TokenAdmission"
 _BINDING = "cp.auth.proxy_binding"
 # By attack and guarantee, the patches of each build.
 _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] = {
@@ -116,7 +116,7 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
     ("stranger-at-global", "StrangersCostLittle"): {
         "unary-calls-read-before-admission": {
             "grpc:stream_unary_rpc_method_handler": lambda _: grpc.unary_unary_rpc_method_handler,
-            "cp.dp_server.strangers:BYTES_MAX": lambda _: 1 << 40,
+            "cp.net.strangers:BYTES_MAX": lambda _: 1 << 40,
         }
     },
     ("global", "NoKeyWithoutRight"): {

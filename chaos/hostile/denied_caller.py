@@ -17,8 +17,8 @@ from chaos.hostile.promises import FailsClosed
 from chaos.hostile.rig import HOST, WITH_PARENT, Replica, Rig
 from chaos.hostile.shop import SERVICE, Json
 from chaos.trials import RigFailed, path_of, until
-from cp.up.processes import Process, python
 from dp.ports import free_ports
+from raftmesh.demo.processes import Process, python
 
 MARKER = b"reached"
 # For a denial to arrive at the proxy. Only a violation makes the attack wait so long.
@@ -120,7 +120,9 @@ async def _proxy(rig: Rig, replica: Replica, document: Json, port: int) -> Async
     files.with_suffix(".token").touch(0o600)
     files.with_suffix(".token").write_text(await replica.call("POST", "/tokens/dataplane", named))
     files.with_suffix(".yaml").write_text(yaml.safe_dump(document))
-    command = python("cp.cli", "dp", "run", "--dataplane-file", f"{files}.yaml", "--work-dir", str(files))
+    command = python(
+        "raftmesh.cli", "dp", "run", "--dataplane-file", f"{files}.yaml", "--work-dir", str(files)
+    )
     command += ["--dataplane-token-file", f"{files}.token", "--ca-cert-file", str(replica.ca_path)]
     command += ["--cp-address", f"https://{HOST}:{replica.ports['proxies']}", "--concurrency", "1"]
     process = Process(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftstore.guarantees import Violation
+from chaos.guarantees import Violation
 
 
 class OwnIdentityOnly(Violation):

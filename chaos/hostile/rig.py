@@ -20,10 +20,10 @@ import yaml
 from chaos.commands import run
 from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
-from cp.http.api_client import FAILURES, ApiClient
-from cp.http.api_response import Answer
-from cp.up.processes import Process, python
+from cp.net.api_client import FAILURES, ApiClient
+from cp.net.api_response import Answer
 from dp.ports import free_ports
+from raftmesh.demo.processes import Process, python
 from raftstore.net.certificates import create_ca, issue
 
 HOST, PEER = "10.77.0.1", "10.77.0.66"
@@ -78,7 +78,7 @@ class Replica:
         """The output of `raftmesh ARGUMENTS` as the administrator. Raises CommandFailed."""
         address = f"http://127.0.0.1:{self.ports['http']}"
         environ = {"RAFTMESH_CP_ADDRESS": address, "RAFTMESH_CP_TOKEN": self.admin_token}
-        return (await run(*python("cp.cli", *arguments), environ=environ)).strip()
+        return (await run(*python("raftmesh.cli", *arguments), environ=environ)).strip()
 
     def channel(self, port: str, host: str = HOST, **options: Any) -> grpc.aio.Channel:
         """A gRPC channel with a connection of its own, to the port "proxies" or "zones"."""
@@ -123,7 +123,9 @@ class Rig:
         ports = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
         path = self.directory / f"{name}.yaml"
         path.write_text(yaml.safe_dump(merged(self._settings(name, ports), settings or {})))
-        program = ("chaos.hostile.broken_builds", self.build) if self.build and is_broken else ("cp.cli",)
+        program = (
+            ("chaos.hostile.broken_builds", self.build) if self.build and is_broken else ("raftmesh.cli",)
+        )
         command = python(*program, "cp", "run", "--config", str(path))
         process = Process(name, [*WITH_PARENT, *command], self.directory / f"{name}.log")
         claims = user_claims("operator", ["mesh-system:admin"])

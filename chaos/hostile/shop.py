@@ -18,7 +18,7 @@ import orjson
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.hostile.rig import Replica
 from chaos.trials import DEADLINE_S
-from cp.certificates.x509 import self_signed
+from cp.pki.certificates.x509 import self_signed
 from xds.proto import msg_of_url
 from xds.types import ENDPOINT, LISTENER, SECRET
 

@@ -20,7 +20,7 @@ from h2.exceptions import H2Error
 from chaos.hostile.promises import OwnRightsOnly, StrangersCostLittle
 from chaos.hostile.rig import HOST, Replica, Rig
 from chaos.trials import until
-from cp.http.api_client import ApiClient
+from cp.net.api_client import ApiClient
 from xds.server import ads_server as ads
 
 # As docs/threat-model.md lists them. The others of these paths check a credential in their body.

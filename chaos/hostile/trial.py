@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from chaos.hostile.rig import Rig, isolated
 from chaos.trials import Outcome, conduct, outcomes_of, why_not
-from cp.up.processes import python
+from raftmesh.demo.processes import python
 
 # By name, "module:function". The function takes a Rig, returns a line on what it tried, and raises a Violation.
 ATTACKS: dict[str, str] = {

@@ -17,8 +17,8 @@ from chaos.outages.machines import THIS_BUILD, Machine
 from chaos.processes.namespaces import RAFT_PORT
 from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
-from cp.http.api_client import FAILURES, ApiClient
-from cp.http.api_response import Answer
+from cp.net.api_client import FAILURES, ApiClient
+from cp.net.api_response import Answer
 from raftstore.net.certificates import create_ca, issue
 
 API_PORT, PROXY_PORT, KDS_PORT, DIAGNOSTICS_PORT = 5681, 5678, 5685, 5680

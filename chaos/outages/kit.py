@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from chaos.commands import CommandFailed, run
+from chaos.commands import CommandFailed, cli_module, run
 from chaos.outages.machines import Machine
 from chaos.processes import preload
 from chaos.processes.clocks import AHEAD_S, WallClock
@@ -62,4 +62,4 @@ async def former_build() -> list[str]:
         (draft / FORMER / "raftmesh-0.1.0.dist-info").mkdir()  # from which it reads its release
 
     tree = await _made(FORMER, extract)
-    return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", "cp.cli"]
+    return ["env", f"--chdir={tree}", f"PYTHONPATH={tree}", sys.executable, "-m", cli_module(tree)]

@@ -14,10 +14,10 @@ from pathlib import Path
 from chaos.fault_proxy import FaultProxy
 from chaos.processes.namespaces import Network
 from chaos.trials import until
-from cp.up.processes import Process
+from raftmesh.demo.processes import Process
 
 # Before the arguments of `raftmesh`.
-THIS_BUILD = (sys.executable, "-P", "-m", "cp.cli")
+THIS_BUILD = (sys.executable, "-P", "-m", "raftmesh.cli")
 CONNECT_S = 1.0
 
 

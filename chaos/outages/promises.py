@@ -1,6 +1,6 @@
 """The promises that the control plane causes no outage (docs/guarantees.md), each as the error that names it."""
 
-from raftstore.guarantees import Violation
+from chaos.guarantees import Violation
 
 
 class SilenceIsNotDeath(Violation):

@@ -9,13 +9,13 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+from chaos.guarantees import Violation
 from chaos.outages.clusters import KDS_PORT, POLL_S, PROXY_PORT, START_S, Cluster, Replica
 from chaos.outages.machines import LoadBalancer, Machine
 from chaos.outages.proxies import Proxy, border, dataplane
 from chaos.outages.traffic import Traffic, request
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, merged, until
-from raftstore.guarantees import Violation
 from raftstore.net.certificates import create_ca
 
 M = TypeVar("M", bound=Machine)

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from chaos.guarantees import Violation
 from chaos.outages import scenarios
 from chaos.outages.kit import Unavailable
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
 from chaos.trials import Outcome, Patches, RigFailed, apply, at_start, outcomes_of, why_not
-from cp.up.processes import python
-from raftstore.guarantees import Violation
+from raftmesh.demo.processes import python
 
 # Returns what it has measured, if anything.
 Play = Callable[[Rig], Awaitable[str | None]]

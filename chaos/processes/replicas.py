@@ -23,8 +23,8 @@ from chaos.workload.history import Stalled
 from chaos.workload.replica_log import read_log
 from cp.auth import tokens
 from cp.auth.users import ADMIN, ADMIN_GROUP
-from cp.http.api_client import FAILURES, ApiClient
-from cp.up.processes import Process, python
+from cp.net.api_client import FAILURES, ApiClient
+from raftmesh.demo.processes import Process, python
 from raftstore.net.certificates import create_ca, issue
 from raftstore.types import Commit
 
@@ -56,7 +56,7 @@ class Replica:
         if preload is not None:
             environ["LD_PRELOAD"] = str(preload)
         settings = [f"{name}={value}" for name, value in environ.items()]
-        command = ["env", *settings, *python("cp.cli", "cp", "run", "--config", str(config))]
+        command = ["env", *settings, *python("raftmesh.cli", "cp", "run", "--config", str(config))]
         self.process = Process(self.name, network.inside(number, command), self.log_path)
         self.run_dir.mkdir()
         settings_ = self._settings(root / "certs", network, public_key)

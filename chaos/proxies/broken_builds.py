@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from chaos.guarantees import Violation
 from chaos.proxies import validator
 from chaos.proxies.schedule import Schedule, outcome
 from chaos.trials import Patches, returns
 from mesh.proxies.serving import said_goodbye
-from raftstore.guarantees import Violation
 
 SEEDS_MAX = 30
 
@@ -40,7 +40,7 @@ def of_correct_build(builds: Iterable[Build]) -> list[str]:
 
 def _delays(**fields: float) -> Patches:
     return {
-        "cp.proxy_lifecycle.departures:Delays": lambda original: (
+        "cp.proxies.lifecycle.departures:Delays": lambda original: (
             lambda *values, **named: replace(original(*values, **named), **fields)
         )
     }
@@ -68,10 +68,10 @@ BROKEN = {
     "silent-proxy-deleted-after-10-s": Build(validator.LiveInstanceTaken, 2, _delays(retention_s=5.0)),
     "last-instance-deleted": Build(validator.ServiceTaken, 37, _without_hold("last")),
     "silent-proxy-never-deleted": Build(
-        validator.DeadInstanceKept, 1, {"cp.proxy_lifecycle.departures:Departures._expiry": returns(None)}
+        validator.DeadInstanceKept, 1, {"cp.proxies.lifecycle.departures:Departures._expiry": returns(None)}
     ),
     "streams-of-former-process-stay-open": Build(
-        validator.DeadInstanceUsed, 5, {"cp.proxy_lifecycle.presence:Slot.has_served": returns(False)}
+        validator.DeadInstanceUsed, 5, {"cp.proxies.lifecycle.presence:Slot.has_served": returns(False)}
     ),
     "no-pings-to-proxies": Build(
         validator.DeadInstanceUsed,
@@ -81,7 +81,7 @@ BROKEN = {
     "goodbye-leaves-endpoint": Build(validator.GoodbyeIgnored, 4, _open_ports(after_goodbye=True)),
     "starting-proxy-is-endpoint": Build(validator.DeadInstanceUsed, 1, _open_ports(after_goodbye=False)),
     "lonely-replica-keeps-proxies": Build(
-        validator.ProxyStranded, 7, {"cp.dp_server.balance:_can_leave": returns(False)}
+        validator.ProxyStranded, 7, {"cp.proxies.server.balance:_can_leave": returns(False)}
     ),
     "restore-holds-nothing": Build(
         validator.OlderEndpoints, 3, {"cp.restore.holds:Holds._hold": returns(None)}

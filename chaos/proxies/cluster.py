@@ -17,16 +17,16 @@ from pathlib import Path
 from random import Random
 from typing import IO, Any, NamedTuple, TypeVar, cast
 
+from chaos.memory.store import MemoryStore
 from chaos.proxies.processes import BEGIN_S, Machine, Process, now
 from chaos.trials import Patches, returns
-from cp.certificates.x509 import self_signed
+from cp.pki.certificates.x509 import self_signed
 from cp.process.worker import Worker
-from cp.settings.loader import load_tree
-from cp.settings.schema import Config
+from cp.runtime.settings.loader import load_tree
+from cp.runtime.settings.schema import Config
 from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.limits import RESTORE_EPOCH_GAP, SILENCE_S
 from raftstore.port import Checksum, Member, Status
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.records import State
 from raftstore.types import FeedItem, Outcome, Txn
 
@@ -84,9 +84,9 @@ def _certificate() -> IO[bytes]:
 
 
 WITHOUT_SOCKETS: Patches = {
-    "cp.dp_server.listener:TlsServer": lambda _: Port.listen,
-    "cp.dp_server.server:server_context": returns(None),
-    "cp.dp_server.server:server_files": lambda _: lambda *_: (Path(_certificate().name), None),
+    "cp.net.listener:TlsServer": lambda _: Port.listen,
+    "cp.proxies.server.server:server_context": returns(None),
+    "cp.proxies.server.server:server_files": lambda _: lambda *_: (Path(_certificate().name), None),
 }
 
 

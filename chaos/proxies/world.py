@@ -11,6 +11,7 @@ from collections.abc import Coroutine
 from random import Random
 from typing import Any
 
+from chaos.guarantees import Violation
 from chaos.proxies.cluster import Cluster, SimWorker
 from chaos.proxies.network import Network
 from chaos.proxies.processes import now
@@ -24,7 +25,6 @@ from cp.restore.witnesses import held_proxies
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
 from raftstore.errors import StoreError
-from raftstore.guarantees import Violation
 
 CHECK_S = 0.5
 

@@ -1,4 +1,4 @@
-"""The command `raftmesh-sim`; see the package's docstring.
+"""The command `python -m chaos.sim`; see the package's docstring.
 
 Exit status: 1 if an invariant was violated, or if many schedules never reached one of the situations that
 they must test (chaos/sim/world/coverage.py); 2 if an argument or script is invalid.
@@ -33,7 +33,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return _one(options.seed, build, options)
         return _many(options)
     except (ScriptError, StoreError, OSError, ValueError) as error:
-        print(f"raftmesh-sim: {error}", file=sys.stderr)
+        print(f"python -m chaos.sim: {error}", file=sys.stderr)
         return 2
     finally:
         logging.disable(logging.NOTSET)
@@ -41,7 +41,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="raftmesh-sim", description="Simulate clusters under random faults, and check all invariants."
+        prog="python -m chaos.sim",
+        description="Simulate clusters under random faults, and check all invariants.",
     )
     parser.add_argument("--seeds", type=int, default=100, metavar="N", help="number of schedules")
     parser.add_argument("--first-seed", type=int, default=0, metavar="K", help="the first seed")

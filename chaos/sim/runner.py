@@ -149,7 +149,7 @@ def _add(tally: Tally, result: Result) -> None:
     if result.failure:
         tally.violations += 1
         print(f"seed {result.seed}: {result.failure}", flush=True)
-        print(f"  replay: raftmesh-sim --seed {result.seed} --trace", flush=True)
+        print(f"  replay: python -m chaos.sim --seed {result.seed} --trace", flush=True)
 
 
 def _shrink(seeds: list[int], found: Path | None) -> None:

@@ -19,6 +19,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from uuid import uuid4
 
+from chaos.guarantees import Acked, Atomic, ReadAt, Served
 from chaos.workload.history import (
     ABSENT,
     MESH,
@@ -32,10 +33,9 @@ from chaos.workload.history import (
 )
 from chaos.workload.linearizability import Operation
 from chaos.workload.watch_client import Watcher
-from cp.http.api_client import FAILURES, ApiClient
-from cp.http.api_response import Answer
-from cp.http.headers import REQUEST_ID_HEADER
-from raftstore.guarantees import Acked, Atomic, ReadAt, Served
+from cp.net.api_client import FAILURES, ApiClient
+from cp.net.api_response import Answer
+from cp.net.headers import REQUEST_ID_HEADER
 from raftstore.types import Key, Outcome
 
 SLOTS = 5

@@ -14,10 +14,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from chaos.workload.linearizability import Operation, check
-from mesh.documents.codec import decode_value
-from mesh.resource import ResourceKey
-from raftstore.guarantees import (
+from chaos.guarantees import (
     Acked,
     Convergent,
     CutOff,
@@ -30,6 +27,9 @@ from raftstore.guarantees import (
     check_read_your_writes,
     check_watch,
 )
+from chaos.workload.linearizability import Operation, check
+from mesh.documents.codec import decode_value
+from mesh.resource import ResourceKey
 from raftstore.types import Commit, Event, FeedItem, Key, Op
 
 KIND, MESH, PLURAL, LABEL = "MeshTimeout", "default", "meshtimeouts", "chaos"

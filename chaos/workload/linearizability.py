@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from raftstore.guarantees import Violation
+from chaos.guarantees import Violation
 
 # A history of one key with more states than this cannot be checked in reasonable time.
 STATES_MAX = 200_000

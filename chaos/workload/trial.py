@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from chaos.commands import CommandFailed
+from chaos.guarantees import CutOff, Violation
 from chaos.workload.clients import Workload
 from chaos.workload.history import History, Stalled, judge
 from chaos.workload.linearizability import TooComplex
 from chaos.workload.views import wrong_views
-from raftstore.guarantees import CutOff, Violation
 from raftstore.types import Commit
 
 WARM_UP_S = 1.0

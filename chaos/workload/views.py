@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from chaos.guarantees import Convergent, Violation
 from chaos.workload.history import Stalled
-from cp.http.api_client import FAILURES, ApiClient
-from raftstore.guarantees import Convergent, Violation
+from cp.net.api_client import FAILURES, ApiClient
 
 CHECK_S = 60.0
 RETRY_S = 0.2

@@ -12,10 +12,10 @@ import json
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 
+from chaos.guarantees import Violation
 from chaos.workload.history import MESH, PLURAL, Unforeseen, key_of, told_by_watch, value_of
-from cp.http.api_client import FAILURES, ApiClient, events
-from cp.http.headers import MIN_INDEX_HEADER
-from raftstore.guarantees import Violation
+from cp.net.api_client import FAILURES, ApiClient, events
+from cp.net.headers import MIN_INDEX_HEADER
 from raftstore.types import (
     Bookmark,
     FeedItem,

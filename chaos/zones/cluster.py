@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Coroutine
 from random import Random
 from typing import Any
 
+from chaos.memory.store import MemoryStore
 from chaos.zones.broken_links import RIGHT, Build
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from kds.events.link import Cluster, Link
 from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.port import Checksum, Status
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.records import State
 from raftstore.types import FeedItem, Outcome, Txn
 

@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from chaos.stored_resources import value_of
+from chaos.zones.expected import expected_copies, present_copies
 from kds.events import position
 from kds.events.position import Position
-from kds.rules.expected import expected_copies, present_copies
 from kds.rules.incoming import IncomingRules
 from kds.rules.outgoing import OutgoingRules
 from kds.rules.receiver import Refused

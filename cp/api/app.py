@@ -40,9 +40,9 @@ from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
 from cp.api.resources import crud, history, lists, overviews, rollback, transactions
 from cp.api.summaries import catalogue, expirations, timeline, topology, values
 from cp.auth.rights import GUI, RIGHTS, Right, pattern_free
-from cp.http.headers import INDEX_HEADER, REQUEST_ID_HEADER
-from cp.http.request_body import BODY_TIMEOUT
-from cp.http.slow_clients import connection_of
+from cp.net.headers import INDEX_HEADER, REQUEST_ID_HEADER
+from cp.net.request_body import BODY_TIMEOUT
+from cp.net.slow_clients import connection_of
 
 log = logging.getLogger(__name__)
 access_log = logging.getLogger("cp.access")

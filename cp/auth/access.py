@@ -22,8 +22,8 @@ from cp.auth.roles import ROLE_KINDS, Edit, Rules
 from cp.auth.users import ADMIN, ADMIN_GROUP, ANONYMOUS, AUTHENTICATED, SYSTEM, UNAUTHENTICATED, User
 from cp.limits import ACCESS_USERS_MAX
 from cp.problems import Problem
-from cp.settings.schema import Config, StaticAccess, Subjects
-from cp.view.live import LiveView
+from cp.runtime.settings.schema import Config, StaticAccess, Subjects
+from cp.runtime.view.live import LiveView
 from mesh.registry import KINDS, Kind
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import KIND, Changes, View

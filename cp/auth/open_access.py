@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from cp.auth import roles
 from cp.auth.users import AUTHENTICATED, UNAUTHENTICATED, User
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
 from mesh.reader import Reader
 
 # Rights that only administrators have by default, with what they permit.

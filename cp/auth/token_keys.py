@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from cp.auth.tokens import InvalidToken, Keys, read_public_key, verify
-from cp.settings.ports import Unusable
-from cp.settings.schema import ProxyToken, PublicKey, Validator
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import ProxyToken, PublicKey, Validator
 from mesh.reader import Reader
 
 

@@ -17,7 +17,7 @@ from typing import Any
 
 from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, revoked, unverified_claims
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from raftstore.types import Commit

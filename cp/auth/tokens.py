@@ -28,6 +28,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cp.auth.private_keys import load_private_key
 from cp.auth.revocations import Revocations, name_in, parse
+from cp.limits import TOKEN_CHARS_MAX
 from mesh.reader import Reader
 from mesh.resource import ResourceKey
 from raftstore.net.certificate_parts import private_pem
@@ -37,7 +38,6 @@ ALGORITHM = "RS256"
 # Clocks differ: a token is valid shortly before it was issued and after it expired, as in Kuma.
 SKEW_S = 5
 TEN_YEARS_S = 10 * 365 * 24 * 3600
-TOKEN_CHARS_MAX = 16_384
 CLAIMS_BYTES_MAX = 8_192  # so that a token fits into TOKEN_CHARS_MAX, with any key
 LOGIN = "raftmesh-login"  # the claim `iss` of the tokens that users get by logging in
 LOCAL = "local"

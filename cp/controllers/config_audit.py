@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 
 from prometheus_client import Counter
 
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connection, Connections
+from cp.proxies.lifecycle.connections import Connection, Connections
+from cp.runtime.metrics import Metrics
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.audit import Difference, audit, held
 from xds.envoy.proxies.derived_config import DerivedConfigSource

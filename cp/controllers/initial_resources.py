@@ -1,6 +1,6 @@
 """Initial resources of a control plane: the mesh `default`, default resources, and keys to sign tokens.
 
-What is absent is computed from the state (see cp/reconciliation/provisioning.py). Every replica tries to create it, and
+What is absent is computed from the state (see cp/write/provisioning.py). Every replica tries to create it, and
 the log accepts one attempt: each write is guarded by the absence of what it creates.
 """
 
@@ -14,11 +14,15 @@ from typing import Any
 
 from cp.auth import tokens
 from cp.auth.users import ADMIN, ADMIN_GROUP
-from cp.certificates.provisioned_authorities import admin_authority, builtin_authority, identity_authorities
-from cp.reconciliation.provisioning import Absent, Need
+from cp.pki.certificates.provisioned_authorities import (
+    admin_authority,
+    builtin_authority,
+    identity_authorities,
+)
 from cp.restore.epoch import new_epoch
-from cp.settings.federation import is_federated, signs_dataplane_tokens
-from cp.settings.schema import Config
+from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
+from cp.runtime.settings.schema import Config
+from cp.write.provisioning import Absent, Need
 from kds.rules.outgoing import CLUSTER_ID
 from mesh.admission.defaults import ACCESS_BOUND, default_access, default_mesh, hostname_generators
 from mesh.documents.codec import to_document

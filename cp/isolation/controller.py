@@ -25,12 +25,12 @@ from cp.isolation import limits
 from cp.isolation.culprits import Culprit, choose_substitute, find_culprit
 from cp.isolation.trials import Inconclusive, Question, run_trial
 from cp.limits import INDEX_WAIT_S
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connections
-from cp.reconciliation.provisioning import ACTOR
-from cp.reconciliation.waiting import Wakeup
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.proxies.lifecycle.connections import Connections
+from cp.runtime.metrics import Metrics
+from cp.runtime.reconciliation.waiting import Wakeup
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from cp.write.provisioning import ACTOR
 from mesh.documents.codec import encode_value
 from mesh.health.failures import GENERATORS, Failure, failures, record_key, recorded
 from mesh.health.set_aside import effective

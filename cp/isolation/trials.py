@@ -21,10 +21,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from cp.controllers.generators.core import Generators
 from cp.isolation.limits import TRIAL_STALL_S, TRIAL_WALL_S
 from cp.isolation.watchdog import Sampler, Stalled, ticking
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
+from cp.services.core import Generators
 from mesh.view import View
 from xds.config_source import NodeInfo
 from xds.engine.turns import Breakers

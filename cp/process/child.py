@@ -20,7 +20,7 @@ import uvloop
 from cp.process.garbage_collection import configure_worker_gc, loading
 from cp.process.logs import configure
 from cp.process.supervisor import ChildSettings
-from cp.settings.ports import Unusable
+from cp.runtime.settings.ports import Unusable
 from raftstore.errors import StoreError
 
 log = logging.getLogger(__name__)
@@ -67,9 +67,9 @@ async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Even
     configure_worker_gc(asyncio.get_running_loop())
     with loading():
         from cp.isolation.watchdog import Watchdog
-        from cp.metrics import ProcessRestarts
         from cp.process.locked import run_workers
         from cp.process.worker import Worker
+        from cp.runtime.metrics import ProcessRestarts
         from raftstore.service.client import SocketStore
 
     store = SocketStore(settings.store_socket)

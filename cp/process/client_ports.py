@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable
 
 from aiohttp import web
 
-from cp.http.address_limit import PerAddress, descriptors
-from cp.http.slow_clients import ClientTimeouts, Site
-from cp.settings.schema import Limits
+from cp.net.address_limit import PerAddress, descriptors
+from cp.net.slow_clients import ClientTimeouts, Site
+from cp.runtime.settings.schema import Limits
 
 # One address may use one tenth of the file descriptors for connections to each port of the API: half of all are for
-# those of proxies (cp/dp_server/listener.py), and some must be left for other clients and for files.
+# those of proxies (cp/net/listener.py), and some must be left for other clients and for files.
 HTTP_DESCRIPTORS_PART = 10
 
 BACKLOG = 1024  # connections that wait to be accepted; enough for a reconnect of all clients

@@ -20,8 +20,8 @@ from prometheus_client.registry import Collector
 
 from cp.api.administration.meta import health_routes
 from cp.api.context import Context
-from cp.http.answers import json_answer
-from cp.metrics import CONTENT_TYPE
+from cp.net.answers import json_answer
+from cp.runtime.metrics import CONTENT_TYPE
 
 QUERY_TIMEOUT_S = 5.0
 # A check of a large view is slow on purpose, to leave time for other work.

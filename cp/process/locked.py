@@ -1,6 +1,6 @@
 """A worker process that cannot read the store: it says so, serves nothing else, and waits until it can.
 
-Either it lacks the key of the encryption, or its build is too old for a record (cp/view/unreadable.py).
+Either it lacks the key of the encryption, or its build is too old for a record (cp/runtime/view/unreadable.py).
 
 It has no view, so no controller, proxy or zone can act on an incomplete one. The replica's store still votes and
 replicates. It hands over the leadership, since controllers and the link with Global run on the leader.
@@ -19,17 +19,17 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 
 from cp.api.administration.cluster import Operable
-from cp.background_tasks import BackgroundTasks
-from cp.certificates.server_tls import api_context
-from cp.encryption.inventory import Report, report_key
-from cp.encryption.status import observe
-from cp.encryption.store import EncryptedStore
-from cp.http.answers import error_answer, json_answer
-from cp.http.slow_clients import timed
-from cp.metrics import CONTENT_TYPE
+from cp.net.answers import error_answer, json_answer
+from cp.net.slow_clients import timed
+from cp.pki.certificates.server_tls import api_context
+from cp.pki.encryption.inventory import Report, report_key
+from cp.pki.encryption.status import observe
+from cp.pki.encryption.store import EncryptedStore
 from cp.problems import Problem
 from cp.process.client_ports import serve_port
 from cp.process.worker import Worker, run_until
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.metrics import CONTENT_TYPE
 from mesh.backoff import Backoff
 from raftstore.errors import StoreError
 from raftstore.port import Store

@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from cp.settings.schema import Log
+from cp.runtime.settings.schema import Log
 from mesh.redaction import without_keys
 
 _STANDARD = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}

@@ -7,9 +7,9 @@ import contextlib
 import json
 from collections.abc import Iterator
 
-from cp.settings.ports import StoreUnusable
-from cp.settings.schema import Config
-from cp.settings.shared import shared_settings
+from cp.runtime.settings.ports import StoreUnusable
+from cp.runtime.settings.schema import Config
+from cp.runtime.settings.shared import shared_settings
 from raftstore.errors import StoreError
 from raftstore.service.store_process import Exit, exit_of, run_store
 from raftstore.settings import BadConfig, StoreConfig

@@ -19,50 +19,50 @@ from aiohttp import web
 from cp.api.app import create_app
 from cp.api.context import Context
 from cp.auth.access import Access
+from cp.auth.login.local_admin import LocalAdmin
 from cp.auth.open_access import grants, log_level, summary
 from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
-from cp.certificates.issuer import Issuer
-from cp.certificates.server_tls import api_context, server_context
-from cp.certificates.source_files import SourceFiles
 from cp.controllers.config_audit import Auditor
-from cp.controllers.generators.controller import generate as keep_generating
-from cp.controllers.host_addresses import look_up, look_up_hosts, without_local
-from cp.controllers.identities import reconcile_identities
 from cp.controllers.initial_resources import provided_by
-from cp.controllers.mtls_rollout import roll_out_mtls
-from cp.dp_server.server import Proxies
-from cp.encryption.rotation import Rotation
-from cp.encryption.status import observe
-from cp.encryption.store import EncryptedStore
 from cp.enrollment.pruning import prune_enrollments
-from cp.external.authorities import ExternalAuthorities
-from cp.http.slow_clients import Site, timed
 from cp.isolation.controller import FailureController
 from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
-from cp.login.local_admin import LocalAdmin
-from cp.metrics import Metrics
-from cp.monitoring.server import MonitoringAssignments
+from cp.net.slow_clients import Site, timed
+from cp.observability.monitoring.server import MonitoringAssignments
+from cp.observability.traffic.metrics import TrafficMetrics
+from cp.observability.traffic.service import Traffic
+from cp.pki.certificates.issuer import Issuer
+from cp.pki.certificates.server_tls import api_context, server_context
+from cp.pki.certificates.source_files import SourceFiles
+from cp.pki.controllers.identities import reconcile_identities
+from cp.pki.controllers.mtls_rollout import roll_out_mtls
+from cp.pki.encryption.rotation import Rotation
+from cp.pki.encryption.status import observe
+from cp.pki.encryption.store import EncryptedStore
+from cp.pki.external.authorities import ExternalAuthorities
 from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
 from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
 from cp.process.garbage_collection import explain_growth, loading
-from cp.proxy_lifecycle.applied_steps import note_applied_steps
-from cp.proxy_lifecycle.connections import Connections
-from cp.proxy_lifecycle.removal import remove_departed
-from cp.reconciliation.provisioning import ACTOR, Provisioner
-from cp.settings.ports import Unusable
-from cp.settings.schema import Config
-from cp.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
-from cp.telemetry.export import Telemetry
-from cp.traffic.metrics import TrafficMetrics
-from cp.traffic.service import Traffic
-from cp.view.catch_up import CatchUp
-from cp.view.cluster_version import start_at_newest
-from cp.view.live import LiveView
-from cp.view.progress import answering
-from cp.view.self_check import ViewCheck
-from cp.view.unreadable import UnreadableRecords
+from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
+from cp.process.telemetry.export import Telemetry
+from cp.proxies.lifecycle.applied_steps import note_applied_steps
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.removal import remove_departed
+from cp.proxies.server.server import Proxies
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.catch_up import CatchUp
+from cp.runtime.view.cluster_version import start_at_newest
+from cp.runtime.view.live import LiveView
+from cp.runtime.view.progress import answering
+from cp.runtime.view.self_check import ViewCheck
+from cp.runtime.view.unreadable import UnreadableRecords
+from cp.services.controller import generate as keep_generating
+from cp.services.host_addresses import look_up, look_up_hosts, without_local
+from cp.write.provisioning import ACTOR, Provisioner
 from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from cp.reconciliation.provisioning import Need
+from cp.write.provisioning import Need
 from mesh.reader import Reader
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP

@@ -11,13 +11,13 @@ import logging
 from collections.abc import Callable, Collection
 
 from cp.limits import RECONNECT_S, UNRETURNED_S_MAX
-from cp.proxy_lifecycle.connections import Connections
-from cp.proxy_lifecycle.presence import insight_key
-from cp.reconciliation.waiting import Wakeup
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.epoch import Epoch, epoch_of
 from cp.restore.hold import Facts, NewProxy, RunningProxy
 from cp.restore.witnesses import DIFFERS, Witnesses, last_held
-from cp.view.live import LiveView
+from cp.runtime.reconciliation.waiting import Wakeup
+from cp.runtime.view.live import LiveView
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.proxies.types import CACHED_EPOCHS, KIND_OF_TYPE, type_in
 from mesh.resource import ResourceKey

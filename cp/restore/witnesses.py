@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from cp.proxy_lifecycle.presence import PROXIES, belongs_to_proxy, insight_key, is_open, newest, proxy_key
+from cp.proxies.lifecycle.presence import PROXIES, belongs_to_proxy, insight_key, is_open, newest, proxy_key
 from cp.restore.epoch import first_index
 from kds.link_status import STATUS, links
 from mesh.kinds.observability.insights import HeldChanges

@@ -7,8 +7,8 @@ from typing import Protocol
 
 from cp.auth.roles import Edit
 from cp.problems import Problem, bad_request, not_valid
-from cp.settings.federation import is_federated
-from cp.settings.schema import Config
+from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.schema import Config
 from cp.write.operations import PutOp
 from mesh.admission.admit import AdmissionResult
 from mesh.admission.labels import ControlPlane

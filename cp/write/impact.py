@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from cp.limits import IMPACT_IDLE_S, IMPACT_PROXIES_MAX
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from mesh.health.set_aside import effective
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND

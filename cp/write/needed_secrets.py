@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from cp.auth.roles import Edit
-from cp.settings.data_source_files import named_files
+from cp.runtime.settings.data_source_files import named_files
 from mesh.formats.log_formats import READS_HOST
 from mesh.kinds.security.meshidentity import sources_on_replicas
 from mesh.redaction import secret_references

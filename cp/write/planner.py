@@ -17,9 +17,9 @@ from dataclasses import replace
 from cp.auth import tokens
 from cp.auth.roles import ROLE_KINDS, Edit
 from cp.problems import Problem, bad_request, not_found, not_valid
-from cp.settings.data_source_files import file_faults
-from cp.settings.external_services import unusable_authorities
-from cp.settings.schema import Config
+from cp.runtime.settings.data_source_files import file_faults
+from cp.runtime.settings.external_services import unusable_authorities
+from cp.runtime.settings.schema import Config
 from cp.write.checks import (
     PROCESS,
     Allowed,

@@ -1,7 +1,7 @@
 """Checks the certificates and keys that users provide as the authorities of a Mesh.
 
 With a broken, missing or wrong one, no proxy of the mesh gets a certificate, so the write is refused. Files are
-checked when they are read (cp/certificates/source_files.py), since a disk may block.
+checked when they are read (cp/pki/certificates/source_files.py), since a disk may block.
 """
 
 from __future__ import annotations

@@ -25,13 +25,13 @@ from typing import TypeVar
 
 from cp.auth import tokens
 from cp.auth.roles import Edit
-from cp.http.costly_requests import within_budget
 from cp.limits import INDEX_WAIT_S, KEYS_PER_WRITE_MAX, WRITE_RACES_MAX, WRITE_TIMEOUT_S
-from cp.metrics import Metrics
+from cp.net.costly_requests import within_budget
 from cp.problems import Problem
-from cp.settings.federation import signs_dataplane_tokens
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.federation import signs_dataplane_tokens
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from cp.write.backpressure import Backpressure
 from cp.write.checks import Allowed, precondition_failed
 from cp.write.operations import Operation, Result

@@ -21,10 +21,10 @@ from collections.abc import Callable, Mapping
 from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, key_id, token_in
-from cp.proxy_lifecycle.registration import wall_time
+from cp.proxies.lifecycle.registration import wall_time
 from cp.restore.lost_revocations import witness_against
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from cp.zones.link_target import expiry_of
 from kds.events.renewal import NOT_RENEWABLE, Renewed
 from kds.link_status import POSITION

@@ -11,12 +11,14 @@ from typing import Any
 import grpc.aio
 from aiohttp import web
 
-from cp.certificates.server_tls import server_context
-from cp.dp_server.listener import DpServer
 from cp.limits import STOP_TIMEOUT_S
-from cp.metrics import Metrics
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.net.grpc_wakeup import Moved, unblock
+from cp.net.listener import DpServer
+from cp.net.relayed_address import client_of
+from cp.pki.certificates.server_tls import server_context
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from cp.zones import inspection
 from cp.zones.connection import EVENTS
 from cp.zones.removal import remove_deleted_zones
@@ -28,8 +30,6 @@ from kds.events.link import Link
 from kds.kuma.global_server import GlobalServer
 from mesh.view import View
 from raftstore.port import Store
-from xds.server.grpc_wakeup import Moved, unblock
-from xds.server.relayed_address import client_of
 
 log = logging.getLogger(__name__)
 

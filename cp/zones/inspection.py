@@ -18,10 +18,10 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from cp.certificates.server_tls import server_files, trust_anchors
+from cp.pki.certificates.server_tls import server_files, trust_anchors
 from cp.problems import Problem
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from cp.zones.connection import STREAM_FIELDS
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import holder

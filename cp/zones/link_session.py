@@ -13,11 +13,11 @@ from itertools import islice
 import grpc.aio
 from msgspec.structs import replace
 
-from cp.proxy_lifecycle.registration import wall_time
-from cp.settings.loader import redacted
-from cp.settings.schema import Config
+from cp.proxies.lifecycle.registration import wall_time
+from cp.runtime.settings.loader import redacted
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from cp.version import BASED_ON_KUMA, version
-from cp.view.live import LiveView
 from cp.zones.link_target import LinkTarget
 from cp.zones.subscriptions import counted
 from kds.channel import CannotConnect, GlobalAddress, open_channel

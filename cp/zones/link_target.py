@@ -12,8 +12,8 @@ from pathlib import Path
 
 from cp.auth.token_watch import UNIX_S_MAX
 from cp.auth.tokens import unverified_claims
-from cp.settings.federation import TOKEN, addresses_of, joined
-from cp.settings.schema import Config
+from cp.runtime.settings.federation import TOKEN, addresses_of, joined
+from cp.runtime.settings.schema import Config
 from kds.channel import CannotConnect, GlobalAddress
 from mesh.reader import Reader
 

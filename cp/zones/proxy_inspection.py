@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cp.dp_server.envoy_admin import CredentialFilter, EnvoyAdmin, target_of
 from cp.problems import Problem
-from cp.view.live import LiveView
+from cp.proxies.server.envoy_admin import CredentialFilter, EnvoyAdmin, target_of
+from cp.runtime.view.live import LiveView
 from kds.kuma.messages import MESSAGE_BYTES_MAX
 from kds.kuma.proxy_requests import CannotInspect
 from mesh.resource import ResourceKey

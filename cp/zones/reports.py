@@ -16,13 +16,13 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from cp.proxy_lifecycle.registration import request_id, wall_time
-from cp.reconciliation.driver import ReconcilerDriver
-from cp.reconciliation.provisioning import ACTOR
-from cp.reconciliation.reconciler import Missing, Reconciler
+from cp.proxies.lifecycle.registration import request_id, wall_time
 from cp.restore.lost_revocations import with_first_report
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.runtime.reconciliation.driver import ReconcilerDriver
+from cp.runtime.reconciliation.reconciler import Missing, Reconciler
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from cp.write.provisioning import ACTOR
 from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import closed, updated, with_streams
@@ -64,7 +64,7 @@ APART = 4
 
 
 class LinkReports:
-    """The desired records (cp.reconciliation.reconciler.Judge).
+    """The desired records (cp.runtime.reconciliation.reconciler.Judge).
 
     alive: the replicas that the leader reaches; None on the others, which leave the records of failed ones to it.
     together_s: for how long a ZoneInsight waits for further changes of streams.

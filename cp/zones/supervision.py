@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
 from cp.zones.global_side import GlobalSide
 from raftstore.errors import StoreError
 from raftstore.port import Store

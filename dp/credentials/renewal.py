@@ -1,4 +1,4 @@
-"""Asks the control planes for the next token (cp/dp_server/token_renewal.py)."""
+"""Asks the control planes for the next token (cp/proxies/server/token_renewal.py)."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def check_owned_by_root(program: str) -> None:
     That includes this Python, its environment, and raftmesh's packages.
     """
     packages = Path(__file__).parents[2]
-    trees = [packages / name for name in ("cp", "dp", "mesh", "raftstore", "xds")]
+    trees = [packages / name for name in ("cp", "dp", "mesh", "raftmesh", "raftstore", "xds")]
     trees += [Path(sys.prefix)] if sys.prefix != sys.base_prefix else []
     searched = [Path(each) for each in sys.path if each and os.path.exists(each)]
     if found := writable_by_others([Path(program), Path(sys.executable), *searched], trees):

@@ -1,5 +1,5 @@
 """Inbounds that no generated MeshService leads to: their service's name is no DNS label, or their port differs from
-those of its first instance (cp/controllers/generators/services.py)."""
+those of its first instance (cp/services/services.py)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The addresses of proxies that are declared by host name.
 
 Envoy accepts only IP addresses of endpoints and listeners. All replicas have to give proxies the same ones, so the
-leader asks the name server (cp/controllers/host_addresses.py), and records the answer for each name in a Config.
+leader asks the name server (cp/services/host_addresses.py), and records the answer for each name in a Config.
 """
 
 from __future__ import annotations

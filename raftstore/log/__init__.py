@@ -2,7 +2,6 @@
 
 from raftstore.log.disk import Disk, RealDisk
 from raftstore.log.inspect import Line, Report, dump, verify
-from raftstore.log.memory_disk import MemoryDisk
 from raftstore.log.wal import Batch, Wal
 
-__all__ = ["Batch", "Disk", "Line", "MemoryDisk", "RealDisk", "Report", "Wal", "dump", "verify"]
+__all__ = ["Batch", "Disk", "Line", "RealDisk", "Report", "Wal", "dump", "verify"]

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cp.cli import build_parser
-from cp.cli.common import add_connection_flags
-from cp.cli.manual.commands import Command, describe, grouped
-from cp.cli.manual.examples import examples_text
-from cp.cli.parsing import Parser
+from raftmesh.cli import build_parser
+from raftmesh.cli.common import add_connection_flags
+from raftmesh.cli.manual.commands import Command, describe, grouped
+from raftmesh.cli.manual.examples import examples_text
+from raftmesh.cli.parsing import Parser
 from scripts.reference.markdown import code, prose, table
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from cp.cli.kuma import verdicts
-from cp.cli.kuma.recorded import LINES, Command, Entry, commands, entries_of
 from mesh.kinds.removed import removed_kind
+from raftmesh.cli.kuma import verdicts
+from raftmesh.cli.kuma.recorded import LINES, Command, Entry, commands, entries_of
 from scripts.reference.markdown import table
 
 _INTRODUCTION = """\

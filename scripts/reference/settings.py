@@ -1,4 +1,4 @@
-"""The page of the settings in cp/settings/schema.py."""
+"""The page of the settings in cp/runtime/settings/schema.py."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from msgspec import inspect as mi
 
-from cp.settings.kuma_names import WITHOUT_EFFECT
-from cp.settings.loader import LEAVES, redacted
-from cp.settings.schema import Config
-from cp.settings.shared import flat
+from cp.runtime.settings.kuma_names import WITHOUT_EFFECT
+from cp.runtime.settings.loader import LEAVES, redacted
+from cp.runtime.settings.schema import Config
+from cp.runtime.settings.shared import flat
 from mesh.documents.json_schema import meanings
 from scripts.reference.markdown import code, prose, struct_in, table, type_text
 

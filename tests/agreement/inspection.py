@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cache, lru_cache
 from typing import NamedTuple
 
-from cp.settings.loader import load
-from cp.settings.schema import Config
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.naming import parse_kri
 from mesh.policy.inspection import documents

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, TypeVar
 
-from cp.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_authority
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE
 from tests.zones.documents import IDENTITY, TRANSPARENT, Json, of
 

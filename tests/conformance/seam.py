@@ -21,14 +21,14 @@ from typing import Any
 
 import aiohttp
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.certificates.provisioned_authorities import admin_bundle
-from cp.cli import main
+from cp.pki.certificates.provisioned_authorities import admin_bundle
 from cp.process.worker import Worker
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from mesh.documents.codec import decode
 from mesh.resource import Resource
-from raftstore.service.in_memory import MemoryStore
+from raftmesh.cli import main
 from raftstore.types import DeleteScope, Scope, Txn, Write
 from xds.envoy.identity.admin_tls import ADMIN_CA
 

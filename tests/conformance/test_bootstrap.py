@@ -14,7 +14,7 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from cp.dp_server.bootstrap import Bootstrap, Settings
+from cp.proxies.server.bootstrap import Bootstrap, Settings
 from dp.envoy.reconnection import reconnecting_soon
 from dp.envoy.stats_tags import FASTER
 from mesh.documents.codec import decode

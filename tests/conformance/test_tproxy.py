@@ -11,10 +11,10 @@ from xml.etree import ElementTree
 
 import yaml
 
-from cp.cli.processes import transparent_proxy
 from dp.transparent_proxy.firewalld import direct_xml
 from dp.transparent_proxy.installation import rules_as_text, user_id
 from dp.transparent_proxy.model import Family
+from raftmesh.cli.processes import transparent_proxy
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
 from tests.packet_filters import needs_redirection

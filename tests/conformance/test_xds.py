@@ -23,9 +23,9 @@ import yaml
 
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.stored_resources import unvalidated
-from cp.background_tasks import BackgroundTasks
 from cp.controllers.initial_resources import provided_by
-from cp.reconciliation.provisioning import Provisioner
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.write.provisioning import Provisioner
 from mesh.registry import KINDS
 from tests.conformance.cases import legacy_kind, read_documents
 from tests.conformance.policy_cases import suite_folder

@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from chaos.stored_resources import unvalidated
-from cp.certificates.x509 import Authority, Pair, new_authority
+from cp.pki.certificates.x509 import Authority, Pair, new_authority
 from mesh.registry import KINDS as MESH_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View

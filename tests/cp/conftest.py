@@ -11,13 +11,13 @@ import aiohttp
 import orjson
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import resource, value_of
 from cp.process.worker import Worker
 from cp.restore.epoch import PREFIX, Epoch, document_of
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from mesh.features import version_record
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Key, Record
 
 # No other port than the API's, no default mesh: a test starts from nothing unless it says otherwise.

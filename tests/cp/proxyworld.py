@@ -16,22 +16,22 @@ from typing import Any, Literal
 from google.protobuf.json_format import ParseDict
 from msgspec.structs import replace
 
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connections
-from cp.proxy_lifecycle.presence import insight_key, is_open, newest
-from cp.proxy_lifecycle.registration import Registrar
-from cp.proxy_lifecycle.removal import remove_departed
-from cp.proxy_lifecycle.served_proxies import Report
-from cp.reconciliation.provisioning import ACTOR
-from cp.settings.schema import Config, Raft, SilentProxies, Universal
-from cp.view.live import LiveView
+from chaos.memory.store import MemoryStore
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.presence import insight_key, is_open, newest
+from cp.proxies.lifecycle.registration import Registrar
+from cp.proxies.lifecycle.removal import remove_departed
+from cp.proxies.lifecycle.served_proxies import Report
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.schema import Config, Raft, SilentProxies, Universal
+from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
+from cp.write.provisioning import ACTOR
 from cp.write.writer import Origin, ResourceWriter
 from mesh.kinds.observability.insights import DiscoveryServiceStats, DiscoverySubscriptionStatus
 from mesh.resource import Resource, ResourceKey
 from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.port import Member, Status
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Event, FeedItem, Op, Outcome, Txn
 from xds.config_source import AdmitAll, NodeInfo, OnChange, ProxyHandle
 from xds.proto import msg

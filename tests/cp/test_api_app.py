@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
+from chaos.memory.store import MemoryStore
 from raftstore.errors import Unavailable
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import ApiFactory
 
 

@@ -15,10 +15,10 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from chaos.memory.store import MemoryStore
 from cp.process.worker import Worker
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from mesh.registry import KINDS
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import ENVIRON
 
 FUZZ = settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])

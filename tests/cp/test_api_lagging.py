@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator
 import aiohttp
 import pytest
 
+from chaos.memory.store import MemoryStore
 from cp.process.worker import Worker
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from raftstore.errors import Unavailable
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import FeedItem
 from tests.cp.api.resources.test_crud import T1, TIMEOUT
 from tests.cp.conftest import ENVIRON, Api, ApiFactory

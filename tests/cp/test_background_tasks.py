@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.background_tasks import BackgroundTasks, Ended
 from cp.limits import HEALTHY_AFTER_S, RESTART_BACKOFF_S_MAX, RESTART_BACKOFF_S_MIN
+from cp.runtime.background_tasks import BackgroundTasks, Ended
 from tests.virtualtime import MEETINGS, run
 
 ROOT = Path(__file__).parents[2]
@@ -158,16 +158,16 @@ def test_a_task_that_does_not_stop_is_named(caplog: pytest.LogCaptureFixture) ->
 
 # Tasks that somebody awaits, or whose end ends something that somebody sees.
 WATCHED = {
-    "cp/background_tasks.py": "where they are started",
+    "cp/runtime/background_tasks.py": "where they are started",
     "cp/api/summaries/handshakes.py": "the requests that ask for a sample await it",
-    "cp/dp_server/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
-    "cp/certificates/issuer.py": "",
-    "cp/up/traffic.py": "the clients' ends are awaited",
-    "cp/up/zone_scenario.py": "the end of the stream of changes is awaited",
+    "cp/net/listener.py": "a proxy's connection is closed unless its task has joined it to gRPC's",
+    "cp/pki/certificates/issuer.py": "",
+    "raftmesh/demo/traffic.py": "the clients' ends are awaited",
+    "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
     "cp/process/worker.py": "run_until awaits the worker's start",
     "cp/process/child.py": "without its heartbeats, the supervisor kills an idle worker",
     "cp/process/supervisor.py": "it ends by killing the child, whose end is awaited",
-    "cp/cli/processes/up.py": "the command awaits its body",
+    "raftmesh/cli/processes/up.py": "the command awaits its body",
     "cp/zones/zone_side.py": "their ends are noticed each second",
 }
 
@@ -175,7 +175,7 @@ WATCHED = {
 def test_no_other_module_of_the_control_plane_starts_tasks() -> None:
     """One that nobody watches would end unnoticed. (xds/ and dp/ watch theirs: see their tests.)"""
     found = set()
-    for path in (ROOT / "cp").rglob("*.py"):
+    for path in (*(ROOT / "cp").rglob("*.py"), *(ROOT / "raftmesh").rglob("*.py")):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Attribute) and node.attr in ("create_task", "ensure_future"):
                 found.add(str(path.relative_to(ROOT)))

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from cp.http.request_body import parse_yaml
 from cp.limits import YAML_INLINE_BYTES_MAX
+from cp.net.request_body import parse_yaml
 from cp.problems import Problem
 from mesh.limits import YAML_VALUES_MAX
 

@@ -12,22 +12,22 @@ from functools import partial
 
 from bench.peers import documents
 from bench.peers.documents import MESH
-from cp.background_tasks import BackgroundTasks
-from cp.controllers.generators.controller import generate
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connections
-from cp.proxy_lifecycle.registration import Registrar, wall_time
-from cp.proxy_lifecycle.removal import remove_departed
-from cp.proxy_lifecycle.reporting import Reporter
-from cp.proxy_lifecycle.served_proxies import Registration
-from cp.settings.schema import Config
-from cp.view.history import History
-from cp.view.live import LiveView
+from chaos.memory.store import MemoryStore
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.registration import Registrar, wall_time
+from cp.proxies.lifecycle.removal import remove_departed
+from cp.proxies.lifecycle.reporting import Reporter
+from cp.proxies.lifecycle.served_proxies import Registration
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.history import History
+from cp.runtime.view.live import LiveView
+from cp.services.controller import generate
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.records import Records
 from tests.virtualtime import run
 from xds.config_source import AdmitAll

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from cp.proxy_lifecycle.departures import OTHERS_S
+from cp.proxies.lifecycle.departures import OTHERS_S
 from tests.cp.proxyworld import World, document
 from tests.virtualtime import MEETINGS, run
 

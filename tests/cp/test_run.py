@@ -88,7 +88,7 @@ async def start(directory: Path, session: aiohttp.ClientSession, config: dict[st
     log = directory / f"{name}.log"
     with log.open("ab") as output:
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", "cp.cli", "cp", "run", "--config", str(file)),
+            *(sys.executable, "-m", "raftmesh.cli", "cp", "run", "--config", str(file)),
             stdout=output,
             stderr=output,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},

@@ -23,10 +23,10 @@ from schemathesis.core.failures import Failure, FailureGroup
 from schemathesis.specs.openapi import checks
 
 from chaos.hostile.samples import WRITTEN, sample
+from chaos.memory.store import MemoryStore
 from cp.process.worker import Worker
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from mesh.registry import KINDS
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import ENVIRON
 
 WAITS = ("watch", "since", "at", "index", "X-Raftmesh-Min-Index")

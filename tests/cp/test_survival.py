@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from chaos.hostile.samples import WRITTEN, valid_documents
 from chaos.stored_resources import resource
 from cp.process.worker import Worker
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from mesh.documents.codec import decode
 from mesh.kinds.base import Kind
 from mesh.redaction import redacted_document

@@ -21,7 +21,7 @@ from cp.auth.tokens import (
     user_claims,
     zone_claims,
 )
-from cp.dp_server.stream_authorization import TokenAdmission
+from cp.proxies.server.stream_authorization import TokenAdmission
 from tests.cp.api.resources.test_crud import dataplane
 from tests.cp.conftest import Api, ApiFactory
 from xds.config_source import NodeInfo, StreamRefused

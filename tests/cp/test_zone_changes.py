@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.up.zone_changes import POLICIES, faults_in, number_of, policy
+from raftmesh.demo.zone_changes import POLICIES, faults_in, number_of, policy
 
 
 def put(number: int) -> dict[str, Any]:

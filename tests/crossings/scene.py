@@ -6,8 +6,8 @@ import socket
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 
+from chaos.guarantees import Violation
 from chaos.trials import RigFailed, path_of, until
-from raftstore.guarantees import Violation
 from tests.crossings import parties
 from tests.crossings.dimensions import By, Case, Path, Written
 from tests.crossings.parties import Party

@@ -72,7 +72,7 @@ class Proxy:
         command = [
             sys.executable,
             "-m",
-            "cp.cli",
+            "raftmesh.cli",
             "dp",
             "run",
             *flags,

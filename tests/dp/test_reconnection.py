@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
 from dp.envoy.reconnection import reconnecting_soon
 
 

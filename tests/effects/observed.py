@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from cp.controllers.generators.core import Generators
-from cp.settings.schema import Config, Multizone, ZoneSettings
+from cp.runtime.settings.schema import Config, Multizone, ZoneSettings
+from cp.services.core import Generators
 from mesh.documents.codec import decode_value
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View

@@ -16,13 +16,13 @@ import aiohttp
 import pytest
 import yaml
 
-from cp.cli.processes.demo import all_ready, first_response, start_replicas
-from cp.up.client import Api
-from cp.up.local import LocalMesh
-from cp.up.proxies import make_proxy, make_service
-from cp.up.scenario import until
-from cp.up.traffic import Traffic
 from dp.ports import free_ports
+from raftmesh.cli.processes.demo import all_ready, first_response, start_replicas
+from raftmesh.demo.client import Api
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import make_proxy, make_service
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
 
 SECURITY = """
 type: Mesh

@@ -12,7 +12,7 @@ from playwright.async_api import Browser, expect
 
 from bench.gui.chromium import chromium
 from chaos.stored_resources import transaction_of
-from cp.up.scenario import until
+from raftmesh.demo.scenario import until
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.conftest import make_api as make_api
 from tests.cp.login import glewlwyd
@@ -151,7 +151,7 @@ async def test_global_shows_zones_gateways_and_external_services(
     make_api: ApiFactory, browser: Browser, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "cp.proxy_lifecycle.presence.RECONNECT_S", 3600.0
+        "cp.proxies.lifecycle.presence.RECONNECT_S", 3600.0
     )  # the insights have no real streams
     central = await make_api(RAFTMESH_MODE="global")
     await write(central, *yaml.safe_load(OF_GLOBAL), {"type": "Zone", "name": "north"})

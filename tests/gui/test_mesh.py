@@ -11,8 +11,8 @@ import pytest_asyncio
 from playwright.async_api import Browser, expect
 
 from bench.gui.chromium import chromium
-from cp.up.scenario import route_to, until
-from cp.up.traffic import Traffic
+from raftmesh.demo.scenario import route_to, until
+from raftmesh.demo.traffic import Traffic
 from tests.gui.shop import DENIAL, FAULT, NEVER_STARTED, REJECTED, TIMEOUT, Shop, running_shop
 from tests.gui.visitor import MARKS, PHONE, SCREENSHOTS, Visitor, visit
 

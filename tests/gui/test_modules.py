@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 
 from bench.gui.chromium import chromium
-from cp.http.request_body import parse_yaml
+from cp.net.request_body import parse_yaml
 from mesh.documents.json_schema import document_schema
 from mesh.registry import KINDS
 from tests.gui.visitor import MARKS

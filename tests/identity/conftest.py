@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cp.up.scenario import until
+from raftmesh.demo.scenario import until
 from tests.identity.documents import MTLS, OUTBOUNDS, sidecar
 from tests.identity.harness import apply
 from tests.policies.harness import World
@@ -15,7 +15,7 @@ from tests.policies.harness import World
 
 @pytest.fixture
 async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    monkeypatch.setattr("cp.cli.identity.driver.POLL_S", 0.02)
+    monkeypatch.setattr("raftmesh.cli.identity.driver.POLL_S", 0.02)
     found = World(tmp_path)
     found.generates = True
 

@@ -10,7 +10,7 @@ from typing import Any
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from cp.certificates.x509 import Pair, new_authority
+from cp.pki.certificates.x509 import Pair, new_authority
 from raftstore.net.certificate_parts import (
     certificate_builder,
     common_name,

@@ -8,8 +8,8 @@ import json
 from collections import Counter
 from collections.abc import AsyncIterator
 
-from cp.cli import main
-from cp.up.scenario import until
+from raftmesh.cli import main
+from raftmesh.demo.scenario import until
 from tests.identity.documents import Document, of_mesh
 from tests.policies.harness import DEADLINE_S, Proxy, World
 

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from cp.cli import main
+from raftmesh.cli import main
 from tests.identity.documents import MTLS, PERMISSIVE, Document, as_flags, identity, mesh, permission, root
 from tests.identity.harness import apply, carry_out, command
 from tests.policies.harness import World

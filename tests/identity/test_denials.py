@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cp.up.scenario import until
+from raftmesh.demo.scenario import until
 from tests.identity.documents import MTLS, of_mesh
 from tests.identity.harness import apply, carry_out
 from tests.identity.test_traffic import OLD_ID, Migrating
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
 
 async def test_denials_hold_with_either_certificate(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cp.proxy_lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
+    monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
     with tempfile.TemporaryDirectory(prefix="denials-") as name:
         mesh = Migrating(Path(name))
         mesh.drain_time_s = 1.0

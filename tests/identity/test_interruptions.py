@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 import pytest
 from cryptography import x509
 
-from cp.certificates.issuer import Handle, signer_of
-from cp.certificates.renewal_schedule import Entry
-from cp.certificates.x509 import Authority, is_issued_by
-from cp.cli.identity.driver import Driver
+from cp.pki.certificates.issuer import Handle, signer_of
+from cp.pki.certificates.renewal_schedule import Entry
+from cp.pki.certificates.x509 import Authority, is_issued_by
 from mesh.kinds.security.transition import rotating_roots, transition_of
 from mesh.resource import MANAGED_BY
 from mesh.view import View
+from raftmesh.cli.identity.driver import Driver
 from tests.identity.documents import OUTBOUNDS, as_flags, root
 from tests.identity.harness import carry_out, command
 from tests.policies.harness import MESH, World

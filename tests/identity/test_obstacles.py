@@ -7,12 +7,12 @@ import time
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.cli.errors import CommandError
-from cp.cli.identity.beginnings import Replacement, rotation, to_identity
-from cp.cli.identity.obstacles import obstacles
-from cp.cli.identity.steps import MeshState, shared_trusts
-from cp.cli.identity.waiting import awaited, held
 from mesh.kinds.security.transition import Side, Transition
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity.beginnings import Replacement, rotation, to_identity
+from raftmesh.cli.identity.obstacles import obstacles
+from raftmesh.cli.identity.steps import MeshState, shared_trusts
+from raftmesh.cli.identity.waiting import awaited, held
 from tests.identity.documents import (
     DAY_S,
     MTLS,

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from cp.up.client import Api
-from cp.up.local import LocalMesh
-from cp.up.scenario import until
-from cp.up.traffic import Traffic
 from cp.write.denied_traffic import allow_all
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
 from tests.identity.documents import MTLS, mesh
 from tests.identity.harness import SHORT_CONNECTIONS, carry_out
 from tests.policies.harness import DEADLINE_S

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from cp.up.scenario import until
 from dp.options import Options
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.identity.documents import identity, permission, trust
 from tests.identity.harness import apply, carry_out, presented, without_failures
 from tests.identity.test_traffic import OLD_ID, Migrating, MigratingKumaDp

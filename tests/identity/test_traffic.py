@@ -16,8 +16,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cp.certificates.issuer import backend_of_issuer
-from cp.certificates.x509 import Authority, Pair
+from cp.pki.certificates.issuer import backend_of_issuer
+from cp.pki.certificates.x509 import Authority, Pair
 from tests.identity.documents import MTLS, as_flags, intermediate, permission, root, trust
 from tests.identity.harness import SHORT_CONNECTIONS, apply, carry_out, command, presented, without_failures
 from tests.policies.conftest import show_logs
@@ -81,7 +81,7 @@ _KUMA = pytest.mark.skipif("KUMA_DP" not in os.environ, reason="KUMA_DP is not s
 
 @pytest.fixture(params=[Migrating, pytest.param(MigratingKumaDp, marks=_KUMA)])
 async def mesh(request: Any, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Migrating]:
-    monkeypatch.setattr("cp.proxy_lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
+    monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
     with tempfile.TemporaryDirectory(prefix="identity-") as name:
         services = request.param(Path(name))
         try:

@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 import orjson
 
 from chaos.stored_resources import value_of
-from cp.controllers.generators.core import Generators
-from cp.http.request_body import check_document
+from cp.net.request_body import check_document
+from cp.services.core import Generators
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything

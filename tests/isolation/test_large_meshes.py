@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import resource, view_of
-from cp.controllers.generators.core import Generators
 from cp.isolation.culprits import find_culprit
 from cp.isolation.trials import Failed, Question
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
+from cp.services.core import Generators
 from mesh.documents.codec import decode_value
 from mesh.resource import ResourceKey
 from mesh.view import View

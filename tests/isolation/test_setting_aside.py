@@ -12,15 +12,16 @@ from typing import Any
 import orjson
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of, unvalidated
 from cp.api.encoding.documents import with_failure
-from cp.controllers.generators.controller import generate
 from cp.isolation import limits
 from cp.isolation.controller import FailureController
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connections
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from cp.proxies.lifecycle.connections import Connections
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from cp.services.controller import generate
 from mesh.documents.codec import to_json, unknown_fields
 from mesh.health.failures import Failure, failures, recorded
 from mesh.health.set_aside import EffectiveView, effective, substitutes
@@ -29,7 +30,6 @@ from mesh.limits import ORDINARY_PORTS, WORK_MAX
 from mesh.resource import Resource, ResourceKey
 from mesh.work import spend
 from raftstore.errors import TooLarge
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Outcome, Txn
 from tests.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered, resource
 from xds.engine.incremental import _Recorder

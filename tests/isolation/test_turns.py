@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.controllers.generators.core import Generators
+from cp.services.core import Generators
 from mesh.limits import WORK_MAX
 from mesh.view import Changes, View
 from mesh.work import spend

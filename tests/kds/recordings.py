@@ -20,7 +20,7 @@ from typing import Any
 
 from google.protobuf import json_format
 
-from cp.certificates.x509 import self_signed
+from cp.pki.certificates.x509 import self_signed
 from kds.kuma.messages import DeltaRequest, DeltaResponse, KumaResource, message_class, serialize
 
 FOLDER = Path(__file__).parent / "recordings"

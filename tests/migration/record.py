@@ -16,12 +16,12 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from cp.http.api_client import FAILURES
-from cp.up.client import Api, ApiError
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from mesh.kinds.removed import REMOVED
 from mesh.registry import KINDS
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.scenario import until
 from tests.migration.documents import DOCUMENTS, HOST
 from tests.migration.traffic import BEHAVIOURS, Traffic, observe, running
 from tests.process.test_kuma_zones import kuma_process

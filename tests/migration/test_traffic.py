@@ -18,11 +18,11 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from cp.up.client import Api
-from cp.up.cluster import HOST, Cluster
-from cp.up.processes import python
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.processes import python
+from raftmesh.demo.scenario import until
 from tests.migration.record import RECORDING, STEP_S, under_kuma
 from tests.migration.traffic import BEHAVIOURS, Traffic, observe, running
 
@@ -88,7 +88,7 @@ async def differences(traffic: Traffic, expected: dict[str, Any]) -> dict[str, A
 
 
 async def migrate(source: str, target: str) -> str:
-    command = python("cp.cli", "migrate", "kuma", "--address", source, "--cp-address", target, "--yes")
+    command = python("raftmesh.cli", "migrate", "kuma", "--address", source, "--cp-address", target, "--yes")
     ran = await asyncio.create_subprocess_exec(
         *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
     )

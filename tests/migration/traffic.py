@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import aiohttp
 from aiohttp import web
 
-from cp.up.processes import Process, python
+from raftmesh.demo.processes import Process, python
 from tests.migration.documents import (
     DATAPLANES,
     GATEWAY_PORT,
@@ -196,7 +196,9 @@ async def running(
             path = directory / dataplane["name"]
             path.with_suffix(".yaml").write_text(json.dumps(dataplane))
             path.with_suffix(".token").write_text(await token(dataplane))
-            command = python("cp.cli", "dp", "run", "--dataplane-file", f"{path}.yaml", "--cp-address", url)
+            command = python(
+                "raftmesh.cli", "dp", "run", "--dataplane-file", f"{path}.yaml", "--cp-address", url
+            )
             command += ["--dataplane-token-file", f"{path}.token", "--ca-cert-file", str(ca)]
             command += ["--work-dir", str(path), "--concurrency", "1"]
             processes.append(Process(dataplane["name"], command, path.with_suffix(".log")))

@@ -22,9 +22,9 @@ from typing import Any
 import aiohttp
 from aiohttp import web
 
+from chaos.memory.store import MemoryStore
 from cp.process.worker import Worker
-from cp.settings.loader import load
-from cp.up.scenario import until
+from cp.runtime.settings.loader import load
 from dp.control_plane import fetch_bootstrap, with_admin_port
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import command_line, envoy_version, find_envoy
@@ -36,7 +36,7 @@ from dp.services import services
 from dp.workdir import work_dir, write_bootstrap
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
-from raftstore.service.in_memory import MemoryStore
+from raftmesh.demo.scenario import until
 from xds.envoy.inputs.identity_provider import IdentityProvider
 from xds.envoy.proxies.audit import audit, held
 

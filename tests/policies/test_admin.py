@@ -14,12 +14,12 @@ import aiohttp
 import msgspec
 import pytest
 
-from cp.certificates.x509 import self_signed
-from cp.dp_server.envoy_admin import EnvoyAdmin, target_of
+from cp.pki.certificates.x509 import self_signed
 from cp.problems import Problem
-from cp.up.scenario import until
+from cp.proxies.server.envoy_admin import EnvoyAdmin, target_of
 from dp.ports import free_ports
 from mesh.resource import Resource
+from raftmesh.demo.scenario import until
 from tests.policies.harness import HOST, MESH, Services
 from xds.types import SECRET
 

@@ -8,8 +8,8 @@ import pytest
 from aiohttp import web
 
 from chaos.stored_resources import transaction_of
-from cp.up.scenario import until
 from mesh.documents.codec import to_document
+from raftmesh.demo.scenario import until
 from raftstore.types import Key
 from tests.policies.harness import DEADLINE_S, Seen, Services
 

@@ -17,8 +17,8 @@ import aiohttp
 import pytest
 import pytest_asyncio
 
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.certificates import make_certificate
 from tests.identity.harness import SHORT_CONNECTIONS, apply, carry_out
 from tests.policies.conftest import show_logs

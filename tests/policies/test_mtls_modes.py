@@ -13,13 +13,13 @@ from typing import Any, ClassVar
 
 import pytest
 
-from cp.certificates.issuer import Issuer
-from cp.controllers.mtls_rollout import records_in
-from cp.up.scenario import until
+from cp.pki.certificates.issuer import Issuer
+from cp.pki.controllers.mtls_rollout import records_in
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import find_envoy
 from dp.http.client import Address
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.policies.conftest import show_logs
 from tests.policies.harness import HOST, MESH, Proxy, running
 from tests.policies.test_security import Secured

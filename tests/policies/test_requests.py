@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from aiohttp import web
 
-from cp.up.scenario import ScenarioFailed, until
+from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.policies.harness import App, Reply, Seen, Services
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]

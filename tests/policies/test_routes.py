@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cp.up.scenario import until
+from raftmesh.demo.scenario import until
 from tests.policies.harness import Reply, Services
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]

@@ -18,9 +18,9 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from cp.certificates.authorities import backend_of
-from cp.certificates.x509 import Authority
-from cp.up.scenario import until
+from cp.pki.certificates.authorities import backend_of
+from cp.pki.certificates.x509 import Authority
+from raftmesh.demo.scenario import until
 from tests.policies.conftest import show_logs
 from tests.policies.harness import DEADLINE_S, HOST, Seen, Services
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from cp.cli.doctor.statistics import Statistics, failures, parse, state
+from raftmesh.cli.doctor.statistics import Statistics, failures, parse, state
 from tests.policies.harness import Services
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]

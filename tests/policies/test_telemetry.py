@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.policies.harness import HOST, Seen, Services
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]

@@ -10,12 +10,12 @@ import aiohttp
 import pytest
 import yaml
 
-from cp.up.client import Api, ApiError
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.proxies import Service
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import Service
+from raftmesh.demo.scenario import until
 
 
 @pytest.fixture(scope="module", autouse=True)

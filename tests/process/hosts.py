@@ -71,7 +71,7 @@ class Host:
         return run(*self.command(*command, uid=uid))
 
     def raftmesh(self, *arguments: str) -> str:
-        return self.run(sys.executable, "-m", "cp.cli", *arguments)
+        return self.run(sys.executable, "-m", "raftmesh.cli", *arguments)
 
     def redirect(self, *options: str) -> None:
         """`raftmesh install transparent-proxy`."""

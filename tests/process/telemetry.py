@@ -12,11 +12,11 @@ import grpc.aio
 import yaml
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
-from cp.up.client import Api
-from cp.up.cluster import HOST, Replica
-from cp.up.proxies import MESH, Service
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST, Replica
+from raftmesh.demo.proxies import MESH, Service
+from raftmesh.demo.scenario import until
 
 TEXT = b"# TYPE jobs_total counter\njobs_total 3\n"
 # Envoy writes access logs after 10 s, or 64 KiB.

@@ -13,10 +13,10 @@ from urllib.parse import urlsplit
 import pytest
 import yaml
 
-from cp.up.client import Api
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
 from tests.process.conftest import ready
 
 pytestmark = pytest.mark.process
@@ -89,7 +89,7 @@ async def test_garbage_on_each_port_hurts_nobody(mesh: LocalMesh, api: Api, tmp_
 async def start_and_fail(config: Path) -> tuple[int, str]:
     """Run a replica that must not start: its exit status and what it said."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "cp.cli", "cp", "run", "--config", str(config)),
+        *(sys.executable, "-m", "raftmesh.cli", "cp", "run", "--config", str(config)),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 import yaml
 
-from cp.up.client import Api
-from cp.up.cluster import HOST
-from cp.up.local import LocalMesh
-from cp.up.scenario import ROUTE_PATH, route_to, until
-from cp.up.traffic import Traffic
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.scenario import ROUTE_PATH, route_to, until
+from raftmesh.demo.traffic import Traffic
 from tests.process.conftest import add_probe, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]

@@ -9,10 +9,10 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cp.up.client import Api, ApiError
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.scenario import until
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.scenario import until
 from tests.process.conftest import default_mesh, led, ready
 
 pytestmark = pytest.mark.process

@@ -13,12 +13,12 @@ import pytest
 import pytest_asyncio
 import yaml
 
-from cp.cli import main
-from cp.cli.contexts import ControlPlane
-from cp.cli.following import Follower
-from cp.up.client import Api
-from cp.up.local import LocalMesh
 from dp.ports import free_ports
+from raftmesh.cli import main
+from raftmesh.cli.contexts import ControlPlane
+from raftmesh.cli.following import Follower
+from raftmesh.demo.client import Api
+from raftmesh.demo.local import LocalMesh
 from tests.process.conftest import default_mesh, ready, views_are_right
 from tests.process.test_cluster_api import path, timeout_policy
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from cp.up.client import Api
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.scenario import until
 from mesh.admission.defaults import default_mesh, default_policies
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.scenario import until
 from tests.process.conftest import ready
 
 pytestmark = pytest.mark.process

@@ -15,16 +15,16 @@ import pytest
 import yaml
 
 from cp.auth.rights import RIGHTS
-from cp.cli import main
-from cp.encryption.master_keys import new_master_key
-from cp.http.api_client import FAILURES, ApiClient
-from cp.up.client import Api, ApiError
-from cp.up.cluster import HOST, Cluster, Replica
-from cp.up.local import LocalMesh
-from cp.up.processes import stop_all
-from cp.up.scenario import until
-from cp.up.traffic import Traffic
+from cp.net.api_client import FAILURES, ApiClient
+from cp.pki.encryption.master_keys import new_master_key
 from dp.ports import free_ports
+from raftmesh.cli import main
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Cluster, Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.processes import stop_all
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
 from tests.process.conftest import default_mesh, ready
 
 pytestmark = pytest.mark.process

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from cp.up.client import Api
-from cp.up.cluster import Cluster
-from cp.up.local import LocalMesh
-from cp.up.scenario import until
-from cp.up.traffic import Traffic
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import Cluster
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
 from tests.process.conftest import add_probe, ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
@@ -24,7 +24,7 @@ async def raftmesh(*arguments: str) -> tuple[int, str]:
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         "-m",
-        "cp.cli",
+        "raftmesh.cli",
         *arguments,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,

@@ -15,15 +15,15 @@ from typing import Any
 
 import pytest
 
-from cp.http.api_client import FAILURES
-from cp.up.client import Api, ApiError
-from cp.up.cluster import HOST, Cluster
-from cp.up.local import LocalMesh
-from cp.up.processes import python
-from cp.up.scenario import until
-from cp.up.traffic import Traffic
-from cp.up.zones import MESH_DOCUMENT, PERMISSION
+from cp.net.api_client import FAILURES
 from dp.ports import free_ports
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.processes import python
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
+from raftmesh.demo.zones import MESH_DOCUMENT, PERMISSION
 from tests.cp.kumactl.conftest import kuma_command, running
 from tests.process.test_kuma_zones import kuma_process
 
@@ -53,7 +53,9 @@ async def kuma_global(home: Path, port: int) -> AsyncIterator[str]:
 
 async def join(zone: str, central: str) -> None:
     """Run `raftmesh zone join`."""
-    command = python("cp.cli", "zone", "join", central, "--yes", "--prefer", "zone", "--cp-address", zone)
+    command = python(
+        "raftmesh.cli", "zone", "join", central, "--yes", "--prefer", "zone", "--cp-address", zone
+    )
     process = await asyncio.create_subprocess_exec(
         *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
     )

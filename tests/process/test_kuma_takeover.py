@@ -17,13 +17,13 @@ from typing import Any
 import pytest
 
 from chaos.fault_proxy import FaultProxy
-from cp.cli.migration.reports import INCOMPLETE
-from cp.http.api_client import FAILURES
-from cp.up.client import Api, ApiError
-from cp.up.cluster import HOST, Cluster, Replica
-from cp.up.processes import Process, python
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
 from dp.ports import free_ports
+from raftmesh.cli.migration.reports import INCOMPLETE
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Cluster, Replica
+from raftmesh.demo.processes import Process, python
+from raftmesh.demo.scenario import until
 from tests.process.test_kuma_zones import STEP_S, ZONES, kuma_process
 
 pytestmark = pytest.mark.process
@@ -86,7 +86,7 @@ class World:
         return found[0]
 
     async def migrate(self) -> str:
-        command = python("cp.cli", "migrate", "kuma", "--global", "--address", self.old, "--yes")
+        command = python("raftmesh.cli", "migrate", "kuma", "--global", "--address", self.old, "--yes")
         ran = await asyncio.create_subprocess_exec(
             *command,
             "--cp-address",

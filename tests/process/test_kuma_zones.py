@@ -17,14 +17,14 @@ import pytest
 
 from chaos.fault_proxy import FaultProxy
 from chaos.hostile.samples import WRITTEN, sample
-from cp.http.api_client import FAILURES
-from cp.up.client import Api, ApiError
-from cp.up.cluster import HOST, Cluster, Replica
-from cp.up.processes import Process
-from cp.up.scenario import until
-from cp.up.zone_changes import policy
+from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from mesh.kinds.base import Kds
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Cluster, Replica
+from raftmesh.demo.processes import Process
+from raftmesh.demo.scenario import until
+from raftmesh.demo.zone_changes import policy
 
 pytestmark = pytest.mark.process
 

@@ -16,12 +16,12 @@ import aiohttp
 import pytest
 import yaml
 
-from cp.up.client import Api, ApiError
-from cp.up.cluster import HOST, Replica
-from cp.up.local import LocalMesh
-from cp.up.processes import Process, python
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.processes import Process, python
+from raftmesh.demo.scenario import until
 from raftstore.service.backup import read_backup
 from tests.process.cluster import corrupt
 from tests.process.conftest import default_mesh, led, ready
@@ -44,7 +44,7 @@ class Done:
 async def raftmesh(*arguments: str) -> Done:
     """Run `raftmesh ARGUMENTS` as a user does."""
     process = await asyncio.create_subprocess_exec(
-        *python("cp.cli", *arguments),
+        *python("raftmesh.cli", *arguments),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         cwd=ROOT,
@@ -104,7 +104,7 @@ class Machines:
         config.write_text(yaml.safe_dump(settings))
         process = Process(
             name,
-            python("cp.cli", "cp", "run", "--config", str(config), *arguments),
+            python("raftmesh.cli", "cp", "run", "--config", str(config), *arguments),
             self._mesh.directory / "logs" / f"{name}.log",
         )
         replica = Replica(name, process, f"http://{HOST}:{api}", f"https://{HOST}:{dp_server}", config)
@@ -351,7 +351,7 @@ async def test_a_corrupt_replica_says_so_and_is_rebuilt_by_a_flag(
     done = await raftmesh("cp", "run", "--config", str(broken.config_path))
     told = [line for line in done.err.splitlines() if "--recover-from-peers" in line]
     assert done.status == os.EX_CONFIG and len(told) == 1 and told[0].startswith("Error: "), done.err
-    command = python("cp.cli", "cp", "run", "--config", str(broken.config_path), "--recover-from-peers")
+    command = python("raftmesh.cli", "cp", "run", "--config", str(broken.config_path), "--recover-from-peers")
     for attempt in range(2):  # the flag may stay: whole data is left alone
         again = Process(broken.name, command, broken.process.log_path)
         machines.replicas.append(Replica(broken.name, again, broken.api, broken.cp, broken.config_path))
@@ -376,7 +376,7 @@ async def test_a_backup_becomes_a_new_cluster(cluster: LocalMesh, api: Api, mach
     prepared.touch()
     prepared.chmod(0o666)
     piped = await asyncio.create_subprocess_exec(
-        *python("cp.cli", "backup", "-o", "-", *at(cluster.replicas[0])), stdout=asyncio.subprocess.PIPE
+        *python("raftmesh.cli", "backup", "-o", "-", *at(cluster.replicas[0])), stdout=asyncio.subprocess.PIPE
     )
     file.write_bytes((await piped.communicate())[0])
     assert piped.returncode == 0 and read_backup(file).header.index >= index

@@ -11,11 +11,11 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from cp.up.client import Api
-from cp.up.cluster import HOST, Cluster
-from cp.up.proxies import MESH, dataplane, make_proxy
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.proxies import MESH, dataplane, make_proxy
+from raftmesh.demo.scenario import until
 from tests.xds.envoy.worlds import MTLS
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]

@@ -11,10 +11,10 @@ import pytest
 import yaml
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from cp.up.client import Api
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.scenario import until
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.scenario import until
 from tests.cp.proxyworld import node
 from tests.process.conftest import default_mesh, ready
 from xds.types import CLUSTER

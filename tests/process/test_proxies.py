@@ -13,13 +13,13 @@ import pytest
 import pytest_asyncio
 import yaml
 
-from cp.up.client import Api, ApiError
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.proxies import Service
-from cp.up.scenario import ROUTE_PATH, route_to, until
-from cp.up.traffic import Traffic
 from dp.ports import free_ports
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import Service
+from raftmesh.demo.scenario import ROUTE_PATH, route_to, until
+from raftmesh.demo.traffic import Traffic
 from tests.process.conftest import default_mesh, ready, views_are_right
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]

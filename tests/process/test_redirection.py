@@ -16,12 +16,12 @@ import pytest_asyncio
 import yaml
 from aiohttp import web
 
-from cp.cli.migration.older.translation import translate
-from cp.up.client import Api
-from cp.up.processes import Process, python
-from cp.up.scenario import until
 from dp.dns.message import NO_SUCH_NAME, A, question_of, record, response, wire
 from mesh.naming import NO_DESTINATION_INBOUND
+from raftmesh.cli.migration.older.translation import translate
+from raftmesh.demo.client import Api
+from raftmesh.demo.processes import Process, python
+from raftmesh.demo.scenario import until
 from tests.packet_filters import needs_redirection
 from tests.process.hosts import OTHER_UID, PROXY_UID, SWITCH, SWITCH_V6, Host, Supervisor, fetched, network
 
@@ -75,9 +75,9 @@ class Site:
         self.client = client
         self.server = server
         (directory / "cp.yaml").write_text(yaml.safe_dump({"raft": {"dataDir": str(directory / "data")}}))
-        command = python("cp.cli", "cp", "run", "--config", str(directory / "cp.yaml"))
+        command = python("raftmesh.cli", "cp", "run", "--config", str(directory / "cp.yaml"))
         self.control_plane = Process("cp", command, directory / "cp.log")
-        service = python("cp.up.service", "--name", "backend", "--host", "0.0.0.0", "--port", "8080")
+        service = python("raftmesh.demo.service", "--name", "backend", "--host", "0.0.0.0", "--port", "8080")
         self.application = Process("backend", server.command(*service), directory / "backend.log")
         client.resolv_conf.write_text("nameserver 127.0.0.53\n")
         command = client.command(sys.executable, "-c", RESOLVER)
@@ -93,7 +93,7 @@ class Site:
         networking["transparentProxying"] = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
         document = {"type": "Dataplane", "mesh": "default", "name": host.name, "networking": networking}
         (directory / "dataplane.yaml").write_text(yaml.safe_dump(document))
-        command = python("cp.cli", "dp", "run", "--keep-envoy", "--concurrency", "1")
+        command = python("raftmesh.cli", "dp", "run", "--keep-envoy", "--concurrency", "1")
         command += ["--cp-address", f"https://{SWITCH}:5678", "--drain-time", "0s"]
         command += ["--ca-cert-file", str(self.directory / "data" / "tls" / "server.pem")]
         if host is self.server:
@@ -255,7 +255,7 @@ async def test_the_passthrough_listeners_of_a_strict_proxy_lead_to_no_applicatio
         for chain in each["filter_chains"]
     ]
     assert targets == [NO_DESTINATION_INBOUND] * 2
-    command = python("cp.up.service", "--name", "other", "--host", "0.0.0.0", "--port", "8081")
+    command = python("raftmesh.demo.service", "--name", "other", "--host", "0.0.0.0", "--port", "8081")
     other = Process("other", server.command(*command), site.directory / "other.log")
     await other.start()
     try:

@@ -17,15 +17,15 @@ import pytest
 import yaml
 
 from cp.auth.tokens import SKEW_S
-from cp.up.client import Api
-from cp.up.cluster import HOST
-from cp.up.local import LocalMesh
-from cp.up.proxies import Service
-from cp.up.scenario import until
-from cp.up.traffic import Traffic
 from dp.envoy.adoption import left_running
 from dp.http.client import Address, Failed, requested
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import Service
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
 from tests.process.conftest import add_probe
 from tests.process.test_changes_under_load import ALLOWED, MESH, Changes
 

@@ -11,11 +11,11 @@ import grpc.aio
 import pytest
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from cp.up.client import Api, ApiError
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.proxies import MESH, dataplane
-from cp.up.scenario import until
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import MESH, dataplane
+from raftmesh.demo.scenario import until
 from tests.process.conftest import ready
 from xds.proto import msg
 from xds.types import ENDPOINT

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from cp.up.client import Api
-from cp.up.cluster import HOST
-from cp.up.local import LocalMesh
-from cp.up.proxies import MESH
-from cp.up.scenario import until
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import MESH
+from raftmesh.demo.scenario import until
 from tests.process.conftest import default_mesh, ready
 from tests.process.telemetry import telemetry_arrives
 
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.process, pytest.mark.envoy]
 
 async def run(*arguments: str) -> asyncio.subprocess.Process:
     return await asyncio.create_subprocess_exec(
-        *[sys.executable, "-m", "cp.cli", "dp", "run", *arguments], stderr=asyncio.subprocess.PIPE
+        *[sys.executable, "-m", "raftmesh.cli", "dp", "run", *arguments], stderr=asyncio.subprocess.PIPE
     )
 
 

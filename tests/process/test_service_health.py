@@ -14,16 +14,16 @@ from functools import partial
 import pytest
 import yaml
 
-from cp.cli.doctor import statistics
-from cp.up.client import Api, ApiError
-from cp.up.cluster import Replica
-from cp.up.local import LocalMesh
-from cp.up.processes import Process, python
-from cp.up.proxies import Service
-from cp.up.scenario import until
-from cp.up.traffic import Traffic
 from dp.envoy.admin import Admin
 from dp.http.client import Address
+from raftmesh.cli.doctor import statistics
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.processes import Process, python
+from raftmesh.demo.proxies import Service
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
 from tests.cp.test_run import store_of
 from tests.process.conftest import add_probe, default_mesh, ready
 
@@ -41,7 +41,7 @@ def with_a_long_drain(mesh: LocalMesh, service: Service) -> Service:
         "--dataplane-token-file": service.token_path,
         "--work-dir": mesh.directory / f"{service.name}-proxy",
     }
-    command = python("cp.cli", "dp", "run", "--concurrency", "1", "--drain-time", "16s")
+    command = python("raftmesh.cli", "dp", "run", "--concurrency", "1", "--drain-time", "16s")
     for flag, path in files.items():
         command += [flag, str(path)]
     for replica in mesh.replicas:

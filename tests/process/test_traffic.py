@@ -19,13 +19,13 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from cp.http.api_client import FAILURES
-from cp.up.client import Api
-from cp.up.cluster import HOST, Cluster
-from cp.up.processes import python
-from cp.up.proxies import make_proxy
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.processes import python
+from raftmesh.demo.proxies import make_proxy
+from raftmesh.demo.scenario import until
 from tests.process.conftest import ready
 from tests.xds.envoy.worlds import MTLS, mesh, policy
 
@@ -78,7 +78,7 @@ class World:
         return found
 
     def command(self, *arguments: str) -> list[str]:
-        return python("cp.cli", *arguments, "--cp-address", self.cluster.replicas[1].api)
+        return python("raftmesh.cli", *arguments, "--cp-address", self.cluster.replicas[1].api)
 
     async def cli(self, *arguments: str, given: str = "") -> str:
         pipe = asyncio.subprocess.PIPE

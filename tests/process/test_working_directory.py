@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from cp.process.supervisor import CHILD
-from cp.up.processes import python
 from dp.transparent_proxy import ssh
+from raftmesh.demo.processes import python
 
 ROOT = Path(__file__).parents[2]
-PACKAGES = ("cp", "dp", "kds", "mesh", "raftstore", "xds")
+PACKAGES = ("cp", "dp", "kds", "mesh", "raftmesh", "raftstore", "xds")
 
 
 @pytest.fixture
@@ -30,7 +30,9 @@ def marker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("command", [[*CHILD, "store"], python("cp.cli", "version")], ids=["replica", "demo"])
+@pytest.mark.parametrize(
+    "command", [[*CHILD, "store"], python("raftmesh.cli", "version")], ids=["replica", "demo"]
+)
 def test_a_child_does_not_import_from_the_working_directory(marker: Path, command: list[str]) -> None:
     done = subprocess.run(command, input=b"", capture_output=True, timeout=60, check=False)
     assert not marker.exists()

@@ -42,7 +42,7 @@ def test_invariants_hold_under_random_faults_which_reach_the_expected_situations
         schedule = Schedule(seed)
         violation = schedule.violation()
         assert violation is None, (
-            f"raftmesh-sim --seed {seed} --trace: {type(violation).__name__}: {violation}"
+            f"python -m chaos.sim --seed {seed} --trace: {type(violation).__name__}: {violation}"
         )
         assert schedule.cluster.history.acknowledged
         assert all(watcher.items for watcher in schedule.cluster.watchers.values())

@@ -6,10 +6,10 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.consensus.guard.messages import BadMessage
 from raftstore.consensus.node import Node, SnapshotMeta
 from raftstore.consensus.raft_config import RaftConfig
-from raftstore.log.memory_disk import MemoryDisk
 from raftstore.log.wal import Wal
 
 Message = dict[str, Any]

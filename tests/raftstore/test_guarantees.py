@@ -8,9 +8,9 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from raftstore import guarantees as g
+from chaos import guarantees as g
+from chaos.guarantees import Acked, CutOff, Digest, ReadAt, Served, check_watch
 from raftstore.codec import encode_batch
-from raftstore.guarantees import Acked, CutOff, Digest, ReadAt, Served, check_watch
 from raftstore.state.feed import Feed
 from raftstore.state.machine import StateMachine
 from raftstore.types import (

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from cp.up.cluster import HOST
+from raftmesh.demo.cluster import HOST
 
 
 @dataclass

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cp.http.api_client import FAILURES
-from cp.up.client import Api, ApiError
-from cp.up.cluster import HOST, Cluster
-from cp.up.processes import Process
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
 from dp.ports import free_ports
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.processes import Process
+from raftmesh.demo.scenario import until
 from tests.process.test_kuma_zones import kuma_process
 from tests.runners.collectors import Collectors
 

@@ -14,11 +14,11 @@ import grpc.aio
 import pytest
 from aiohttp import web
 
-from cp.http.api_client import FAILURES
-from cp.up.client import Api
-from cp.up.cluster import HOST
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
 from dp.otel.exporter import METHODS
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.scenario import until
 from tests.certificates import make_certificate
 from tests.runners.collectors import collectors
 from tests.runners.planes import KINDS, Plane, control_plane

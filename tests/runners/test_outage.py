@@ -20,12 +20,12 @@ import jwt
 import pytest
 import yaml
 
-from cp.http.api_client import FAILURES
-from cp.up.client import Api
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
 from dp.cache import encrypted_file
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.adoption import left_running
+from raftmesh.demo.client import Api
+from raftmesh.demo.scenario import until
 from tests.runners.collectors import collectors
 from tests.runners.planes import Plane, control_plane
 from tests.runners.proxies import INBOUND_PORT, MEMORY_MB_MAX, OUTBOUND_PORT, Runner, exit_status, runner

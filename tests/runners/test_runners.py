@@ -17,10 +17,10 @@ import pytest
 import yaml
 
 from cp.auth.tokens import unverified_claims
-from cp.http.api_client import FAILURES
-from cp.up.client import Api
-from cp.up.cluster import HOST
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.scenario import until
 from tests.dp.dns.queries import ask, query
 from tests.runners.collectors import Collectors, collectors
 from tests.runners.planes import METRICS_PORT, Plane, control_plane

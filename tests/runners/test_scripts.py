@@ -10,9 +10,9 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cp.http.api_client import FAILURES
-from cp.up.client import Api, ApiError
-from cp.up.scenario import until
+from cp.net.api_client import FAILURES
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.scenario import until
 from tests.runners.collectors import collectors
 from tests.runners.planes import control_plane
 from tests.runners.proxies import INBOUND_PORT, runner

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from cp.certificates.x509 import self_signed
+from cp.pki.certificates.x509 import self_signed
 from dp.ports import free_ports
 from tests.xds.fixtures import ADS, cluster, endpoints, listener, route
 from tests.xds.real_envoy import until

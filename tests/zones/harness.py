@@ -15,8 +15,8 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.policies.harness import DEADLINE_S, HOST, MESH, Proxy, World, running
 
 OWN = {"kuma.io/origin": "zone"}

@@ -16,12 +16,12 @@ from typing import Any
 
 import aiohttp
 
-from cp.up.scenario import until
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import find_envoy
 from dp.http.client import Address
 from dp.ports import free_ports
 from mesh.proxies.types import TYPE_OF_KIND
+from raftmesh.demo.scenario import until
 from tests.policies.harness import DEADLINE_S, HOST, MESH, Proxy, running
 from tests.zones.record import Kuma
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 from chaos.stored_resources import Document, resource
-from cp.controllers.generators.core import Generators
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
+from cp.services.core import Generators
 from kds.rules.receiver import Receiver
 from mesh.admission.admit import complete
 from mesh.admission.defaults import hostname_generators

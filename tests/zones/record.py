@@ -24,11 +24,11 @@ import yaml
 from cryptography import x509
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from cp.up.scenario import until
 from dp.control_plane import fetch_bootstrap
 from dp.options import Options
 from dp.ports import free_ports
 from mesh.registry import KINDS
+from raftmesh.demo.scenario import until
 from tests.zones import documents
 from tests.zones.reach import Json, destinations, server_names
 from xds import proto

@@ -13,8 +13,6 @@ from typing import Any
 
 import grpc
 
-from cp.up.cluster import HOST
-from cp.up.scenario import until
 from kds.kuma.messages import (
     GLOBAL_TO_ZONE,
     ZONE_TO_GLOBAL,
@@ -26,6 +24,8 @@ from kds.kuma.messages import (
 )
 from mesh.naming import hashed_name
 from mesh.resource import DISPLAY_NAME, ZONE
+from raftmesh.demo.cluster import HOST
+from raftmesh.demo.scenario import until
 from tests.kds.record import METHODS, OPTIONS
 
 _ANSWER_S = 90.0

@@ -6,8 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
-from cp.up.scenario import ScenarioFailed, until
-from kds.rules.expected import expected_copies, present_copies
+from chaos.zones.expected import expected_copies, present_copies
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver
@@ -16,6 +15,7 @@ from mesh.kinds.base import Kds
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.kds.rules.clusters import kuma_2_14, kuma_3_0
 from tests.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked
 

@@ -13,8 +13,8 @@ from typing import Any
 import aiohttp
 import pytest
 
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.identity.documents import identity, mesh, of_mesh, permission
 from tests.identity.harness import SHORT_CONNECTIONS, apply, carry_out, command, presented, without_failures
 from tests.policies.conftest import show_logs
@@ -40,7 +40,7 @@ def directory() -> Iterator[Path]:
 async def test_global_leads_both_zones_through_each_transition(
     directory: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("cp.proxy_lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
+    monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
     monkeypatch.setattr(Zone, "drain_time_s", 5.0)
     zones = TwoZones(directory)
     try:

@@ -11,8 +11,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.policies.harness import DEADLINE_S, HOST, MESH
 from tests.zones.changes import dataplane
 from tests.zones.harness import OWN, GlobalControlPlane, Zone

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.policies.conftest import show_logs
 from tests.policies.harness import DEADLINE_S, HOST, MESH, App, serving
 from tests.zones.documents import IDENTITY

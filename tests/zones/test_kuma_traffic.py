@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.policies.conftest import show_logs
 from tests.policies.harness import DEADLINE_S, HOST, MESH, App, serving
 from tests.zones.documents import of

@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from cp.up.scenario import until
+from raftmesh.demo.scenario import until
 from tests.zones.changes import dataplane, mesh_document, timeout
 from tests.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked, linked
 from tests.zones.stores import until_equal

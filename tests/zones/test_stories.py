@@ -22,8 +22,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.up.client import ApiError
-from cp.up.scenario import until
+from raftmesh.demo.client import ApiError
+from raftmesh.demo.scenario import until
 from tests.zones.changes import dataplane, mesh_document, secret, timeout
 from tests.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked, linked
 from tests.zones.stores import until_equal

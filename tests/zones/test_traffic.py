@@ -12,9 +12,9 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from cp.up.scenario import until
 from dp.ports import free_ports
 from mesh.proxies.silence import SILENT
+from raftmesh.demo.scenario import until
 from tests.policies.conftest import show_logs
 from tests.policies.harness import DEADLINE_S, HOST, MESH, Seen
 from tests.zones.harness import OWN, TwoZones, Zone

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from cp.up.scenario import until
 from kds.kuma.messages import message_class, parse, serialize
 from mesh.resource import ORIGIN
+from raftmesh.demo.scenario import until
 from tests.zones.changes import dataplane, timeout
 from tests.zones.documents import of
 from tests.zones.peers import PAIRS, RAFTMESH, STEP_S, Linked, linked

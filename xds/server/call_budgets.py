@@ -12,9 +12,9 @@ from collections.abc import Callable, Mapping
 
 from xds import limits
 from xds.config_source import AdmittedHeaders, StreamRefused
+from xds.server.addresses import network_of
 from xds.server.budgets import MemoryBudget
 from xds.server.grpc_call import Call
-from xds.server.relayed_address import network_of
 
 TokenId = Callable[[Mapping[str, str]], str | None]
 """The id of the valid token in some headers, whose ever it is; None without one; "" if none is needed."""

@@ -19,10 +19,10 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
 
 from xds import limits
+from xds.server.addresses import network_of
 from xds.server.budgets import CpuBudget, MemoryBudget
 from xds.server.grpc_call import Call
 from xds.server.h2_server import H2Server
-from xds.server.relayed_address import network_of
 
 log = logging.getLogger(__name__)
 logging.getLogger("hpack").setLevel(logging.INFO)  # its debug lines contain headers, and so tokens

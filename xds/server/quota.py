@@ -12,7 +12,7 @@ from collections import Counter
 from typing import Protocol
 
 from xds.limits import STREAMS_PER_PROXY_MAX, UNADMITTED_PER_ADDRESS_MAX
-from xds.server.relayed_address import network_of
+from xds.server.addresses import network_of
 
 log = logging.getLogger(__name__)
 

@@ -27,7 +27,7 @@ def _keeps_proxies(original: object) -> Callable[..., Awaitable[object]]:
 
 
 KEEPS_PROXIES = {
-    "lonely-replica-keeps-proxies": {"cp.dp_server.balance:send_away_while_cut_off": _keeps_proxies}
+    "lonely-replica-keeps-proxies": {"cp.proxies.server.balance:send_away_while_cut_off": _keeps_proxies}
 }
 NO_CERTIFICATES: dict[str, Patches] = {
     "no-certificates-without-a-quorum": {

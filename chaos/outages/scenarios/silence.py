@@ -42,15 +42,15 @@ BAD_PATCH = {
 
 
 def _deleting(original: Any) -> Any:
-    from cp.proxy_lifecycle.departures import _removal
+    from cp.proxies.lifecycle.departures import _removal
 
     return lambda self, proxy, insight, *rest: _removal(proxy.key, proxy, insight)
 
 
-DELETES: Patches = {"cp.proxy_lifecycle.departures:Departures._expiry": _deleting}
+DELETES: Patches = {"cp.proxies.lifecycle.departures:Departures._expiry": _deleting}
 UNCHECKED: Patches = {"xds.envoy.messages.cluster:set_checks": lambda original: lambda message: None}
 KEEPS_STALE: Patches = {
-    "cp.proxy_lifecycle.served_proxies:ServedProxies.start": lambda original: lambda *_: None
+    "cp.proxies.lifecycle.served_proxies:ServedProxies.start": lambda original: lambda *_: None
 }
 SWITCHES_FOR_EVER: Patches = {"xds.protocol.waits:Waits.is_switching": lambda original: lambda *_: True}
 STAYS_FROZEN: Patches = {

@@ -12,8 +12,10 @@ from chaos.trials import Patches, until
 
 STALL_S = 25.0
 DAY_S = 86_400.0
-WAITS_FOR_NOBODY: Patches = {"cp.controllers.mtls_rollout:awaited": lambda original: lambda view, mesh: {}}
-OWN_CLOCK = {"cp.view.clock:Clock.observe": lambda original: lambda self, others, asked_at: None}
+WAITS_FOR_NOBODY: Patches = {
+    "cp.pki.controllers.mtls_rollout:awaited": lambda original: lambda view, mesh: {}
+}
+OWN_CLOCK = {"cp.runtime.view.clock:Clock.observe": lambda original: lambda self, others, asked_at: None}
 
 
 @scenario(StepsAreAcknowledged, broken={"steps-wait-for-nobody": WAITS_FOR_NOBODY})

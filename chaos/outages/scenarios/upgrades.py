@@ -18,7 +18,7 @@ from chaos.outages.proxies import INBOUND_PORTS, Proxy
 from chaos.outages.rig import MESH, Rig, permission
 from chaos.outages.trial import scenario
 from chaos.trials import Patches, until
-from cp.encryption.master_keys import new_master_key
+from cp.pki.encryption.master_keys import new_master_key
 from raftstore import build
 
 _NEW_FORM = b"next:"
@@ -37,7 +37,7 @@ NEWER: Patches = {
     "raftstore.build:RELEASE": lambda _: "next",
     "mesh.documents.codec:encode_value": _encoding,
     "mesh.documents.codec:decode_value": _decoding,
-    "cp.encryption.envelope:MARK": lambda _: b"\xc0",
+    "cp.pki.encryption.envelope:MARK": lambda _: b"\xc0",
 }
 
 
@@ -53,8 +53,8 @@ ADMITS: dict[str, Patches] = {
 }
 SKIPS: dict[str, Patches] = {
     "skips-what-it-cannot-read": {
-        "cp.view.unreadable:UnreadableRecords._decide": lambda _: _at_once,
-        "cp.view.unreadable:RECHECK_S": lambda _: 1e6,
+        "cp.runtime.view.unreadable:UnreadableRecords._decide": lambda _: _at_once,
+        "cp.runtime.view.unreadable:RECHECK_S": lambda _: 1e6,
     }
 }
 
@@ -62,7 +62,9 @@ SKIPS: dict[str, Patches] = {
 @scenario(
     VersionsAgree,
     broken={
-        "finishes-beside-older-replicas": {"cp.view.cluster_version:obstacles": lambda _: lambda status: []}
+        "finishes-beside-older-replicas": {
+            "cp.runtime.view.cluster_version:obstacles": lambda _: lambda status: []
+        }
     },
     quick=True,
 )

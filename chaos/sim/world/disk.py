@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import random
 
+from chaos.memory.disk import MemoryDisk
 from chaos.sim.world.coverage import Coverage, Reached
-from raftstore.log.memory_disk import MemoryDisk
 from raftstore.log.recovery import SUFFIX
 from raftstore.log.wal import WIPING
 

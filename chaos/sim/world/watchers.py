@@ -2,16 +2,16 @@
 
 Each item is checked when it arrives (decreasing index, gap, incomplete commit). At the end, the whole
 sequence that a watcher received is checked by the validators that are also used for real watches
-(raftstore/guarantees.py).
+(chaos/guarantees.py).
 """
 
 from __future__ import annotations
 
+from chaos import guarantees
 from chaos.sim.world.context import World
 from chaos.sim.world.coverage import Reached
 from chaos.sim.world.host import Hosts
 from chaos.sim.world.invariants import FeedBroken
-from raftstore import guarantees
 from raftstore.errors import Compacted
 from raftstore.state.feed import Reader
 from raftstore.types import Bookmark, Commit, FeedItem, SnapshotChunk, SnapshotStart

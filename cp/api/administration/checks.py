@@ -23,20 +23,20 @@ from cp.api.administration.zone_links import known_links, why_waiting
 from cp.api.context import Context
 from cp.api.summaries.expirations import certificate_files, of_file
 from cp.auth.open_access import grants, is_loopback, summary
-from cp.certificates.own_names import own_names
-from cp.certificates.x509 import host_names
-from cp.controllers.mtls_rollout import waiting_messages
-from cp.encryption.rotation import member_ids
-from cp.encryption.status import describe
-from cp.http.answers import json_answer
+from cp.net.answers import json_answer
+from cp.pki.certificates.own_names import own_names
+from cp.pki.certificates.x509 import host_names
+from cp.pki.controllers.mtls_rollout import waiting_messages
+from cp.pki.encryption.rotation import member_ids
+from cp.pki.encryption.status import describe
 from cp.restore.witnesses import DIFFERS, held_proxies
-from cp.settings.loader import check as check_settings
-from cp.settings.schema import Config
-from cp.settings.shared import flat, shared_settings
+from cp.runtime.settings.loader import check as check_settings
+from cp.runtime.settings.schema import Config
+from cp.runtime.settings.shared import flat, shared_settings
+from cp.runtime.view.cluster_version import obstacles, target_of
+from cp.runtime.view.live import Unreadable
+from cp.runtime.view.unreadable import REMEDY, described
 from cp.version import version
-from cp.view.cluster_version import obstacles, target_of
-from cp.view.live import Unreadable
-from cp.view.unreadable import REMEDY, described
 from cp.write.denied_traffic import denies_everything, warning
 from cp.write.lost_identities import some_of
 from kds.budget import EXCEEDED

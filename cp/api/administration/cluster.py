@@ -29,13 +29,13 @@ from aiohttp import web
 from cp.api.administration.meta import status_body
 from cp.api.context import Context
 from cp.api.requests.auth import user_of, while_authenticated
-from cp.certificates.kept_certificate import kept_certificate
-from cp.http.answers import json_answer
-from cp.http.request_body import read_json, read_object
+from cp.net.answers import json_answer
+from cp.net.request_body import read_json, read_object
+from cp.pki.certificates.kept_certificate import kept_certificate
 from cp.problems import Problem, not_valid
-from cp.reconciliation.provisioning import ACTOR
-from cp.view.progress import view_indexes
+from cp.runtime.view.progress import view_indexes
 from cp.write.operations import PutOp
+from cp.write.provisioning import ACTOR
 from cp.write.writer import Origin
 from mesh.errors import FieldError
 from mesh.features import cluster_version

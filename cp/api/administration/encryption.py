@@ -14,11 +14,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
-from cp.encryption.envelope import KeyProblem
-from cp.encryption.rotation import member_ids, rotate
-from cp.encryption.status import describe
-from cp.http.answers import json_answer
-from cp.http.request_body import read_object
+from cp.net.answers import json_answer
+from cp.net.request_body import read_object
+from cp.pki.encryption.envelope import KeyProblem
+from cp.pki.encryption.rotation import member_ids, rotate
+from cp.pki.encryption.status import describe
 from cp.problems import Problem, bad_request
 
 log = logging.getLogger(__name__)

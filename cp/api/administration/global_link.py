@@ -18,12 +18,12 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
-from cp.http.answers import json_answer
-from cp.http.headers import INDEX_HEADER
-from cp.http.request_body import read_object
 from cp.limits import WRITE_RACES_MAX
+from cp.net.answers import json_answer
+from cp.net.headers import INDEX_HEADER
+from cp.net.request_body import read_object
 from cp.problems import Problem, not_valid
-from cp.settings.federation import LINK, TOKEN, GlobalLink, addresses_of, joined
+from cp.runtime.settings.federation import LINK, TOKEN, GlobalLink, addresses_of, joined
 from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.zones.joining import kept_on_leaving, named_as_by_global

@@ -2,7 +2,7 @@
 
 GET  /cluster/held                     the changes that proxies are not sent after a restore (cp/restore/)
 POST /cluster/held/confirm             {"tokens": […]}, of the changes that the operator has seen
-GET  /cluster/mtls-steps/{mesh}        the proxies that a switch of mTLS waits for (cp/controllers/mtls_rollout.py)
+GET  /cluster/mtls-steps/{mesh}        the proxies that a switch of mTLS waits for (cp/pki/controllers/mtls_rollout.py)
 POST /cluster/mtls-steps/{mesh}/skip   {"proxies": […]}, of those: it no longer waits for them
 """
 
@@ -17,9 +17,9 @@ from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
-from cp.controllers.mtls_rollout import awaited, skip_document
-from cp.http.answers import json_answer
-from cp.http.request_body import read_object
+from cp.net.answers import json_answer
+from cp.net.request_body import read_object
+from cp.pki.controllers.mtls_rollout import awaited, skip_document
 from cp.problems import Problem, not_valid
 from cp.restore.epoch import CONFIRMED_MAX, Epoch, document_of, epoch_of, record_name
 from cp.restore.witnesses import held_proxies

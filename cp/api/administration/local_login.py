@@ -11,10 +11,10 @@ from cp.api.administration.gui import path_of as gui_path
 from cp.api.context import Context
 from cp.api.requests.auth import token_of
 from cp.api.requests.local_requests import ends_on_this_machine
-from cp.http.answers import json_answer
-from cp.http.request_body import read_json
-from cp.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
-from cp.login.local_token import NONCE_BYTES, PATH, proof
+from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
+from cp.auth.login.local_token import NONCE_BYTES, PATH, proof
+from cp.net.answers import json_answer
+from cp.net.request_body import read_json
 from cp.problems import Problem, bad_request
 
 TITLE = "Could not sign in"

@@ -17,11 +17,11 @@ from aiohttp import web
 from cp.api.administration.tokens import issued_token
 from cp.api.context import Context
 from cp.api.requests.quota import Quota
+from cp.auth.login.identity import LoginRefused
+from cp.auth.login.provider import Pending, Provider, ProviderFailed
 from cp.auth.tokens import LOGIN, USER, unverified_claims, user_claims
-from cp.http.answers import json_answer
-from cp.http.request_body import read_documents
-from cp.login.identity import LoginRefused
-from cp.login.provider import Pending, Provider, ProviderFailed
+from cp.net.answers import json_answer
+from cp.net.request_body import read_documents
 from cp.problems import Problem, bad_request
 from raftstore.net.slots import network_of
 

@@ -11,9 +11,9 @@ from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
-from cp.http.answers import json_answer
-from cp.metrics import CONTENT_TYPE
-from cp.settings.loader import redacted
+from cp.net.answers import json_answer
+from cp.runtime.metrics import CONTENT_TYPE
+from cp.runtime.settings.loader import redacted
 from cp.version import BASED_ON_KUMA, PRODUCT, version
 from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.codec import rfc3339
@@ -101,8 +101,8 @@ class _Meta:
         """Readiness: whether clients and proxies should be sent to this replica.
 
         Not ready are a replica that was removed, one that has had no quorum since its start, and one that is cut off
-        (cp/view/catch_up.py); `reason` says which. They still answer reads from their view. During an election a
-        replica stays ready, but is not `writable`.
+        (cp/runtime/view/catch_up.py); `reason` says which. They still answer reads from their view. During an election
+        a replica stays ready, but is not `writable`.
         """
         live = self._context.live
         status = None if live.cut_off else await _status(self._context)
@@ -179,7 +179,7 @@ async def _status(context: Context) -> Status | None:
 
 
 def status_body(status: Status, stale_reason: str = "") -> dict[str, Any]:
-    """The JSON of `/cluster`. stale_reason: why new proxies are not served yet, see cp/view/catch_up.py."""
+    """The JSON of `/cluster`. stale_reason: why new proxies are not served yet, see cp/runtime/view/catch_up.py."""
     return {
         "id": status.id,
         "clusterId": status.cluster_id,

@@ -17,11 +17,11 @@ from cp.api.requests.auth import token_of, user_of
 from cp.api.resources.crud import origin_of
 from cp.auth.revocations import ID, Revocations
 from cp.auth.tokens import LOGIN, SKEW_S, USER, ZONE, Keys, of_dataplanes, revoked, unverified_claims
-from cp.http.answers import json_answer
-from cp.http.request_body import read_object
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
+from cp.net.answers import json_answer
+from cp.net.request_body import read_object
 from cp.problems import Problem, bad_request
-from cp.settings.federation import is_federated
+from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey

@@ -18,10 +18,10 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import informed
 from cp.api.resources.crud import origin_of
-from cp.http.answers import json_answer
-from cp.http.headers import INDEX_HEADER
-from cp.http.request_body import read_documents, read_object
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
+from cp.net.answers import json_answer
+from cp.net.headers import INDEX_HEADER
+from cp.net.request_body import read_documents, read_object
 from cp.problems import Problem, not_valid
 from cp.write.operations import PutOp
 from kds.copy_writer import CopyWriter, Destination

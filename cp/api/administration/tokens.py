@@ -41,11 +41,11 @@ from cp.enrollment.join_tokens import (
     default_prefix,
     join_claims,
 )
-from cp.http.answers import json_answer
-from cp.http.request_body import read_object
 from cp.limits import INDEX_WAIT_S
+from cp.net.answers import json_answer
+from cp.net.request_body import read_object
 from cp.problems import Problem
-from cp.settings.federation import is_federated
+from cp.runtime.settings.federation import is_federated
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.features import Feature

@@ -13,10 +13,10 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed
-from cp.http.answers import json_answer
 from cp.limits import INDEX_WAIT_S
+from cp.net.answers import json_answer
 from cp.problems import Problem
-from cp.view.cluster_version import obstacles, raising, target_of
+from cp.runtime.view.cluster_version import obstacles, raising, target_of
 from mesh.features import cluster_version
 from raftstore.limits import TXN_GUARDS_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Txn, VersionIs
@@ -46,7 +46,7 @@ class _Versions:
         return json_answer({"previousVersion": before, "version": max(before, target)})
 
     async def discard(self, request: web.Request) -> web.Response:
-        """A replica serves this only while no other one can read its unreadable records (cp/view/unreadable.py)."""
+        """A replica serves this only while no other one can read its unreadable records."""
         actor = await self._begin(request)
         unreadable = self._context.live.unreadable
         chosen = {

@@ -20,12 +20,12 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
-from cp.http.answers import json_answer
-from cp.http.headers import INDEX_HEADER
-from cp.http.request_body import read_object
+from cp.net.answers import json_answer
+from cp.net.headers import INDEX_HEADER
+from cp.net.request_body import read_object
 from cp.problems import Problem, not_found, not_valid
-from cp.settings.federation import is_federated
-from cp.settings.schema import Config
+from cp.runtime.settings.federation import is_federated
+from cp.runtime.settings.schema import Config
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
 from cp.zones.claims import is_connected, waiting_rival

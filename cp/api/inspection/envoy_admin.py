@@ -1,7 +1,7 @@
 """`…/dataplanes/{dp}/{xds|stats|clusters}`, and the same for zone proxies: Envoy's admin API.
 
 The response is Envoy's own: `/config_dump`, `/stats` and `/clusters`. Any replica reaches any proxy of its zone
-(cp/dp_server/envoy_admin.py), and any replica of Global those of all zones (cp/zones/inspection.py).
+(cp/proxies/server/envoy_admin.py), and any replica of Global those of all zones (cp/zones/inspection.py).
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.auth.access import Look
-from cp.dp_server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.problems import bad_parameter, not_found
+from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.zones.inspection import inspect
 from mesh.resource import ResourceKey
 

@@ -24,9 +24,9 @@ from cp.api.encoding.events import event_body
 from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
-from cp.http.answers import json_answer
+from cp.net.answers import json_answer
 from cp.problems import Problem, bad_parameter, not_found
-from cp.view.history import History
+from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
 from mesh.health.set_aside import effective
 from mesh.policy.matching.proxy import item_of, proxy_of

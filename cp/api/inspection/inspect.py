@@ -19,8 +19,8 @@ from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import expect_kind
 from cp.api.resources.lists import filters_of, next_page, page_of
-from cp.http.answers import json_answer
-from cp.http.costly_requests import within_budget
+from cp.net.answers import json_answer
+from cp.net.costly_requests import within_budget
 from cp.problems import Problem, bad_request, not_found, not_valid, too_many_rules
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames

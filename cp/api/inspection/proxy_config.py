@@ -14,10 +14,10 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
-from cp.certificates.placeholders import Placeholders
-from cp.http.answers import json_answer
+from cp.net.answers import json_answer
+from cp.pki.certificates.placeholders import Placeholders
 from cp.problems import Problem, bad_parameter, not_found
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
 from mesh.health.set_aside import effective
 from mesh.resource import ResourceKey
 from mesh.view import View

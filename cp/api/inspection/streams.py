@@ -5,7 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.http.answers import json_answer
+from cp.net.answers import json_answer
 
 
 def routes(context: Context) -> list[web.RouteDef]:

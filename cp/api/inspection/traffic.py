@@ -14,15 +14,15 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
-from cp.http.answers import json_answer
+from cp.net.answers import json_answer
+from cp.observability.traffic.coverage import coverage_document, gaps
+from cp.observability.traffic.documents import by_importance, call_documents, traffic_document
+from cp.observability.traffic.edges import Query, timestamp
+from cp.observability.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIES_MAX, STEP_S, STEPS
+from cp.observability.traffic.reachability import Reachability
+from cp.observability.traffic.suggestions import SUGGESTIONS, Suggestion
+from cp.observability.traffic.summary import Summary
 from cp.problems import bad_parameter, not_found
-from cp.traffic.coverage import coverage_document, gaps
-from cp.traffic.documents import by_importance, call_documents, traffic_document
-from cp.traffic.edges import Query, timestamp
-from cp.traffic.limits import CALLS_DEFAULT_S, CALLS_KEPT_S, SERIES_MAX, STEP_S, STEPS
-from cp.traffic.reachability import Reachability
-from cp.traffic.suggestions import SUGGESTIONS, Suggestion
-from cp.traffic.summary import Summary
 from cp.write.impact import Derivation
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey

@@ -19,11 +19,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.cors import Cors
 from cp.api.requests.local_requests import ends_on_this_machine, foreign_page, not_local, within_replica
+from cp.auth.login.local_admin import is_local
 from cp.auth.rights import Right
 from cp.auth.tokens import USER as USER_KEYS
 from cp.auth.tokens import InvalidToken, time_for
 from cp.auth.users import ADMIN, ANONYMOUS, AUTHENTICATED, User
-from cp.login.local_admin import is_local
 from cp.problems import Problem
 
 USER = web.RequestKey("user", User)

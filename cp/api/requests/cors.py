@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from aiohttp import web
 
-from cp.settings.loader import origin_pattern
+from cp.runtime.settings.loader import origin_pattern
 
 _METHODS = "GET, PUT, POST, DELETE"
 _HEADERS = "Authorization, Content-Type, If-Match, If-None-Match, X-Raftmesh-Min-Index, X-Raftmesh-Request-Id"

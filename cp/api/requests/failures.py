@@ -12,8 +12,8 @@ from collections.abc import Mapping
 
 from aiohttp import web
 
-from cp.http.answers import error_answer
-from cp.http.headers import LEADER_HEADER, REQUEST_ID_HEADER
+from cp.net.answers import error_answer
+from cp.net.headers import LEADER_HEADER, REQUEST_ID_HEADER
 from cp.problems import Problem, bad_request
 from mesh.errors import BadRequest
 from raftstore.errors import Compacted, Overloaded, StoreError, TooLarge, Unavailable, UnknownOutcome

@@ -17,10 +17,10 @@ from cp.api.requests.consistency import informed, view_for
 from cp.api.requests.failures import REQUEST_ID
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.resources.watch import wants_watch, watch
-from cp.http.answers import json_answer
-from cp.http.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
-from cp.http.request_body import read_object
 from cp.limits import REASON_BYTES_MAX, REQUEST_ID_BYTES_MAX
+from cp.net.answers import json_answer
+from cp.net.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
+from cp.net.request_body import read_object
 from cp.problems import Problem, bad_parameter, not_found
 from cp.write.checks import check_target
 from cp.write.operations import DeleteOp, Expect, PutOp

@@ -17,14 +17,14 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see, may_see_proxies
 from cp.api.requests.parameters import flag
-from cp.http.answers import json_answer
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
-from cp.traffic.coverage import gaps
-from cp.traffic.edges import Query
-from cp.traffic.ended_calls import ended_calls
-from cp.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
-from cp.traffic.reachability import Reachability
-from cp.traffic.summary import Summary
+from cp.net.answers import json_answer
+from cp.observability.traffic.coverage import gaps
+from cp.observability.traffic.edges import Query
+from cp.observability.traffic.ended_calls import ended_calls
+from cp.observability.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
+from cp.observability.traffic.reachability import Reachability
+from cp.observability.traffic.summary import Summary
 from cp.write.denied_traffic import with_warnings
 from cp.write.field_diff import field_changes
 from cp.write.impact import Impact, Impacts, ProxyChange, meshes_of

@@ -23,9 +23,9 @@ from cp.api.requests.consistency import INDEX, moment, view_for
 from cp.api.requests.kinds import may_see
 from cp.api.resources.lists import next_page, page_of
 from cp.api.resources.watch import wants_watch, watch
-from cp.http.answers import json_answer
-from cp.http.headers import INDEX_HEADER, OLDEST_HEADER
 from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
+from cp.net.answers import json_answer
+from cp.net.headers import INDEX_HEADER, OLDEST_HEADER
 from cp.problems import bad_parameter
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey

@@ -12,8 +12,8 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.resources.watch import wants_watch, watch
-from cp.http.answers import json_answer
 from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
+from cp.net.answers import json_answer
 from cp.problems import Problem, bad_parameter, not_found, not_valid
 from mesh.errors import FieldError
 from mesh.health.failures import failures

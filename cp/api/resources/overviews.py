@@ -15,7 +15,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.resources.lists import filters_of, next_page, page_of
-from cp.http.answers import json_answer
+from cp.net.answers import json_answer
 from cp.problems import bad_request, not_found
 from mesh.documents.codec import rfc3339
 from mesh.insights import service_insight

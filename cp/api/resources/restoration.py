@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from cp.proxy_lifecycle.presence import registered_version
-from cp.reconciliation.provisioning import ACTOR
+from cp.proxies.lifecycle.presence import registered_version
+from cp.write.provisioning import ACTOR
 from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND

@@ -17,8 +17,8 @@ from cp.api.context import Context
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
 from cp.api.requests.kinds import allowed_for, sees_keys
 from cp.api.resources.restoration import Selection, differs, in_transition, to_restore, to_undo
-from cp.http.answers import json_answer
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
+from cp.net.answers import json_answer
 from cp.problems import Problem, bad_parameter
 from mesh.documents.codec import to_document
 from mesh.redaction import redacted

@@ -23,10 +23,10 @@ from cp.api.requests.kinds import allowed_for
 from cp.api.requests.parameters import flag
 from cp.api.resources.crud import origin_of
 from cp.api.resources.dry_run import DryRuns
-from cp.http.answers import json_answer
-from cp.http.headers import INDEX_HEADER
-from cp.http.request_body import read_documents
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
+from cp.net.answers import json_answer
+from cp.net.headers import INDEX_HEADER
+from cp.net.request_body import read_documents
 from cp.problems import Problem, not_valid
 from cp.write.denied_traffic import with_warnings
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result

@@ -24,10 +24,10 @@ from cp.api.encoding.documents import Documents
 from cp.api.encoding.sse_messages import encoded, message
 from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment
-from cp.http.headers import INDEX_HEADER
 from cp.limits import WATCH_BOOKMARK_S, WATCH_CHUNK
+from cp.net.headers import INDEX_HEADER
 from cp.problems import Problem, bad_parameter
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.errors import Compacted

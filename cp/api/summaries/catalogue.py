@@ -13,11 +13,11 @@ from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see
 from cp.auth.rights import Right
-from cp.http.answers import json_answer
 from cp.limits import INVENTORY_MAX
+from cp.net.answers import json_answer
 from cp.problems import Problem
-from cp.settings.loader import redacted
-from cp.settings.schema import Config
+from cp.runtime.settings.loader import redacted
+from cp.runtime.settings.schema import Config
 from mesh.documents.codec import rfc3339
 from mesh.documents.json_schema import document_schema
 from mesh.policy.matching.targetref import ordered_policies

@@ -19,14 +19,14 @@ from cryptography import x509
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
-from cp.certificates.authorities import ReadFile
-from cp.certificates.issuer import backend_of_issuer
-from cp.certificates.server_tls import existing_files
-from cp.certificates.x509 import NoAuthority
-from cp.http.answers import json_answer
 from cp.limits import TROUBLES_MAX
-from cp.settings.data_source_files import Unreadable
-from cp.settings.schema import Config
+from cp.net.answers import json_answer
+from cp.pki.certificates.authorities import ReadFile
+from cp.pki.certificates.issuer import backend_of_issuer
+from cp.pki.certificates.server_tls import existing_files
+from cp.pki.certificates.x509 import NoAuthority
+from cp.runtime.settings.data_source_files import Unreadable
+from cp.runtime.settings.schema import Config
 from mesh.documents.codec import rfc3339
 from mesh.health.troubles import Trouble, trouble
 from mesh.proxies.credential import credential_in

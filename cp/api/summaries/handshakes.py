@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from cp.dp_server.envoy_admin import EnvoyAdmin, target_of
 from cp.problems import Problem
+from cp.proxies.server.envoy_admin import EnvoyAdmin, target_of
 from mesh.health.proxies import ProxySummary
 from mesh.health.topology import Topology
 from mesh.health.troubles import Trouble, trouble

@@ -20,11 +20,11 @@ from cp.api.requests.parameters import flag
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
 from cp.api.resources.restoration import in_transition
-from cp.http.answers import json_answer
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
-from cp.reconciliation.provisioning import ACTOR
-from cp.view.history import Entry
+from cp.net.answers import json_answer
+from cp.runtime.view.history import Entry
 from cp.write.field_diff import field_changes
+from cp.write.provisioning import ACTOR
 from mesh.documents.codec import rfc3339, to_document
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS

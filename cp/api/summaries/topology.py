@@ -21,10 +21,10 @@ from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
 from cp.api.summaries.expirations import expiration_troubles, of_resources
 from cp.api.summaries.handshakes import HandshakeCheck, Sample
-from cp.http.answers import json_answer
 from cp.limits import TROUBLES_MAX
-from cp.settings.schema import Config
-from cp.view.history import History
+from cp.net.answers import json_answer
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.history import History
 from cp.write.denied_traffic import denies_everything
 from kds.link_status import count_of
 from mesh.documents.codec import rfc3339

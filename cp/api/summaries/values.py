@@ -11,7 +11,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
-from cp.http.answers import json_answer
+from cp.net.answers import json_answer
 from cp.problems import bad_parameter, not_found, too_many_rules
 from mesh.health.set_aside import effective
 from mesh.hostnames import SELECTORS

@@ -121,7 +121,7 @@ class DataplaneInsight(Model):
     """The connections of one Dataplane.
 
     registered_version: version of the Dataplane if its proxy registered it; it is then deleted with the proxy
-    (cp/proxy_lifecycle/presence.py).
+    (cp/proxies/lifecycle/presence.py).
     """
 
     subscriptions: tuple[DiscoverySubscription, ...] = ()

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from chaos.containers import zones
-from cp.up.traffic import Tally
+from raftmesh.demo.traffic import Tally
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.guarantees import Convergent
 from chaos.stored_resources import value_of
 from chaos.workload.history import (
     History,
@@ -16,7 +17,6 @@ from chaos.workload.history import (
 )
 from chaos.workload.replica_log import from_lines, to_lines
 from cp.api.encoding.events import event_body
-from raftstore.guarantees import Convergent
 from raftstore.types import Commit, Event, Key, Op
 
 

@@ -10,12 +10,12 @@ import pytest
 
 from chaos import wrong_servers as servers
 from chaos.commands import CommandFailed, missing, run
+from chaos.guarantees import Convergent, Fenced
 from chaos.workload.history import Stalled
 from chaos.workload.trial import Fault, Report, summary, trial
-from cp.view.history import History
+from cp.runtime.view.history import History
 from mesh.resource import ResourceKey
 from raftstore.errors import Unavailable
-from raftstore.guarantees import Convergent, Fenced
 from raftstore.types import Commit
 
 

@@ -11,9 +11,9 @@ import jwt
 import pytest
 
 from cp.auth.tokens import USER, ZONE, unverified_claims
-from cp.up.client import Api
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.client import Api
+from raftmesh.demo.scenario import until
 from tests.cp.auth.endpoints import DELTA, MESH, REQUESTS, Endpoints, grpc_call, started, store
 from tests.cp.conftest import ApiFactory
 from tests.cp.test_token_life import ISSUER, REMOTE

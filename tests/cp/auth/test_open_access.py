@@ -9,7 +9,7 @@ import pytest
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
 from chaos.stored_resources import view_of
 from cp.auth.open_access import grants, log_level, summary
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from tests.cp.auth.test_access import binding, role
 from tests.cp.conftest import OPEN
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.api.app import create_app
 from cp.api.openapi import ROUTES
@@ -15,9 +16,8 @@ from cp.auth import tokens
 from cp.auth.rights import RIGHTS, Right, page, pattern_free
 from cp.auth.users import ADMIN, ADMIN_GROUP
 from cp.process.worker import Worker
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from mesh.admission.defaults import default_access
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import ENVIRON, Api, ApiFactory
 
 OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)

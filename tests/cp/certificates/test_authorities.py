@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import unvalidated, view_of
-from cp.certificates.authorities import Backend, backend_of, ca_settings, enabled
-from cp.certificates.x509 import NoAuthority, Pair
-from cp.settings.data_source_files import Unreadable
+from cp.pki.certificates.authorities import Backend, backend_of, ca_settings, enabled
+from cp.pki.certificates.x509 import NoAuthority, Pair
+from cp.runtime.settings.data_source_files import Unreadable
 from mesh.view import View
 
 

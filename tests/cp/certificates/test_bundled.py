@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from chaos.stored_resources import resource, view_of
-from cp.certificates.authorities import Backend
-from cp.certificates.bundled import bundled_backend
-from cp.certificates.x509 import NoAuthority
+from cp.pki.certificates.authorities import Backend
+from cp.pki.certificates.bundled import bundled_backend
+from cp.pki.certificates.x509 import NoAuthority
 from tests.identity.documents import Document, identity, inline, root, secret
 
 ROOT = root()

@@ -14,13 +14,13 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.certificates.issuer import Issued, Issuer, key_type
-from cp.certificates.x509 import Authority, Leaf, Pair, new_authority
-from cp.reconciliation.waiting import WALL_CLOCK_LOOK_S
-from cp.view.clock import Clock
-from cp.view.live import LiveView
-from raftstore.service.in_memory import MemoryStore
+from cp.pki.certificates.issuer import Issued, Issuer, key_type
+from cp.pki.certificates.x509 import Authority, Leaf, Pair, new_authority
+from cp.runtime.reconciliation.waiting import WALL_CLOCK_LOOK_S
+from cp.runtime.view.clock import Clock
+from cp.runtime.view.live import LiveView
 from tests.virtualtime import MEETINGS, AtOnce, run
 from tests.xds.envoy.worlds import MTLS, policy, view_of
 from xds import proto
@@ -142,7 +142,7 @@ async def test_a_very_large_key_keeps_no_other_mesh_waiting(
 ) -> None:
     """Its signatures take so long that a thousand proxies of one mesh would stop the others for minutes."""
     monkeypatch.setattr(
-        "cp.certificates.x509.RSA_BITS_FAST_MAX", 1024
+        "cp.pki.certificates.x509.RSA_BITS_FAST_MAX", 1024
     )  # a truly large one takes a minute to make
     ended, issue = threading.Event(), Authority.issue
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from chaos.stored_resources import value_of
-from cp.certificates.kept_certificate import kept_certificate, restore_certificate
-from cp.certificates.server_tls import server_files
-from cp.settings.loader import load
-from cp.settings.schema import Config
+from cp.pki.certificates.kept_certificate import kept_certificate, restore_certificate
+from cp.pki.certificates.server_tls import server_files
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.schema import Config
 from raftstore.types import Key, Record
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import subprocess
 
-from cp.certificates.own_names import own_names
+from cp.pki.certificates.own_names import own_names
 
 
 def test_the_addresses_of_all_interfaces_are_found() -> None:

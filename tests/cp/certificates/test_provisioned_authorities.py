@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from cryptography import x509
 
-from cp.certificates.authorities import backend_of
-from cp.certificates.provisioned_authorities import admin_bundle, admin_client
-from cp.certificates.x509 import Authority, NoAuthority
 from cp.controllers.initial_resources import provided_by
-from cp.settings.loader import load
-from cp.up.scenario import until
+from cp.pki.certificates.authorities import backend_of
+from cp.pki.certificates.provisioned_authorities import admin_bundle, admin_client
+from cp.pki.certificates.x509 import Authority, NoAuthority
+from cp.runtime.settings.loader import load
 from mesh.resource import ResourceKey
+from raftmesh.demo.scenario import until
 from tests.cp.conftest import Api
 from tests.xds.envoy.worlds import MTLS, view_of
 from xds.engine import Engine

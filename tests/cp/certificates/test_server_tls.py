@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from cp.certificates.server_tls import server_files, trust_anchors
-from cp.settings.loader import load
-from cp.settings.schema import Config
+from cp.pki.certificates.server_tls import server_files, trust_anchors
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.schema import Config
 from raftstore.net.certificates import create_ca, issue
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from cp.certificates import source_files
-from cp.certificates.source_files import NotReadYet, SourceFiles, read_beneath
-from cp.settings.data_source_files import Unreadable
+from cp.pki.certificates import source_files
+from cp.pki.certificates.source_files import NotReadYet, SourceFiles, read_beneath
+from cp.runtime.settings.data_source_files import Unreadable
 from tests.cp.conftest import ApiFactory
 
 

@@ -12,7 +12,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from cp.certificates.x509 import SKEW_S, Authority, NoAuthority, Pair, new_authority
+from cp.pki.certificates.x509 import SKEW_S, Authority, NoAuthority, Pair, new_authority
 
 NOW_S = 1_700_000_000.0
 DAY_S = 86_400.0
@@ -103,6 +103,6 @@ def test_the_serial_number_of_kumas_authorities_is_read_without_a_warning() -> N
         der.index(b"\xa0\x03\x02\x01\x02\x02") + 7
     )  # after the version, and the tag and length of the number
     pem = ssl.DER_cert_to_PEM_cert(der[:begin] + b"\x80" + der[begin + 1 :]).encode()  # not positive
-    code = f"from cp.certificates.x509 import *; Authority(Pair({pem!r}, {pair.key!r}))"
+    code = f"from cp.pki.certificates.x509 import *; Authority(Pair({pem!r}, {pair.key!r}))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True)
     assert (done.returncode, done.stderr) == (0, b"")

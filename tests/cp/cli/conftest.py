@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import pytest
 from aiohttp import web
 
-from cp.cli import main
+from raftmesh.cli import main
 from tests.cp.conftest import Api
 
 

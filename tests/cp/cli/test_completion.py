@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from cp.cli import COMMANDS, build_parser
-from cp.cli.completion import fish, places
+from raftmesh.cli import COMMANDS, build_parser
+from raftmesh.cli.completion import fish, places
 from tests.cp.cli.conftest import Cli
 
 ASKED = (

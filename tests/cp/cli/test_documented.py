@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import COMMANDS, build_parser
-from cp.cli.kuma.arguments import translate
+from raftmesh.cli import COMMANDS, build_parser
+from raftmesh.cli.kuma.arguments import translate
 
 ROOT = Path(__file__).parents[3]
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from cp.cli import COMMANDS, build_parser
-from cp.cli.processes import transparent_proxy
+from raftmesh.cli import COMMANDS, build_parser
+from raftmesh.cli.processes import transparent_proxy
 
 # Each is a setting; tests/cp/cli/processes/test_transparent_proxy.py changes them all.
 OF_REDIRECTION = frozenset(flag.path for flag in transparent_proxy.FLAGS)
@@ -31,9 +31,9 @@ def reads_of(handler: Any) -> set[str]:
         seen[id(value)] = value
         if isinstance(value, Mapping | tuple | list):
             pending += value.values() if isinstance(value, Mapping) else value
-        elif isinstance(value, type) and value.__module__.startswith("cp.cli"):
+        elif isinstance(value, type) and value.__module__.startswith("raftmesh.cli"):
             pending += [getattr(member, "fget", member) for member in vars(value).values()]
-        elif isinstance(value, FunctionType) and value.__module__.startswith("cp.cli"):
+        elif isinstance(value, FunctionType) and value.__module__.startswith("raftmesh.cli"):
             pending += [cell.cell_contents for cell in value.__closure__ or ()]
             for code in _nested(value.__code__):
                 reads |= _reads(code)
@@ -67,7 +67,7 @@ def _reads(code: CodeType) -> set[str]:
 def _referred_to(code: CodeType, namespace: Mapping[str, Any]) -> list[Any]:
     values = [namespace[name] for name in code.co_names if name in namespace]
     for name in code.co_names:
-        if name.startswith("cp.cli"):  # imported when the function runs
+        if name.startswith("raftmesh.cli"):  # imported when the function runs
             values.append(importlib.import_module(name))
             for member in code.co_names:
                 with suppress(ImportError):

@@ -8,10 +8,10 @@ import orjson
 import pytest
 from aiohttp import web
 
-from cp.cli.contexts import ControlPlane
-from cp.cli.errors import CommandError, Unreachable
-from cp.cli.following import Follower
-from cp.http.api_client import Event
+from cp.net.api_client import Event
+from raftmesh.cli.contexts import ControlPlane
+from raftmesh.cli.errors import CommandError, Unreachable
+from raftmesh.cli.following import Follower
 from tests.cp.cli.conftest import Host
 
 Serve = Callable[..., Awaitable[str]]

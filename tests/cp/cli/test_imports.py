@@ -11,7 +11,7 @@ import pytest
 from tests.cp.conftest import Api
 
 HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request importlib.metadata"
-RUN = "import sys; from cp.cli import main; assert main(sys.argv[1:]) == 0"
+RUN = "import sys; from raftmesh.cli import main; assert main(sys.argv[1:]) == 0"
 MESH = "type: Mesh\nname: imported\n"
 
 
@@ -30,10 +30,10 @@ async def test_a_command_with_one_request_imports_no_server_and_no_event_loop(
     api: Api, command: str, needless: str
 ) -> None:
     modules = await asyncio.to_thread(imported_by, RUN, *command.split(), "--cp-address", api.base)
-    assert "cp.cli.transport" in modules
+    assert "raftmesh.cli.transport" in modules
     assert modules & {*HEAVY.split(), needless} == set()
 
 
 def test_supervisor_and_store_import_nothing_of_a_worker() -> None:
-    modules = imported_by("import sys, cp.cli.processes.run, cp.process.child, cp.process.store")
+    modules = imported_by("import sys, raftmesh.cli.processes.run, cp.process.child, cp.process.store")
     assert modules & {"aiohttp", "grpc", "google.protobuf", "xds", "kds", "cp.api"} == set()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.cli import main
 from cp.version import version
+from raftmesh.cli import main
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import value_of
 from mesh.documents.codec import decode
 from mesh.naming import hashed_name
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Key, Record
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api, ApiFactory

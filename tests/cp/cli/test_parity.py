@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import COMMANDS, build_parser
 from mesh.registry import KINDS
+from raftmesh.cli import COMMANDS, build_parser
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api
 
@@ -85,7 +85,7 @@ async def test_a_context_with_a_dead_first_address(api: Api, cli: Cli, tmp_path:
 async def test_what_the_command_does_is_told_when_asked(
     api: Api, cli: Cli, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with caplog.at_level("INFO", "cp.cli.client"):
+    with caplog.at_level("INFO", "raftmesh.cli.client"):
         await cli("get", "meshes", "--cp-address", "http://127.0.0.1:1", "--log-level", "info", api=api)
     assert any("127.0.0.1:1/meshes" in each.message for each in caplog.records)
     assert caplog.records[-1].message == f"GET {api.base}/meshes: status 200"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.cli import main
-from cp.cli.parsing import as_kumactl
+from raftmesh.cli import main
+from raftmesh.cli.parsing import as_kumactl
 
 HELP = "Run '{} --help' for usage.\n"
 

@@ -2,7 +2,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from cp.cli.tables import age, fitted, human_duration, table
+from raftmesh.cli.tables import age, fitted, human_duration, table
 
 HOUR, DAY = 3600, 86400
 

@@ -14,10 +14,10 @@ from typing import TextIO
 import pytest
 import yaml
 
-from cp.cli import main, version
-from cp.cli.common import render
-from cp.cli.tables import table
-from cp.cli.terminal import Progress, filtered_output, print_coloured
+from raftmesh.cli import main, version
+from raftmesh.cli.common import render
+from raftmesh.cli.tables import table
+from raftmesh.cli.terminal import Progress, filtered_output, print_coloured
 
 
 @pytest.fixture

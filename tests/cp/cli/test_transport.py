@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from cp.certificates.server_tls import server_context, server_files
-from cp.cli.client import Client
-from cp.cli.contexts import ControlPlane
-from cp.cli.errors import CommandError, Unreachable
-from cp.cli.transport import Request, RequestFailed, send
-from cp.http import api_response
-from cp.http.api_response import Answer
-from cp.settings.loader import load
+from cp.net import api_response
+from cp.net.api_response import Answer
+from cp.pki.certificates.server_tls import server_context, server_files
+from cp.runtime.settings.loader import load
+from raftmesh.cli.client import Client
+from raftmesh.cli.contexts import ControlPlane
+from raftmesh.cli.errors import CommandError, Unreachable
+from raftmesh.cli.transport import Request, RequestFailed, send
 from tests.cp.cli.conftest import Host
 
 

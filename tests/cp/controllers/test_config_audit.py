@@ -14,8 +14,8 @@ import pytest
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
 from cp.controllers.config_audit import Auditor
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connections
+from cp.proxies.lifecycle.connections import Connections
+from cp.runtime.metrics import Metrics
 from mesh.view import Changes, View
 from tests.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, policy, resource, view_of
 from xds.envoy.proxies.audit import Difference, audit, held

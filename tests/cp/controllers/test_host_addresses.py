@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import transaction_of
-from cp.controllers import host_addresses
-from cp.controllers.host_addresses import HostNames, look_up, look_up_hosts, write_for
+from cp.services import host_addresses
+from cp.services.host_addresses import HostNames, look_up, look_up_hosts, write_for
 from mesh.proxies.host_addresses import ip_of, record_name
 from mesh.resource import ResourceKey
 from mesh.view import Changes

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from chaos.stored_resources import resource, view_of
-from cp.certificates.provisioned_authorities import identity_authorities
-from cp.certificates.x509 import Pair
-from cp.controllers.identity_status import UNUSED_KEY_S, changes_of
+from cp.pki.certificates.provisioned_authorities import identity_authorities
+from cp.pki.certificates.x509 import Pair
+from cp.pki.controllers.identity_status import UNUSED_KEY_S, changes_of
 from mesh.proxies.identity import is_in_use, is_ready
 from mesh.resource import Resource
 from mesh.view import View

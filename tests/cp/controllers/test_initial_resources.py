@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from cp.auth.tokens import USER, verify
 from mesh.admission.defaults import default_mesh, default_policies
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import Api, ApiFactory
 
 EVERYTHING = {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.stored_resources import transaction_of
-from cp.controllers.mtls_rollout import due, skip_document, waiting_message
+from cp.pki.controllers.mtls_rollout import due, skip_document, waiting_message
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from mesh.proxies.mtls_rollout import (

@@ -15,8 +15,10 @@ import pytest
 
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource
-from cp.dp_server.balance import (
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.server.balance import (
     REASON,
     SENT_AWAY_S,
     SURPLUS_MIN,
@@ -27,12 +29,10 @@ from cp.dp_server.balance import (
     streams_by_instance,
     surplus,
 )
-from cp.proxy_lifecycle.connections import Connections
-from cp.settings.schema import Streams
+from cp.runtime.settings.schema import Streams
 from mesh.view import View
 from raftstore.errors import Unavailable
 from raftstore.port import Member, Status
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.proxyworld import node
 from tests.xds.fixtures import StaticSource, cluster

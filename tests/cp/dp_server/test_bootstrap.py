@@ -16,9 +16,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from cryptography.hazmat.primitives import hashes, serialization
 
-from cp.dp_server.bootstrap import NOT_A_CA, TOKEN_REQUIRED, Bootstrap, Settings
-from cp.dp_server.bootstrap_config import Admin, Parameters, build, socket_path
 from cp.limits import BODY_BYTES_MAX
+from cp.proxies.server.bootstrap import NOT_A_CA, TOKEN_REQUIRED, Bootstrap, Settings
+from cp.proxies.server.bootstrap_config import Admin, Parameters, build, socket_path
 from mesh.documents.codec import decode
 from mesh.resource import Resource
 from raftstore.net.certificate_parts import certificate_builder, common_name, new_ec_key

@@ -12,9 +12,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from chaos.stored_resources import transaction_of, view_of
-from cp.dp_server import envoy_admin
-from cp.dp_server.envoy_admin import CREDENTIAL_BYTES_MAX, AdminTarget, CredentialFilter, target_of
 from cp.problems import Problem
+from cp.proxies.server import envoy_admin
+from cp.proxies.server.envoy_admin import CREDENTIAL_BYTES_MAX, AdminTarget, CredentialFilter, target_of
 from mesh.documents.codec import decode
 from mesh.resource import ResourceKey
 from tests.cp.conftest import Api, ApiFactory

@@ -23,8 +23,8 @@ import yaml
 from aiohttp import web
 
 from chaos.fake_envoy import Connection, FakeEnvoy
-from cp.dp_server.bootstrap import Bootstrap, Settings
-from cp.dp_server.listener import PREFACE, DpServer, ProtocolDetector
+from cp.net.listener import PREFACE, DpServer, ProtocolDetector
+from cp.proxies.server.bootstrap import Bootstrap, Settings
 from dp.ports import free_port
 from tests.certificates import Certificate, make_certificate
 from tests.virtualtime import MEETINGS, run
@@ -176,7 +176,7 @@ async def test_a_connection_that_says_nothing_is_closed(certificate: Certificate
 async def test_a_request_that_stops_half_way_is_closed(
     certificate: Certificate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cp.dp_server.bootstrap.BODY_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("cp.proxies.server.bootstrap.BODY_TIMEOUT_S", 0.05)
     async with serving(certificate, mesh(), head_timeout=0.05) as rig, asyncio.timeout(60):
         for sent, answer in (
             (b"POST /bootstrap HTTP/1.1\r\nHost: a", b""),

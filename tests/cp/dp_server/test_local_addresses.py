@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.controllers.host_addresses import without_local
+from cp.services.host_addresses import without_local
 from mesh.proxies.host_addresses import record_name
 from mesh.proxies.types import TYPE_OF_KIND
 from tests.cp.dp_server.test_stream_authorization import admission, token, zone_token

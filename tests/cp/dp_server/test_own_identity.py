@@ -17,10 +17,10 @@ import pytest
 from cp.auth.proxy_binding import bound_claims
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import ZONE, dataplane_claims, key_document, of_dataplanes, sign, zone_claims
-from cp.dp_server.stream_authorization import TokenAdmission
-from cp.dp_server.token_watch import ProxyTokens
-from cp.proxy_lifecycle.registration import Registrar
-from cp.settings.loader import load
+from cp.proxies.lifecycle.registration import Registrar
+from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.proxies.server.token_watch import ProxyTokens
+from cp.runtime.settings.loader import load
 from mesh.documents.codec import decode
 from mesh.health.topology import topology_of
 from mesh.health.troubles import troubles_of

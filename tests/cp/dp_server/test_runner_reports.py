@@ -97,8 +97,8 @@ async def test_a_cache_that_cannot_be_written_is_reported(make_api: ApiFactory, 
 async def test_a_replica_that_is_cut_off_is_not_ready_and_blames_no_renewed_token(
     make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cp.view.catch_up.CUT_OFF_S", 0.0)
-    monkeypatch.setattr("cp.view.catch_up.QUORUM_CHECK_S", 0.1)
+    monkeypatch.setattr("cp.runtime.view.catch_up.CUT_OFF_S", 0.0)
+    monkeypatch.setattr("cp.runtime.view.catch_up.QUORUM_CHECK_S", 0.1)
     api, options = await connected(make_api, tmp_path, "sidecar")
     stream = {"id": "cp-9/0/1", "connectTime": "2026-01-01T00:00:00Z"}
     metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}

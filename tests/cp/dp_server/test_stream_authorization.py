@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import view_of
 from cp.auth.tokens import ZONE, dataplane_claims, issue, key_document, new_key, of_dataplanes, zone_claims
-from cp.dp_server.stream_authorization import TokenAdmission
-from cp.settings.loader import load
-from cp.view.live import LiveView
-from raftstore.service.in_memory import MemoryStore
+from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.runtime.settings.loader import load
+from cp.runtime.view.live import LiveView
 from tests.cp.api.resources.test_crud import dataplane
 from xds.config_source import NodeInfo, StreamRefused
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from cp.auth.tokens import CLAIMS_BYTES_MAX, issue, new_key, sign
-from cp.dp_server.token_renewal import _with_expiry
-from cp.proxy_lifecycle.presence import THIS_VERSION, belongs_to_proxy
+from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
+from cp.proxies.server.token_renewal import _with_expiry
 from dp.credentials.renewal import Outcome, Renewer
 from dp.options import Options
 from dp.ports import free_ports

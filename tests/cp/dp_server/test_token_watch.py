@@ -10,15 +10,15 @@ from typing import Any
 import jwt
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, view_of
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import SKEW_S, dataplane_claims, key_document, new_key, of_dataplanes, public_pem, sign
-from cp.dp_server.stream_authorization import TokenAdmission
-from cp.dp_server.token_watch import ProxyTokens
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
-from cp.settings.loader import load
-from cp.view.live import LiveView
-from raftstore.service.in_memory import MemoryStore
+from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.proxies.server.token_watch import ProxyTokens
+from cp.runtime.settings.loader import load
+from cp.runtime.view.live import LiveView
 from tests.cp.api.resources.test_crud import dataplane
 from tests.identity.documents import identity, sidecar
 from tests.virtualtime import MEETINGS, run

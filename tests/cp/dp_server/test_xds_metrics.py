@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from cp.dp_server import xds_metrics
-from cp.dp_server.xds_metrics import XdsMetrics
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connections
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.server import xds_metrics
+from cp.proxies.server.xds_metrics import XdsMetrics
+from cp.runtime.metrics import Metrics
 from tests.cp.proxy_lifecycle.test_connections import ACKED, NACKED, opened
 from xds.protocol.effects import Send
 from xds.protocol.status import Rejection

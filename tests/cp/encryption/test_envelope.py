@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from cp.encryption.envelope import KeyProblem, decrypt, encrypt, is_sensitive, key_id_of
+from cp.pki.encryption.envelope import KeyProblem, decrypt, encrypt, is_sensitive, key_id_of
 from raftstore.limits import VALUE_BYTES_MAX
 from raftstore.types import Key
 

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import main
-from cp.encryption.envelope import KeyProblem
-from cp.encryption.master_keys import master_keys
+from cp.pki.encryption.envelope import KeyProblem
+from cp.pki.encryption.master_keys import master_keys
 from cp.process.locked import run_workers
 from cp.process.worker import Worker
-from cp.settings.loader import ConfigError, load
-from cp.settings.schema import Encryption
-from cp.settings.shared import shared_settings
+from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.schema import Encryption
+from cp.runtime.settings.shared import shared_settings
+from raftmesh.cli import main
 from tests.cp.conftest import ENVIRON, ApiFactory
 from tests.cp.encryption.workers import DATA, OLD, has_plain_text, secret
 from tests.cp.external.servers import environ_with, needs_vault, real_vault

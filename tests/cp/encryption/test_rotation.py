@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from chaos.virtual_time import run
-from cp.encryption.envelope import KeyProblem
-from cp.encryption.rotation import next_step, rotate
+from cp.pki.encryption.envelope import KeyProblem
+from cp.pki.encryption.rotation import next_step, rotate
 from raftstore.replica.snapshots import purging
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.encryption.workers import DATA, NEW, OLD, Follower, has_plain_text, secret
 
 

@@ -7,12 +7,12 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of, value_of
 from chaos.virtual_time import run
-from cp.encryption.rotation import rotate
+from cp.pki.encryption.rotation import rotate
 from raftstore.errors import Unavailable
 from raftstore.replica.snapshots import purging
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.checksum import sum_of
 from raftstore.types import Absent, Delete, Exists, Key, Put, Record, Txn
 from tests.cp.encryption.workers import DATA, NEW, OLD, Follower, has_plain_text, secret

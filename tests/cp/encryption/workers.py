@@ -6,13 +6,13 @@ import asyncio
 import base64
 from typing import Any
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.encryption.master_keys import new_master_key
-from cp.encryption.rotation import next_step
-from cp.encryption.store import EncryptedStore
-from cp.settings.schema import Encryption
-from cp.view.live import LiveView
-from raftstore.service.in_memory import MemoryStore
+from cp.pki.encryption.master_keys import new_master_key
+from cp.pki.encryption.rotation import next_step
+from cp.pki.encryption.store import EncryptedStore
+from cp.runtime.settings.schema import Encryption
+from cp.runtime.view.live import LiveView
 from raftstore.types import Outcome
 
 OLD, NEW = new_master_key(), new_master_key()

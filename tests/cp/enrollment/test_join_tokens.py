@@ -15,7 +15,6 @@ import pytest
 from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
 from cp.auth.tokens import InvalidToken, of_dataplanes, signed_with_newest, unverified_claims
-from cp.cli.processes.dp_host import token_to_install
 from cp.enrollment import pruning
 from cp.enrollment.join_tokens import RECORDS
 from dp.credentials.credential import Credential
@@ -23,6 +22,7 @@ from dp.credentials.state import state_file
 from dp.errors import BootstrapRefused, NoControlPlane
 from dp.host.service import WORK_DIR, Installation
 from dp.options import Options
+from raftmesh.cli.processes.dp_host import token_to_install
 from raftstore.errors import UnknownOutcome
 from tests.cp.auth.endpoints import store
 from tests.cp.conftest import Api, ApiFactory

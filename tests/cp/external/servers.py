@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from cp.certificates.x509 import new_authority
-from cp.http.api_client import ApiClient
-from cp.up.processes import Process
-from cp.up.scenario import until
+from cp.net.api_client import ApiClient
+from cp.pki.certificates.x509 import new_authority
 from dp.ports import free_ports
+from raftmesh.demo.processes import Process
+from raftmesh.demo.scenario import until
 
 VAULT = os.environ.get("VAULT_BINARY", "")
 needs_vault = pytest.mark.skipif(not VAULT, reason="set VAULT_BINARY to the path of vault or bao")

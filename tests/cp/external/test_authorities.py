@@ -11,11 +11,11 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from chaos.virtual_time import run
-from cp.certificates.authorities import External
-from cp.certificates.signing import NotSigned, Order, Remote
-from cp.external.authorities import ExternalAuthorities
-from cp.settings.loader import ConfigError, load
-from cp.up.scenario import until
+from cp.pki.certificates.authorities import External
+from cp.pki.certificates.signing import NotSigned, Order, Remote
+from cp.pki.external.authorities import ExternalAuthorities
+from cp.runtime.settings.loader import ConfigError, load
+from raftmesh.demo.scenario import until
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.external.servers import Script, environ_with, mesh_with
 

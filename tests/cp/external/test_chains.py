@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from cp.external.chains import roots_of, verified
-from cp.external.interface import ExternalError
+from cp.pki.external.chains import roots_of, verified
+from cp.pki.external.interface import ExternalError
 from raftstore.net.certificate_parts import certificate_builder, common_name, key_usage, new_ec_key
 
 NOW = 1_800_000_000

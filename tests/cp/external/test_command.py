@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from cp.external.command import CommandAuthority
-from cp.external.interface import ExternalError
+from cp.pki.external.command import CommandAuthority
+from cp.pki.external.interface import ExternalError
 from tests.raftstore.replicas import until
 
 

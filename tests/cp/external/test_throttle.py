@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cp.external.throttle import FORGET_AFTER_S, PAUSE_S_MAX, Throttle
+from cp.pki.external.throttle import FORGET_AFTER_S, PAUSE_S_MAX, Throttle
 
 
 def test_ten_minutes_of_failures() -> None:

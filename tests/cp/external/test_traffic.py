@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from cp.external.authorities import open_authority
-from cp.external.chains import roots_of
+from cp.pki.external.authorities import open_authority
+from cp.pki.external.chains import roots_of
 from cp.process.worker import Worker
-from cp.up.scenario import until
 from dp.ports import free_ports
+from raftmesh.demo.scenario import until
 from tests.cp.external.servers import Script, emulated_pca, environ_with, mesh_with, needs_vault, real_vault
 from tests.identity.documents import of_mesh
 from tests.identity.harness import apply, command, presented, without_failures
@@ -84,7 +84,7 @@ async def under_load(document: dict[str, Any], **authorities: dict[str, Any]) ->
 
 @pytest.fixture(autouse=True)
 def quick_reports(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cp.proxy_lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
+    monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
 
 
 async def test_a_command_and_aws(tmp_path: Path) -> None:

@@ -18,12 +18,12 @@ from aiohttp import web
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from cp.encryption.envelope import KeyProblem
-from cp.encryption.master_keys import TransitKey
-from cp.external.chains import roots_of, signing_request, verified
-from cp.external.interface import ANSWER_BYTES_MAX, ExternalError
-from cp.external.vault import VaultAuthority
-from cp.settings.schema import VaultPki, VaultTransit
+from cp.pki.encryption.envelope import KeyProblem
+from cp.pki.encryption.master_keys import TransitKey
+from cp.pki.external.chains import roots_of, signing_request, verified
+from cp.pki.external.interface import ANSWER_BYTES_MAX, ExternalError
+from cp.pki.external.vault import VaultAuthority
+from cp.runtime.settings.schema import VaultPki, VaultTransit
 from tests.cp.external.servers import RealVault, app_role, needs_vault, real_vault
 from tests.policies.harness import App, Seen, serving
 

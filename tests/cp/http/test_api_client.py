@@ -10,10 +10,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from cp.http import api_client, api_response
-from cp.http.api_client import ApiClient, Event, events, why
-from cp.http.api_response import AnswerTooLarge
-from cp.http.headers import INDEX_HEADER
+from cp.net import api_client, api_response
+from cp.net.api_client import ApiClient, Event, events, why
+from cp.net.api_response import AnswerTooLarge
+from cp.net.headers import INDEX_HEADER
 
 STREAM = 'id: 7\nevent: commit\ndata: {"a": "ü"}\n\nid: 9\nevent: bookmark\ndata: {}\n\nid: 10\nevent: com'
 

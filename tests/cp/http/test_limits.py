@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from cp.http.address_limit import PerAddress
-from cp.settings.loader import load
+from cp.net.address_limit import PerAddress
+from cp.runtime.settings.loader import load
 from raftstore.membership.join_protocol import MESSAGE_BYTES_MAX
 from tests.cp.conftest import Api, ApiFactory
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from cp.api.app import create_app
 from cp.auth.tokens import USER, issue, user_claims
-from cp.http.slow_clients import ClientTimeouts, Deadlines, Site
+from cp.net.slow_clients import ClientTimeouts, Deadlines, Site
 from tests.cp.api.resources.test_crud import T1, TIMEOUT
 from tests.cp.conftest import Api, ApiFactory
 from xds.limits import CALL_CPU_S

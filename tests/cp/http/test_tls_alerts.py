@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from cp.http.address_limit import PerAddress
-from cp.http.tls_alerts import AlertingContext
-from cp.http.tls_server import TlsServer
+from cp.net.address_limit import PerAddress
+from cp.net.tls_alerts import AlertingContext
+from cp.net.tls_server import TlsServer
 from raftstore.net.certificates import create_ca, issue
 
 

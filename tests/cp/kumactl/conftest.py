@@ -50,7 +50,7 @@ def raftmesh_command(home: Path) -> tuple[list[str], dict[str, str]]:
         "RAFTMESH_RAFT_LISTEN": f"127.0.0.1:{port}",
         "RAFTMESH_DP_SERVER_INTERFACE": "127.0.0.1",
     }
-    return [sys.executable, "-m", "cp.cli", "cp", "run"], settings
+    return [sys.executable, "-m", "raftmesh.cli", "cp", "run"], settings
 
 
 @asynccontextmanager

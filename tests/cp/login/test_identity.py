@@ -9,9 +9,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec.structs import replace
 
+from cp.auth.login.identity import LoginRefused, mapped_user, verified_claims
 from cp.auth.users import User
-from cp.login.identity import LoginRefused, mapped_user, verified_claims
-from cp.settings.schema import LoginMapping, Oidc
+from cp.runtime.settings.schema import LoginMapping, Oidc
 
 NOW = 1_700_000_000
 KEY, OTHER = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))

@@ -12,8 +12,8 @@ import pytest
 
 from cp.api.administration import login
 from cp.auth.tokens import unverified_claims
-from cp.cli import main
-from cp.cli.contexts import ContextFile, ControlPlane
+from raftmesh.cli import main
+from raftmesh.cli.contexts import ContextFile, ControlPlane
 from tests.cp.conftest import Answer, Api, ApiFactory
 from tests.cp.login.glewlwyd import CLIENT, CLIENT_SECRET, PUBLIC_CLIENT, Glewlwyd, running
 
@@ -54,7 +54,7 @@ async def test_a_person_logs_in_works_and_logs_out(
     assert await asyncio.to_thread(main, ["get", "meshes", *flags]) == 1
 
     command = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "cp.cli", "login", *flags, stderr=asyncio.subprocess.PIPE
+        sys.executable, "-m", "raftmesh.cli", "login", *flags, stderr=asyncio.subprocess.PIPE
     )
     assert command.stderr is not None
     try:

@@ -6,8 +6,8 @@ from typing import Any
 
 import orjson
 
-from cp.monitoring.discovery import Discovery
-from cp.monitoring.targets import targets_of
+from cp.observability.monitoring.discovery import Discovery
+from cp.observability.monitoring.targets import targets_of
 from mesh.resource import ResourceKey
 from mesh.view import View
 from tests.xds.envoy.worlds import dataplane, mesh, policy, resource, view_of

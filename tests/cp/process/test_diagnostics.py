@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.metrics import Metrics
 from cp.process.diagnostics import merge
+from cp.runtime.metrics import Metrics
 from raftstore.errors import Unavailable
 from raftstore.port import Checksum
 from tests.cp.conftest import Api

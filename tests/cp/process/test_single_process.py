@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cp.process.single_process import serve
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from dp.ports import free_ports
 from raftstore.errors import DiskFailed
 from raftstore.service.embedded import EmbeddedStore

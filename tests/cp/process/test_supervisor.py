@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from cp.limits import HEALTHY_AFTER_S
-from cp.metrics import ProcessRestarts
 from cp.process.supervisor import Supervisor, run_directory
-from cp.settings.loader import load
-from cp.settings.ports import StoreUnusable, Unusable
+from cp.runtime.metrics import ProcessRestarts
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.ports import StoreUnusable, Unusable
 
 WAIT_S = 20.0
 

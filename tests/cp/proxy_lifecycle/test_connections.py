@@ -6,8 +6,8 @@ import asyncio
 from collections import Counter
 from collections.abc import Mapping
 
-from cp.proxy_lifecycle.connections import Connections
-from cp.proxy_lifecycle.reporting import REPORTS_PER_FLUSH_MAX, Reporter
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.reporting import REPORTS_PER_FLUSH_MAX, Reporter
 from tests.virtualtime import run
 from tests.xds.fixtures import StaticSource
 from xds.config_source import AdmitAll, NodeInfo

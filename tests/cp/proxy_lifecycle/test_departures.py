@@ -10,10 +10,10 @@ import pytest
 from msgspec import structs
 
 from chaos.stored_resources import resource
-from cp.proxy_lifecycle.departures import ORPHAN_S, OTHERS_S, RECHECK_S, Delays, Departures
-from cp.proxy_lifecycle.presence import RECONNECT_S, connected, disconnected
-from cp.reconciliation.provisioning import ACTOR
-from cp.reconciliation.reconciler import Attempt
+from cp.proxies.lifecycle.departures import ORPHAN_S, OTHERS_S, RECHECK_S, Delays, Departures
+from cp.proxies.lifecycle.presence import RECONNECT_S, connected, disconnected
+from cp.runtime.reconciliation.reconciler import Attempt
+from cp.write.provisioning import ACTOR
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.insights import (
     DataplaneInsight,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.stored_resources import transaction_of
-from cp.proxy_lifecycle.health_checks import HealthChecks
-from cp.settings.schema import Hds
+from cp.proxies.lifecycle.health_checks import HealthChecks
+from cp.runtime.settings.schema import Hds
 from mesh.proxies.host_addresses import record_name
 from tests.cp.conftest import Api
 from tests.xds.envoy.worlds import resource

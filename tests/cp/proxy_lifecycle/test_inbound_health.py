@@ -6,9 +6,9 @@ import itertools
 from dataclasses import replace
 from typing import Any
 
-from cp.proxy_lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
-from cp.proxy_lifecycle.presence import belongs_to_proxy
-from cp.reconciliation.reconciler import Attempt
+from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
+from cp.proxies.lifecycle.presence import belongs_to_proxy
+from cp.runtime.reconciliation.reconciler import Attempt
 from mesh.documents.codec import decode, decode_value
 from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription
 from mesh.resource import Resource, ResourceKey

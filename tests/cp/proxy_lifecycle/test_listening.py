@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.proxy_lifecycle.listening import Listening, continued, listening_of, with_listening
+from cp.proxies.lifecycle.listening import Listening, continued, listening_of, with_listening
 from mesh.documents.codec import decode
 from mesh.kinds.observability.insights import DiscoverySubscription
 from tests.xds.playbook import (

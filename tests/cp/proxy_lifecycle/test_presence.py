@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cp.proxy_lifecycle.presence import (
+from cp.proxies.lifecycle.presence import (
     SUBSCRIPTIONS_KEPT,
     THIS_VERSION,
     belongs_to_proxy,

@@ -11,10 +11,10 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplanes, sign
-from cp.dp_server.stream_authorization import TokenAdmission
-from cp.proxy_lifecycle.presence import RECONNECT_S
-from cp.proxy_lifecycle.registration import Registrar
-from cp.settings.schema import SilentProxies
+from cp.proxies.lifecycle.presence import RECONNECT_S
+from cp.proxies.lifecycle.registration import Registrar
+from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.runtime.settings.schema import SilentProxies
 from mesh.documents.codec import to_document
 from raftstore.types import Op
 from tests.cp.proxyworld import OPERATOR, Client, EmptySource, World, document, node

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.proxy_lifecycle.reported_admin import reported_admin
+from cp.proxies.lifecycle.reported_admin import reported_admin
 from xds.config_source import NodeInfo
 
 

@@ -12,19 +12,19 @@ import pytest
 
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
-from cp.certificates.issuer import Issued
-from cp.dp_server.xds_metrics import XdsMetrics
-from cp.metrics import Metrics
-from cp.proxy_lifecycle.connections import Connections
-from cp.proxy_lifecycle.registration import Registrar, wall_time
-from cp.proxy_lifecycle.reporting import Reporter
-from cp.settings.schema import Config
-from cp.view.live import LiveView
+from chaos.memory.store import MemoryStore
+from cp.pki.certificates.issuer import Issued
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.registration import Registrar, wall_time
+from cp.proxies.lifecycle.reporting import Reporter
+from cp.proxies.server.xds_metrics import XdsMetrics
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
 from cp.write.operations import PutOp
 from cp.write.writer import Origin, ResourceWriter
 from mesh.documents.codec import to_document
 from raftstore.errors import Unavailable
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.proxyworld import node
 from tests.xds.envoy.worlds import MTLS
 from tests.xds.fixtures import StaticSource, cluster, endpoints

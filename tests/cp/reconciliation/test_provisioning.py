@@ -7,21 +7,21 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import transaction_of
-from cp.background_tasks import BackgroundTasks
-from cp.metrics import Metrics
-from cp.reconciliation.provisioning import RESYNC_S, Need, Provisioner, Provisions
-from cp.reconciliation.work_queue import RETRY_S_MIN
-from cp.settings.loader import load
-from cp.up.scenario import until
-from cp.view.live import LiveView
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.metrics import Metrics
+from cp.runtime.reconciliation.work_queue import RETRY_S_MIN
+from cp.runtime.settings.loader import load
+from cp.runtime.view.live import LiveView
+from cp.write.provisioning import RESYNC_S, Need, Provisioner, Provisions
 from cp.write.writer import ResourceWriter
 from mesh.reader import Reader
 from mesh.resource import Resource
 from mesh.view import View
+from raftmesh.demo.scenario import until
 from raftstore.errors import Unavailable
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Delete, DeleteScope, Key, Scope, Txn
 from tests.cp.conftest import Api, ApiFactory
 from tests.virtualtime import MEETINGS, AtOnce, run

@@ -6,7 +6,14 @@ import itertools
 
 import pytest
 
-from cp.reconciliation.reconciler import BATCH_MAX, FREE_WRITES, PAUSE_S_MAX, Attempt, Missing, Reconciler
+from cp.runtime.reconciliation.reconciler import (
+    BATCH_MAX,
+    FREE_WRITES,
+    PAUSE_S_MAX,
+    Attempt,
+    Missing,
+    Reconciler,
+)
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.errors import Overloaded, StoreError, TooLarge, Unavailable, UnknownOutcome

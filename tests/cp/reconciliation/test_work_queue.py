@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cp.reconciliation.work_queue import RETRY_S_MAX, RETRY_S_MIN, WorkQueue
+from cp.runtime.reconciliation.work_queue import RETRY_S_MAX, RETRY_S_MIN, WorkQueue
 
 
 def test_what_is_added_twice_is_taken_once() -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.fake_envoy import FakeEnvoy
-from cp.proxy_lifecycle.applied_steps import is_past
+from cp.proxies.lifecycle.applied_steps import is_past
 from cp.restore.epoch import epoch_of, new_epoch
 from cp.restore.hold import Facts, NewProxy, RunningProxy
 from cp.restore.witnesses import Witnesses

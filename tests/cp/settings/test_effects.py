@@ -9,11 +9,11 @@ import msgspec
 import pytest
 
 import cp
-from cp.certificates.server_tls import server_context
-from cp.settings.kuma_names import VARIABLES, WITHOUT_EFFECT
-from cp.settings.loader import LEAVES, ConfigError, load
-from cp.settings.ports import Unusable
-from cp.settings.schema import Config
+from cp.pki.certificates.server_tls import server_context
+from cp.runtime.settings.kuma_names import VARIABLES, WITHOUT_EFFECT
+from cp.runtime.settings.loader import LEAVES, ConfigError, load
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import Config
 from tests.cp.settings.reads import settings_of, unread
 
 ROOT = Path(cp.__file__).parent
@@ -23,9 +23,13 @@ KUMA = {line: Path(__file__).with_name(f"kuma-{line}.yaml") for line in ("2.14",
 
 def sources() -> list[str]:
     """The modules of the control plane, without those that only load and check settings."""
-    files = [file for file in ROOT.rglob("*.py") if "settings" not in file.parts]
+    files = [
+        file
+        for file in (*ROOT.rglob("*.py"), *ROOT.with_name("raftmesh").rglob("*.py"))
+        if "settings" not in file.parts
+    ]
     files += [
-        ROOT / "settings" / f"{name}.py"
+        ROOT / "runtime" / "settings" / f"{name}.py"
         for name in ("data_source_files", "external_services", "ports", "schema")
     ]
     return [file.read_text() for file in files]

@@ -7,7 +7,7 @@ import pytest
 
 from cp.controllers.initial_resources import provided_by
 from cp.problems import Problem
-from cp.settings.federation import (
+from cp.runtime.settings.federation import (
     LINK,
     GlobalLink,
     addresses_of,
@@ -15,7 +15,7 @@ from cp.settings.federation import (
     joined,
     signs_dataplane_tokens,
 )
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from cp.write.checks import check_writable
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.registry import KINDS

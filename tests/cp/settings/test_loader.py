@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.settings.loader import LEAVES, ConfigError, load, redacted
-from cp.settings.schema import Config
+from cp.runtime.settings.loader import LEAVES, ConfigError, load, redacted
+from cp.runtime.settings.schema import Config
 
 
 def problems(tmp_path: Path, text: str = "", environ: dict[str, str] | None = None) -> list[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cp.settings.loader import ConfigError, load
+from cp.runtime.settings.loader import ConfigError, load
 
 VALID = {"OIDC_ISSUER": "https://id.example", "OIDC_CLIENT_ID": "mesh", "OIDC_MAPPINGS": "[{group: ops}]"}
 

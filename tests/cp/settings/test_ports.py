@@ -6,8 +6,8 @@ import socket
 
 import pytest
 
-from cp.settings.loader import load
-from cp.settings.ports import Listener, Unusable, check_free, listeners
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.ports import Listener, Unusable, check_free, listeners
 
 
 def test_a_port_in_use_is_named_with_its_setting() -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 import yaml
 
 from cp.process.store import store_config
-from cp.settings.loader import load
-from cp.settings.shared import shared_settings
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.shared import shared_settings
 
 
 def test_what_all_replicas_need_and_nothing_of_one_machine() -> None:

@@ -16,10 +16,10 @@ from aiohttp import web
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from cp.cli import main
-from cp.settings.ports import Unusable
-from cp.up.processes import Process
+from cp.runtime.settings.ports import Unusable
 from dp.ports import free_ports
+from raftmesh.cli import main
+from raftmesh.demo.processes import Process
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.zones.kuma_client import until
 

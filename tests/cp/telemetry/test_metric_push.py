@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from opentelemetry.sdk.resources import Resource
 
-from cp.telemetry.metric_push import metrics_data
+from cp.process.telemetry.metric_push import metrics_data
 
 TEXT = """# TYPE xds_responses_sent untyped
 xds_responses_sent{type_url="a"} 3.0

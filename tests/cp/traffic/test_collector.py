@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from cp.traffic.coverage import gaps
-from cp.traffic.documents import traffic_document
-from cp.traffic.edges import Query, Values, encode_part
-from cp.traffic.metrics import TrafficMetrics
-from cp.traffic.summary import summarise
+from cp.observability.traffic.coverage import gaps
+from cp.observability.traffic.documents import traffic_document
+from cp.observability.traffic.edges import Query, Values, encode_part
+from cp.observability.traffic.metrics import TrafficMetrics
+from cp.observability.traffic.summary import summarise
 from tests.cp.traffic.zone import API, DB, START, Zone, load
 
 

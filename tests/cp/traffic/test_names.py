@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.traffic.edges import Target
-from cp.traffic.names import Names
+from cp.observability.traffic.edges import Target
+from cp.observability.traffic.names import Names
 from tests.cp.traffic.zone import API, Zone
 from tests.xds.envoy.worlds import mesh_service, policy
 

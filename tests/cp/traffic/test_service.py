@@ -10,10 +10,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from cp.background_tasks import BackgroundTasks
-from cp.settings.schema import Config, Raft
-from cp.traffic.edges import Query
-from cp.traffic.service import Traffic
+from cp.observability.traffic.edges import Query
+from cp.observability.traffic.service import Traffic
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.settings.schema import Config, Raft
 from raftstore.service.client import SocketStore
 from raftstore.service.server import Service
 from tests.cp.traffic.zone import API, START, Zone, load

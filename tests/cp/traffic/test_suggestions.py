@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cp.traffic.suggestions import permissions, reachable_backends
+from cp.observability.traffic.suggestions import permissions, reachable_backends
 from tests.cp.traffic.zone import API, DB, Zone, allowing, identities, load, routed
 from tests.xds.envoy.worlds import Json, dataplane, mesh_service
 

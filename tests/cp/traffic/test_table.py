@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pickle
 
-from cp.traffic.edges import Query, Source, Target, encode_part
-from cp.traffic.limits import CALLS_KEPT_S
-from cp.traffic.summary import summarise
-from cp.traffic.table import Table
+from cp.observability.traffic.edges import Query, Source, Target, encode_part
+from cp.observability.traffic.limits import CALLS_KEPT_S
+from cp.observability.traffic.summary import summarise
+from cp.observability.traffic.table import Table
 from tests.cp.traffic.zone import START
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from cp.settings.schema import Config
-from cp.traffic.collector import Collector, Reporter
-from cp.traffic.edges import Query, encode_part
-from cp.traffic.ended_calls import ended_calls
-from cp.traffic.reachability import Reachability
-from cp.traffic.summary import Summary, summarise
+from cp.observability.traffic.collector import Collector, Reporter
+from cp.observability.traffic.edges import Query, encode_part
+from cp.observability.traffic.ended_calls import ended_calls
+from cp.observability.traffic.reachability import Reachability
+from cp.observability.traffic.summary import Summary, summarise
+from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.resource import ResourceKey
 from mesh.view import Change

@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from cp.limits import CUT_OFF_S, LAGGING_S, NEW_PROXY_WAIT_S, QUORUM_CHECK_S, RESUMED_PROXY_WAIT_S, STAYS_S
-from cp.view.catch_up import CatchUp, WhenDerived
-from cp.view.live import LiveView
+from cp.runtime.view.catch_up import CatchUp, WhenDerived
+from cp.runtime.view.live import LiveView
 from mesh.view import View
 from raftstore.errors import Unavailable
-from raftstore.service.in_memory import MemoryStore
 from tests.virtualtime import MEETINGS, run
 from xds.config_source import StreamRefused
 

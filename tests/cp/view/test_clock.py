@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from cp.auth.tokens import new_key, sign, time_for
-from cp.traffic.edges import Query
-from cp.view.clock import DOUBT_S, QUERY, Clock, Reading
+from cp.observability.traffic.edges import Query
+from cp.runtime.view.clock import DOUBT_S, QUERY, Clock, Reading
 
 NOW_S, DAY_S = 1_800_000_000.0, 86_400.0
 OFFSETS = pytest.mark.parametrize("offset_s", [300.0, -300.0, 3 * DAY_S, -3 * DAY_S])

@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from bench.peers.documents import dataplane
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, value_of
-from cp.view.history import History
-from cp.view.live import LiveView
+from cp.runtime.view.history import History
+from cp.runtime.view.live import LiveView
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.errors import Compacted
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Commit, Event, Key, Op
 
 

@@ -9,13 +9,13 @@ from itertools import pairwise
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of, value_of
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from mesh.resource import Resource
 from mesh.view import Changes, View
 from raftstore.errors import Compacted
 from raftstore.limits import FEED_BOOKMARK_S
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import (
     Bookmark,
     Commit,

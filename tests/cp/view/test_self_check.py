@@ -8,15 +8,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of, value_of
-from cp.metrics import Metrics
-from cp.view.history import History
-from cp.view.live import LiveView
-from cp.view.self_check import STANDSTILL_S, ViewCheck
+from cp.runtime.metrics import Metrics
+from cp.runtime.view.history import History
+from cp.runtime.view.live import LiveView
+from cp.runtime.view.self_check import STANDSTILL_S, ViewCheck
 from mesh.resource import Resource
 from mesh.view import Changes, View
 from raftstore.port import Checksum
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Delete, FeedItem, Key, Put, Txn
 from tests.virtualtime import MEETINGS, VirtualLoop, run
 

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.view import live as live_module
-from cp.view.live import LiveView
-from cp.view.unreadable import RECHECK_S, UnreadableRecords
+from cp.runtime.view import live as live_module
+from cp.runtime.view.live import LiveView
+from cp.runtime.view.unreadable import RECHECK_S, UnreadableRecords
 from mesh.errors import Undecodable
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Delete, Key, Put, Txn
 from tests.virtualtime import run
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.settings.schema import Config
+from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation, ProxyChange, meshes_of
 from mesh.resource import ResourceKey
 from mesh.view import Change, View

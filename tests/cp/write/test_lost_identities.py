@@ -6,16 +6,16 @@ from dataclasses import replace
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of, view_of
 from cp.problems import Problem
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from cp.write.denied_traffic import with_warnings
 from cp.write.lost_identities import plain_text_faults, without_identity
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.planner import Plan, plan
 from cp.write.writer import allow_everything
 from mesh.view import View
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Txn, VersionIs
 from tests.identity.documents import MTLS, PERMISSIVE, Document, identity, mesh, secret, sidecar, trust
 

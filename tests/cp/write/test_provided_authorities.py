@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import unvalidated, view_of
-from cp.certificates.x509 import Authority, new_authority
+from cp.pki.certificates.x509 import Authority, new_authority
 from cp.write.provided_authorities import authority_faults
 from tests.cp.conftest import Api
 

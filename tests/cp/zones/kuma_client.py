@@ -7,8 +7,9 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from kds.channel import GlobalAddress, open_channel
 from kds.copy_writer import CopyWriter, Destination
 from kds.kuma.answering import AnsweringSession
@@ -21,7 +22,6 @@ from kds.kuma.zone.identity import ZoneIdentity
 from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToGlobal
 from mesh.resource import ResourceKey
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.conftest import Api
 
 DATAPLANE = {

@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Any
 
-from cp.metrics import Metrics
-from cp.settings.loader import load
-from cp.view.live import LiveView
+from chaos.memory.store import MemoryStore
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.loader import load
+from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.reports import Reporter
@@ -19,7 +20,6 @@ from kds.link_status import TAKEOVER, record
 from kds.rules.outgoing import CLUSTER_ID
 from kds.takeover import CONFIRMED
 from mesh.resource import ResourceKey
-from raftstore.service.in_memory import MemoryStore
 
 ENVIRON = {"KUMA_MODE": "global", "KUMA_MULTIZONE_GLOBAL_KDS_AUTH_TYPE": "none"}
 

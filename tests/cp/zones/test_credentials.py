@@ -14,8 +14,8 @@ from chaos.minimal_settings import NO_KEYS
 from chaos.stored_resources import resource, transaction_of
 from cp.auth import tokens
 from cp.auth.tokens import ZONE, InvalidToken, of_dataplanes, unverified_claims
-from cp.dp_server.stream_authorization import TokenAdmission
-from cp.settings.loader import load
+from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.runtime.settings.loader import load
 from cp.zones import zone_side
 from cp.zones.admission import ZoneAdmission
 from cp.zones.connection import EVENTS

@@ -12,8 +12,8 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import ZONE, issue, key_document, new_key, zone_claims
-from cp.reconciliation.provisioning import Need
 from cp.version import version
+from cp.write.provisioning import Need
 from cp.zones import admission, claims, global_side, supervision
 from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from cp.reconciliation.reconciler import Missing
+from cp.runtime.reconciliation.reconciler import Missing
 from cp.zones.connection import ZoneConnection
 from cp.zones.reports import TOGETHER_S, LinkReports
 from kds.kuma import messages

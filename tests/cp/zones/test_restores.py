@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
 from cp.auth.tokens import ZONE
 from cp.restore.lost_revocations import with_first_report
@@ -21,7 +22,6 @@ from mesh.features import FIRST, version_record
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.records import State
 from tests.cp.cli.conftest import Cli, cli  # noqa: F401
 from tests.cp.conftest import Api, ApiFactory

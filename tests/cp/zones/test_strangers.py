@@ -10,7 +10,7 @@ import grpc.aio
 import pytest
 
 from chaos.stored_resources import transaction_of
-from cp.dp_server import listener, strangers
+from cp.net import listener, strangers
 from cp.zones import claims, global_side
 from cp.zones.connection import EVENTS, STREAM_FIELDS
 from kds.events.renewal import RENEW

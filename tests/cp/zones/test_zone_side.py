@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from cp.up.scenario import until
 from kds.link_status import LinkStatus, link_of
+from raftmesh.demo.scenario import until
 from tests.cp.conftest import Api, ApiFactory
 from tests.cp.zones.local_global import LocalGlobal, local_global
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from cp.dp_server.bootstrap_config import DELTA_FEATURE, Parameters, build
+from cp.proxies.server.bootstrap_config import DELTA_FEATURE, Parameters, build
 from dp.cache.bootstrap import control_planes_in, relayed
 from dp.errors import BadInput
 

@@ -9,7 +9,7 @@ import pytest
 from cryptography import x509
 
 from chaos.virtual_time import run
-from cp.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_authority
 from dp.cache.store import Cache
 from dp.control_plane import Bootstrap
 from tests.cp.certificates.test_issuer import Opened, World, in_virtual_time

@@ -38,7 +38,7 @@ async def runner(directory: Path, sockets: list[socket.socket]) -> AsyncIterator
         os.set_inheritable(number, True)
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", PASS_ON.format(first=FIRST), ",".join(map(str, numbers))),
-        *("-m", "cp.cli", "dp", "run", "--name", "web-1", "--cp-address", "https://127.0.0.1:1"),
+        *("-m", "raftmesh.cli", "dp", "run", "--name", "web-1", "--cp-address", "https://127.0.0.1:1"),
         *("--transparent-proxy-config", str(settings), "--work-dir", str(directory / "web-1")),
         *("--readiness-port", "0", "--dns-port", str(sockets[0].getsockname()[1])),
         pass_fds=numbers,

@@ -17,7 +17,6 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from cp.up.scenario import until
 from dp.envoy.admin import Admin
 from dp.envoy.process import Envoy, bundled_envoy
 from dp.http.client import Address
@@ -27,6 +26,7 @@ from dp.metrics.applications import BODY_BYTES_MAX, LINES_MAX, Application
 from dp.metrics.endpoint import Endpoint, Published
 from dp.metrics.families import parse
 from dp.ports import free_port
+from raftmesh.demo.scenario import until
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
 

@@ -21,13 +21,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from cp.up.scenario import until
 from dp.dns.message import question_of, record, response
 from dp.dns.service import NAMES_FILE
 from dp.transparent_proxy import programs
 from dp.transparent_proxy import record as records
 from dp.transparent_proxy.installation import install, is_installed, uninstall
 from dp.transparent_proxy.settings import Settings, merged
+from raftmesh.demo.scenario import until
 from tests.dp.dns.queries import NAMES, addresses, query
 from tests.packet_filters import needs_redirection
 from tests.process.hosts import PROXY_UID, SWITCH, SWITCH_V6, Host, moved, network, run
@@ -156,7 +156,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
             serve(stack, namespace, port, greeting)
         for family in FAMILIES:
             serve_names(stack, switch, family.switch)
-        command = [sys.executable, "-m", "cp.cli", "dp", "run", "--transparent-proxy", "--name", "web"]
+        command = [sys.executable, "-m", "raftmesh.cli", "dp", "run", "--transparent-proxy", "--name", "web"]
         command += ["--cp-address", "https://127.0.0.1:1", "--work-dir", str(directory)]
         runner = stack.enter_context(subprocess.Popen(host.command(*command, uid=PROXY_UID)))
         stack.callback(runner.terminate)

@@ -9,15 +9,15 @@ from typing import Any
 
 from msgspec import structs
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from kds.events.digests import Digests, item
 from kds.events.link import Cluster, Link
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver
 from mesh.resource import Resource
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Delete, Key
 
 

@@ -12,7 +12,7 @@ import grpc.aio
 import pytest
 
 from chaos.stored_resources import resource
-from cp.view.history import History
+from cp.runtime.view.history import History
 from kds.events import client, server
 from kds.events.link import Link
 from kds.events.position import key_of, read

@@ -6,8 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.view.live import LiveView
+from cp.runtime.view.live import LiveView
 from kds.copy_writer import CopyWriter, Destination
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.answering_call import answer
@@ -20,7 +21,6 @@ from kds.link_status import ALLOWED, Allowed, record
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToGlobal
 from mesh.resource import ResourceKey
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Delete, Key, Txn
 
 MESH = {"type": "Mesh", "name": "default"}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from chaos.zones.expected import check_convergence
 from kds.received_copies import Judgement, Message, ReceivedCopies
-from kds.rules.expected import check_convergence
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.receiver import (

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.hostile.samples import sample
+from chaos.zones.expected import Diverged, check_convergence
 from kds.rules import outgoing
-from kds.rules.expected import Diverged, check_convergence
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.receiver import Receiver
 from mesh.admission.admit import complete

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.consensus import entry_types
 from raftstore.consensus.core import Core
 from raftstore.consensus.core_start import Hooks, SnapshotMeta
@@ -13,7 +14,6 @@ from raftstore.consensus.engine import BATCHES_PER_CHUNK
 from raftstore.consensus.entry_types import Change
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.errors import Corrupt
-from raftstore.log.memory_disk import MemoryDisk
 from raftstore.log.wal import Wal
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.consensus import entry_types
 from raftstore.consensus.core_start import SnapshotMeta, align, voters_at_start
 from raftstore.consensus.entry_types import Change
 from raftstore.errors import Corrupt
-from raftstore.log.memory_disk import MemoryDisk
 from raftstore.log.wal import Wal
 
 AB = ("A", "B")

@@ -11,6 +11,7 @@ import pytest
 from pysyncobj.transport import Transport
 from pysyncobj.version import VERSION
 
+from chaos.memory.disk import MemoryDisk
 from chaos.sim.world.cluster import Cluster
 from chaos.sim.world.network import LinkConditions, Message
 from raftstore.consensus.core_clock import Running
@@ -24,7 +25,6 @@ from raftstore.consensus.engine import (
 )
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.limits import KIB
-from raftstore.log.memory_disk import MemoryDisk
 from raftstore.log.wal import Wal
 
 SOURCE = inspect.getsource(syncobj).splitlines()

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.consensus import node as node_module
 from raftstore.consensus.core_start import SnapshotMeta
 from raftstore.consensus.entry_types import NO_OP
 from raftstore.consensus.node import Fate, ProposeResult
 from raftstore.limits import BATCH_BYTES_MAX
-from raftstore.log.memory_disk import MemoryDisk
 from tests.raftstore.lone_node import LoneNode
 
 

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.errors import DiskFailed, DiskFull
-from raftstore.log import Disk, MemoryDisk, RealDisk, Wal
+from raftstore.log import Disk, RealDisk, Wal
 from raftstore.log.disk import disk_error
 
 

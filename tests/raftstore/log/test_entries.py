@@ -7,9 +7,10 @@ from collections.abc import Sequence
 
 import pytest
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.errors import Corrupt
 from raftstore.limits import LOG_MEMORY_ENTRIES
-from raftstore.log import MemoryDisk, Wal
+from raftstore.log import Wal
 from raftstore.log.entries import LogEntries
 
 

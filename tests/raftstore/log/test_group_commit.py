@@ -7,10 +7,10 @@ import errno
 import threading
 from collections.abc import Callable
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.driver.asyncio_driver import AsyncioDriver
 from raftstore.driver.interface import Lane
 from raftstore.errors import DiskFailed
-from raftstore.log import MemoryDisk
 from raftstore.log.group_commit import GroupCommit, ReplicaWal
 
 

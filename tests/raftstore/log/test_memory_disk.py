@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftstore.log import MemoryDisk
+from chaos.memory.disk import MemoryDisk
 
 
 def test_unsynced_bytes_and_names_are_lost() -> None:

@@ -9,8 +9,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.errors import Corrupt, WrongDataDir
-from raftstore.log import MemoryDisk, Wal
+from raftstore.log import Wal
 from raftstore.log.format import (
     SYNC_RECORD_BYTES,
     Type,

@@ -6,8 +6,9 @@ import random
 
 import pytest
 
+from chaos.memory.disk import MemoryDisk
 from raftstore.errors import Corrupt, DiskFailed, DiskFull
-from raftstore.log import MemoryDisk, Wal
+from raftstore.log import Wal
 from raftstore.log.recovery import segment_names
 from raftstore.log.wal import FREE, WIPING
 

@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from raftstore.errors import TooLarge, Unavailable
 from raftstore.limits import VALUE_BYTES_MAX
 from raftstore.port import Store
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Absent, Bookmark, Commit, Key, Outcome, Put, SnapshotStart, Txn
 
 K = Key("Mesh", "", "default")

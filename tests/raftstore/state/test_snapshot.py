@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from store_strategies import txns
 
+from chaos.memory.disk import MemoryDisk
 from raftstore import limits
 from raftstore.codec import encode_batch
 from raftstore.errors import Corrupt, DiskFull, WrongDataDir
-from raftstore.log import MemoryDisk
 from raftstore.state.machine import StateMachine
 from raftstore.state.records import State
 from raftstore.state.snapshot import (

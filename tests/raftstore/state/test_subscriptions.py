@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
+from chaos.guarantees import check_watch
 from raftstore.errors import Compacted
-from raftstore.guarantees import check_watch
 from raftstore.state.subscriptions import Subscriptions
 from raftstore.types import Bookmark, Commit, FeedItem, SnapshotEnd, SnapshotStart
 from tests.raftstore.state.test_feed import Writer

@@ -20,7 +20,7 @@ from typing import Any
 
 import pytest
 
-from cp.certificates.x509 import Authority, new_authority
+from cp.pki.certificates.x509 import Authority, new_authority
 from tests.xds.envoy.collected import FOLDER, Kept, kept
 from tests.xds.holder import NOTHING, Snapshots, envoy
 from xds import proto

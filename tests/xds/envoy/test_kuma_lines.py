@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_authority
 from tests.xds.envoy.worlds import (
     MTLS,
     TRANSPARENT,

@@ -14,9 +14,9 @@ import pytest
 from bench import wire
 from bench.xds.bare_server import OPTIONS
 from bench.xds.envoys import HEADERS, SETTINGS
+from cp.net.grpc_wakeup import Moved, poller, sockets_of, unblock
 from xds.proto import msg, serialize
 from xds.server.ads_server import DELTA_METHOD, SERVICE
-from xds.server.grpc_wakeup import Moved, poller, sockets_of, unblock
 from xds.types import CLUSTER
 
 STREAMS = 1500

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from xds.server.relayed_address import client_of, network_of, socket_name
+from cp.net.relayed_address import client_of, socket_name
+from xds.server.addresses import network_of
 
 
 def as_told(name: bytes) -> str:

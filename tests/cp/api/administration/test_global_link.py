@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from cp.settings.federation import LINK, TOKEN, GlobalLink, joined
+from cp.runtime.settings.federation import LINK, TOKEN, GlobalLink, joined
 from kds.kuma.messages import HEALTH_CHECK
 from tests.cp.conftest import Api, ApiFactory
 

@@ -7,19 +7,19 @@ from typing import Any
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import NO_KEYS
 from chaos.stored_resources import transaction_of
 from cp.auth import tokens
 from cp.controllers.initial_resources import provided_by
 from cp.process.worker import Worker
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
 from kds.permissions import WITHOUT_TOKEN, permissions_of
 from mesh.documents.codec import decode
 from mesh.features import cluster_version, version_record
 from mesh.view import View
 from raftstore import build
 from raftstore.port import Member, Status
-from raftstore.service.in_memory import MemoryStore
 from raftstore.state.cluster_version import version_of
 from raftstore.types import Key, Put, Txn
 from tests.cp.conftest import ENVIRON, Api, ApiFactory

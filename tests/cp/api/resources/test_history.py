@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 import pytest
 
-from raftstore.service.in_memory import MemoryStore
+from chaos.memory.store import MemoryStore
 from tests.cp.api.resources.test_crud import T1, TIMEOUT
 from tests.cp.api.resources.test_watch import watching
 from tests.cp.conftest import Api, ApiFactory

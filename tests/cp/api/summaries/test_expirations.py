@@ -11,8 +11,8 @@ import pytest
 from chaos.stored_resources import view_of
 from cp.api.summaries.expirations import _of_proxies, expiration_troubles
 from cp.auth.tokens import sign
-from cp.certificates.x509 import new_authority
-from cp.up.scenario import until
+from cp.pki.certificates.x509 import new_authority
+from raftmesh.demo.scenario import until
 from tests.cp.auth.endpoints import CLIENTS, DELTA, PEMS, grpc_call, started
 from tests.cp.cli.conftest import Cli, cli
 from tests.cp.conftest import ApiFactory

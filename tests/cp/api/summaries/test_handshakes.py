@@ -13,12 +13,12 @@ import pytest
 
 from cp.api.summaries import handshakes
 from cp.api.summaries.handshakes import PROXIES_MAX, Failures, HandshakeCheck, Sample, chosen, lasting_rise
-from cp.cli import main
-from cp.up.scenario import until
 from dp.ports import free_ports
 from mesh.health.topology import Topology
 from mesh.resource import ResourceKey
 from mesh.view import View
+from raftmesh.cli import main
+from raftmesh.demo.scenario import until
 from tests.identity.documents import MTLS, PERMISSIVE, permission
 from tests.identity.harness import apply
 from tests.policies.harness import DEADLINE_S, HOST, World

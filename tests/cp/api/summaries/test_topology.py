@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from chaos.stored_resources import transaction_of
-from cp.up.scenario import until
+from raftmesh.demo.scenario import until
 from tests.cp.conftest import Api, ApiFactory
 from tests.mesh.health.documents import MESH, insight, proxy
 

@@ -18,15 +18,15 @@ import pytest_asyncio
 import yaml
 from aiohttp import web
 
-from cp.cli import build_parser
-from cp.cli.common import control_plane_of
-from cp.login import local_token
-from cp.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
-from cp.up import client
-from cp.up.cluster import Cluster
-from cp.up.processes import Process, python
-from cp.up.scenario import until
+from cp.auth.login import local_token
+from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
+from raftmesh.cli import build_parser
+from raftmesh.cli.common import control_plane_of
+from raftmesh.demo import client
+from raftmesh.demo.cluster import Cluster
+from raftmesh.demo.processes import Process, python
+from raftmesh.demo.scenario import until
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import ApiFactory
 
@@ -73,7 +73,7 @@ async def replica(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Rep
         "raft": {"dataDir": str(directory / "data"), "listen": f"{HOST}:{raft}"},
     }
     (directory / "cp.yaml").write_text(yaml.safe_dump(settings))
-    command = python("cp.cli", "cp", "run", "--config", str(directory / "cp.yaml"))
+    command = python("raftmesh.cli", "cp", "run", "--config", str(directory / "cp.yaml"))
     made = Replica(Process("cp", command, directory / "cp.log"), http, https, directory / "data")
     await made.process.start()
     try:
@@ -233,9 +233,8 @@ async def test_a_hostile_server_gets_no_file(kind: str, cli: Cli, tmp_path: Path
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to become another user")
 async def test_another_user_is_told_the_remedy(replica: Replica) -> None:
     """The command runs once as root, since the other user may not be able to read its modules."""
-    program = (
-        f"import os, sys; from cp.cli import main; main(sys.argv[1:]); os.setuid({NOBODY}); sys.exit(main())"
-    )
+    program = "import os, sys; from raftmesh.cli import main; "
+    program += f"main(sys.argv[1:]); os.setuid({NOBODY}); sys.exit(main())"
     command = (sys.executable, "-c", program, "get", "meshes", "--cp-address", replica.url)
     process = await asyncio.create_subprocess_exec(*command, stdout=-1, stderr=-1)
     error = (await process.communicate())[1].decode()

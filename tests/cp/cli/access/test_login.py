@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from cp.cli.contexts import ContextFile, ControlPlane
+from raftmesh.cli.contexts import ContextFile, ControlPlane
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from cp.cli.client import Client
-from cp.cli.doctor.replicas import Replica, compare, examine
-from cp.cli.errors import from_problem
+from raftmesh.cli.client import Client
+from raftmesh.cli.doctor.replicas import Replica, compare, examine
+from raftmesh.cli.errors import from_problem
 
 
 def member(name: str, role: str = "follower", wanted: str = "") -> dict[str, Any]:

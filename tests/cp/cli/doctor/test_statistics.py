@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.cli.doctor import statistics
 from mesh import naming
+from raftmesh.cli.doctor import statistics
 from xds.envoy.draft import stat_name
 from xds.envoy.observability import probes
 from xds.envoy.resources import dynamic_config

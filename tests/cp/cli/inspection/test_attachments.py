@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from cp.cli.inspection.attachments import affected_text, attached_text
+from raftmesh.cli.inspection.attachments import affected_text, attached_text
 from tests.cp.cli.conftest import Cli
 from tests.cp.cli.resources.test_apply import WEB, timeout, write
 from tests.cp.conftest import Api

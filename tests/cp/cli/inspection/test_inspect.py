@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 import yaml
 
-from cp.cli import build_parser
-from cp.cli.inspection.inspect import _tags
-from cp.cli.inspection.inspect_tables import TABLES
+from raftmesh.cli import build_parser
+from raftmesh.cli.inspection.inspect import _tags
+from raftmesh.cli.inspection.inspect_tables import TABLES
 from tests.cp.cli.conftest import Cli
 from tests.cp.cli.resources.test_apply import WEB, timeout, write
 from tests.cp.conftest import Api

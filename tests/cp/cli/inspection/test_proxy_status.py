@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import transaction_of
-from cp.cli.inspection.proxy_status import status_text
+from raftmesh.cli.inspection.proxy_status import status_text
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api
 

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import build_parser, main
-from cp.cli.kuma.arguments import Refused, translate
-from cp.cli.operations.generate import _tags
-from cp.cli.processes.dp import options_from
-from cp.cli.processes.dp_variables import with_variables
 from dp.control_plane import bootstrap_request
 from dp.errors import BadInput
 from dp.options import Options
+from raftmesh.cli import build_parser, main
+from raftmesh.cli.kuma.arguments import Refused, translate
+from raftmesh.cli.operations.generate import _tags
+from raftmesh.cli.processes.dp import options_from
+from raftmesh.cli.processes.dp_variables import with_variables
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_the_file_of_contexts_may_be_named_anywhere(
 
 def test_a_dry_run_uninstalls_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "cp.cli.processes.transparent_proxy.uninstall", lambda settings: pytest.fail("removed")
+        "raftmesh.cli.processes.transparent_proxy.uninstall", lambda settings: pytest.fail("removed")
     )
     assert main(["uninstall", "transparent-proxy", "--dry-run"]) == 0
 
@@ -127,7 +127,7 @@ def test_the_runner_logs_to_a_file(tmp_path: Path, level: str, is_logged: bool) 
         sys.executable,
         "-P",
         "-m",
-        "cp.cli",
+        "raftmesh.cli",
         "dp",
         "--log-level",
         level,

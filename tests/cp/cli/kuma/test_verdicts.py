@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import build_parser
-from cp.cli.inspection.inspect import inspectable
-from cp.cli.kuma import verdicts
-from cp.cli.kuma.arguments import Refused, translate
-from cp.cli.kuma.recorded import KUMA_DP, KUMACTL, PATH, SWITCH, VARIABLE, Entry, commands, entries_of
-from cp.cli.processes.dp_flags import VARIABLES
 from dp.transparent_proxy.settings import from_environment
 from mesh.kinds.removed import removed_kind
 from mesh.registry import kind_by_arg
+from raftmesh.cli import build_parser
+from raftmesh.cli.inspection.inspect import inspectable
+from raftmesh.cli.kuma import verdicts
+from raftmesh.cli.kuma.arguments import Refused, translate
+from raftmesh.cli.kuma.recorded import KUMA_DP, KUMACTL, PATH, SWITCH, VARIABLE, Entry, commands, entries_of
+from raftmesh.cli.processes.dp_flags import VARIABLES
 from scripts import record_kuma_flags
 
 LEAVES = [

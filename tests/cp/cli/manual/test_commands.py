@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from cp.cli import COMMANDS, build_parser, main
-from cp.cli.manual.commands import describe
-from cp.cli.manual.examples import examples_of
+from raftmesh.cli import COMMANDS, build_parser, main
+from raftmesh.cli.manual.commands import describe
+from raftmesh.cli.manual.examples import examples_of
 from tests.cp.cli.test_documented import fault
 
 NAMES = [name for name, _ in COMMANDS]
@@ -23,14 +23,14 @@ def help_of(capsys: pytest.CaptureFixture[str], *command: str) -> str:
 def test_every_command_is_in_one_group(capsys: pytest.CaptureFixture[str]) -> None:
     groups, examples = help_of(capsys).split("\nExamples:\n")
     listed = re.findall(r"^  (\w\S*) ", groups, re.MULTILINE)
-    assert sorted(listed) == sorted(NAMES), "see GROUPS in cp/cli/manual/commands.py"
+    assert sorted(listed) == sorted(NAMES), "see GROUPS in raftmesh/cli/manual/commands.py"
     assert "\nHistory:\n  history " in groups and "\n  raftmesh doctor\n" in examples
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_a_command_shows_examples_that_are_understood(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     examples, text = examples_of(f"raftmesh {name}"), help_of(capsys, name)
-    assert examples, "add one to cp/cli/manual/examples.py"
+    assert examples, "add one to raftmesh/cli/manual/examples.py"
     for line, comment in examples:
         assert f"  # {comment}\n  {line}\n" in text
         assert fault(line, capsys) == "", line

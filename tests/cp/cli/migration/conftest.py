@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from cp.cli.migration.kuma import at
+from raftmesh.cli.migration.kuma import at
 from tests.cp.cli.conftest import Host
 
 Serve = Callable[..., Awaitable[str]]

@@ -7,8 +7,8 @@ from typing import Any
 
 import yaml
 
-from cp.cli.migration.kept_settings import kept_settings, what_they_allow
-from cp.settings.loader import load
+from cp.runtime.settings.loader import load
+from raftmesh.cli.migration.kept_settings import kept_settings, what_they_allow
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import ApiFactory
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from cp.cli.migration.migrate import INCOMPLETE
-from cp.cli.resources.batches import batches
+from raftmesh.cli.migration.migrate import INCOMPLETE
+from raftmesh.cli.resources.batches import batches
 from tests.cp.api.resources.test_dry_run import timeout
 from tests.cp.cli.conftest import Cli
 from tests.cp.cli.migration.conftest import Serve

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from cp.cli.migration.older.mesh import TRANSLATED_FROM, errors_of
-from cp.cli.migration.older.translation import Translation, translate
 from mesh.kinds.removed import REMOVED
+from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, errors_of
+from raftmesh.cli.migration.older.translation import Translation, translate
 
 Json = dict[str, Any]
 SERVICE = "kuma.io/service"

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from cp.cli.resources.documents import read
+from raftmesh.cli.resources.documents import read
 from tests.cp.api.resources.test_dry_run import timeout
 from tests.cp.cli.conftest import Cli
 from tests.cp.cli.migration.conftest import Serve

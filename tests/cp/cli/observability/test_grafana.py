@@ -13,7 +13,7 @@ import pytest
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models import dashboard, prometheus
 
-from cp.cli.observability.grafana import dashboards
+from raftmesh.cli.observability.grafana import dashboards
 
 # Grafana before 12 does not read the newer format.
 pytestmark = pytest.mark.filterwarnings("ignore:Prefer using dashboardv2")

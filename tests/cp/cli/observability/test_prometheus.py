@@ -18,14 +18,14 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
-from cp.cli import main
-from cp.http.api_client import FAILURES
-from cp.up.client import Api, ApiError
-from cp.up.cluster import HOST, Cluster
-from cp.up.processes import Process
-from cp.up.proxies import make_service
-from cp.up.scenario import ScenarioFailed, until
+from cp.net.api_client import FAILURES
 from dp.ports import free_ports
+from raftmesh.cli import main
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.processes import Process
+from raftmesh.demo.proxies import make_service
+from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.cp.auth.endpoints import store
 from tests.cp.conftest import ApiFactory
 from tests.cp.external.servers import environ_with, mesh_with

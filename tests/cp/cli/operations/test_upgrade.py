@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from raftstore.build import RELEASE
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import ApiFactory
 

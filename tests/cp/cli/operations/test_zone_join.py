@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from cp.up.scenario import until
-from raftstore.service.in_memory import MemoryStore
+from chaos.memory.store import MemoryStore
+from raftmesh.demo.scenario import until
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api, ApiFactory
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import build_parser
-from cp.cli.processes.dp import VARIABLES, options_from, variables_without_effect
 from dp.errors import BadInput
+from raftmesh.cli import build_parser
+from raftmesh.cli.processes.dp import VARIABLES, options_from, variables_without_effect
 
 
 @pytest.mark.parametrize(("mode", "warned"), [(0o600, False), (0o640, True), (0o644, True)])

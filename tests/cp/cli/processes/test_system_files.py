@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli import build_parser, main
-from cp.cli.manual.commands import describe
 from dp.host import units
+from raftmesh.cli import build_parser, main
+from raftmesh.cli.manual.commands import describe
 from tests.cp.cli.test_documented import fault
 
 PROGRAM = "/usr/bin/true"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cp.cli import build_parser
-from cp.cli.processes.transparent_proxy import FLAGS, settings_from
 from dp.errors import BadInput
 from dp.transparent_proxy.settings import Settings, merged
+from raftmesh.cli import build_parser
+from raftmesh.cli.processes.transparent_proxy import FLAGS, settings_from
 
 VALUES = {
     "--kuma-dp-user": "1001",

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli.processes.up import default_directory
-from cp.up.local import LocalMesh, UpError
-from cp.up.zones import LocalZones
+from raftmesh.cli.processes.up import default_directory
+from raftmesh.demo.local import LocalMesh, UpError
+from raftmesh.demo.zones import LocalZones
 
 
 def test_each_user_has_a_directory_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -34,7 +34,7 @@ def test_the_keys_of_its_authority_are_private(tmp_path: Path) -> None:
 @pytest.mark.process
 def test_a_reader_that_closes_the_output_leaves_no_process_behind(tmp_path: Path) -> None:
     """`make demo | head`."""
-    command = [sys.executable, "-m", "cp.cli", "up", "--script", "--dir", str(tmp_path / "mesh")]
+    command = [sys.executable, "-m", "raftmesh.cli", "up", "--script", "--dir", str(tmp_path / "mesh")]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as running:
         assert running.stdout is not None
         running.stdout.readline()

@@ -12,9 +12,9 @@ import pytest
 import yaml
 from aiohttp import web
 
-from cp.cli.resources.plan import CHANGES
-from cp.cli.resources.prune import labels_of
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
+from raftmesh.cli.resources.plan import CHANGES
+from raftmesh.cli.resources.prune import labels_of
 from tests.cp.cli.conftest import Cli, Host
 from tests.cp.conftest import Api
 
@@ -65,7 +65,7 @@ async def test_from_a_url_with_variables(api: Api, cli: Cli, host: Host) -> None
 
 
 async def test_from_standard_input(api: Api) -> None:
-    command = [sys.executable, "-m", "cp.cli", "apply", "-f", "-", "--cp-address", api.base]
+    command = [sys.executable, "-m", "raftmesh.cli", "apply", "-f", "-", "--cp-address", api.base]
     process = await asyncio.create_subprocess_exec(
         *command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE
     )

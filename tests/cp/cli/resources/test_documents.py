@@ -2,8 +2,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli.errors import CommandError
-from cp.cli.resources.documents import read
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.resources.documents import read
 
 
 def test_many_documents_of_a_directory_in_order(tmp_path: Path) -> None:

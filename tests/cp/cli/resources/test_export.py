@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cp.cli.resources.export import arranged, choose
+from raftmesh.cli.resources.export import arranged, choose
 from tests.cp.api.resources.test_dry_run import proxy, timeout
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api, ApiFactory

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import orjson
 
-from cp.cli.resources.field_diff import field_diff
+from raftmesh.cli.resources.field_diff import field_diff
 from tests.cp.cli.conftest import Cli
 from tests.cp.conftest import Api
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cp.cli.resources.plan import IMPLIED_SHOWN_MAX, proxy_lines, results_lines
+from raftmesh.cli.resources.plan import IMPLIED_SHOWN_MAX, proxy_lines, results_lines
 
 
 def deleted(name: str, **more: Any) -> dict[str, Any]:

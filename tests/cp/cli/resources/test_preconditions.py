@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cp.cli.errors import CommandError
-from cp.cli.resources.preconditions import version_of
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.resources.preconditions import version_of
 from tests.cp.cli.conftest import Cli
 from tests.cp.cli.resources.test_apply import timeout, write
 from tests.cp.conftest import Api

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
-from raftstore.service.in_memory import MemoryStore
 from tests.cp.api.resources.test_dry_run import proxy, timeout
 from tests.cp.api.resources.test_history import NOON, Clock, seconds_of
 from tests.cp.cli.conftest import Cli

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ipaddress import ip_address
 
-from cp.controllers.generators.addresses import Addresses, ranges_of
-from cp.settings.schema import Ipam
+from cp.runtime.settings.schema import Ipam
+from cp.services.addresses import Addresses, ranges_of
 from mesh.resource import ResourceKey
 
 WEB, DB = ResourceKey("MeshService", "default", "web"), ResourceKey("MeshService", "default", "db")

@@ -9,18 +9,18 @@ from functools import partial
 
 import pytest
 
+from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.background_tasks import BackgroundTasks
-from cp.controllers.generators.controller import generate
-from cp.controllers.generators.limits import IDLE_S, LEADER_S
-from cp.proxy_lifecycle.presence import THIS_VERSION, belongs_to_proxy
-from cp.reconciliation.work_queue import RETRY_S_MIN
-from cp.settings.loader import load
-from cp.view.live import LiveView
+from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.reconciliation.work_queue import RETRY_S_MIN
+from cp.runtime.settings.loader import load
+from cp.runtime.view.live import LiveView
+from cp.services.controller import generate
+from cp.services.limits import IDLE_S, LEADER_S
 from mesh.resource import Resource
 from raftstore.errors import Unavailable
 from raftstore.port import Status
-from raftstore.service.in_memory import MemoryStore
 from raftstore.types import Outcome, Txn
 from tests.cp.controllers.generators.test_core import MESH, dataplane
 from tests.virtualtime import MEETINGS, run

@@ -10,11 +10,11 @@ import pytest
 from msgspec import structs
 
 from chaos.stored_resources import value_of
-from cp.controllers.generators import ingresses
-from cp.controllers.generators.core import LEAVING, Generators
-from cp.controllers.generators.limits import CONNECTING_S
-from cp.reconciliation.work_queue import RETRY_S_MAX
-from cp.settings.loader import load
+from cp.runtime.reconciliation.work_queue import RETRY_S_MAX
+from cp.runtime.settings.loader import load
+from cp.services import ingresses
+from cp.services.core import LEAVING, Generators
+from cp.services.limits import CONNECTING_S
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToGlobal
 from kds.rules.receiver import Receiver

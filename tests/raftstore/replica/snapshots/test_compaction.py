@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from chaos.memory.disk import MemoryDisk
 from raftstore import limits
 from raftstore.errors import DiskFull
-from raftstore.log import MemoryDisk, RealDisk
+from raftstore.log import RealDisk
 from raftstore.replica.snapshots.compaction import write_file
 from raftstore.service.embedded import EmbeddedStore
 from raftstore.settings import StoreConfig

@@ -1,0 +1,1 @@
+"""A disk and a store in memory, for simulations and tests."""

@@ -1,0 +1,104 @@
+"""From what a provider says about a person to a user of the API. Pure functions.
+
+The provider's names never reach the access rules as they are: whoever can name a group or an account there could
+otherwise call it `mesh-system:admin`. User names get a prefix, and groups come from the settings only.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import jwt
+
+from cp.auth.users import User
+from cp.runtime.settings.schema import Oidc
+
+PREFIX = "oidc:"
+NAME_CHARS_MAX = 253
+SKEW_S = 60  # between the clocks of provider and control plane
+# Neither `none` nor HMAC, whose key would be the client's secret.
+ALGORITHMS = (*(family + bits for family in ("RS", "PS", "ES") for bits in ("256", "384", "512")), "EdDSA")
+
+
+class LoginRefused(Exception):
+    """The person gets no token; the message gives the reason."""
+
+
+def verified_claims(
+    settings: Oidc, id_token: str, key_set: Mapping[str, Any], now_s: float
+) -> dict[str, Any]:
+    """The claims of an ID token that the provider made for this client (OpenID Connect Core, 3.1.3.7).
+
+    key_set: the provider's JWK Set. Raises LoginRefused.
+    """
+    try:
+        claims = _signed_claims(settings, id_token, key_set)
+    except (jwt.PyJWTError, ValueError) as error:
+        raise LoginRefused(f"the provider's ID token is not valid: {error}") from error
+    if claims.get("azp", settings.client_id) != settings.client_id:
+        raise LoginRefused("the provider's ID token was issued to another client")
+    begins_s, ends_s = claims.get("nbf", 0), claims["exp"]
+    are_numbers = isinstance(begins_s, int | float) and isinstance(ends_s, int | float)
+    if not are_numbers or not begins_s - SKEW_S <= now_s <= ends_s + SKEW_S:
+        raise LoginRefused("the provider's ID token has expired, or is not valid yet; compare the clocks")
+    return claims
+
+
+def _signed_claims(settings: Oidc, id_token: str, key_set: Mapping[str, Any]) -> dict[str, Any]:
+    header = jwt.get_unverified_header(id_token)
+    if header.get("alg") not in ALGORITHMS:
+        raise ValueError(f"its algorithm must be one of {', '.join(ALGORITHMS)}")
+    options: Any = {"require": ["exp", "sub"], "verify_exp": False, "verify_nbf": False, "verify_iat": False}
+    for key in _keys_for(header, key_set):
+        with contextlib.suppress(jwt.InvalidSignatureError):
+            return jwt.decode(
+                id_token, key, [header["alg"]], options, audience=settings.client_id, issuer=settings.issuer
+            )
+    raise ValueError("none of the provider's keys signed it")
+
+
+def _keys_for(header: Mapping[str, Any], key_set: Mapping[str, Any]) -> Iterator[jwt.PyJWK]:
+    """The keys that may have signed a token. A set also has keys of other types and purposes."""
+    keys = key_set.get("keys")
+    for key in keys if isinstance(keys, list) else ():
+        if (
+            isinstance(key, dict)
+            and key.get("use", "sig") == "sig"
+            and header.get("kid") in (None, key.get("kid"))
+        ):
+            with contextlib.suppress(jwt.PyJWTError, ValueError, TypeError):
+                yield jwt.PyJWK(key, header["alg"])
+
+
+def is_complete(settings: Oidc, claims: Mapping[str, Any]) -> bool:
+    """Whether all claims are there that `mapped_user` reads. Some providers have them only in the user info."""
+    needed = {settings.username_claim} | {settings.groups_claim for each in settings.mappings if each.group}
+    return claims.keys() >= needed | ({"email_verified"} if settings.username_claim == "email" else set())
+
+
+def mapped_user(settings: Oidc, claims: Mapping[str, Any]) -> User:
+    """The user with the groups of all mappings that match. Raises LoginRefused, also if none does."""
+    name = claims.get(settings.username_claim)
+    if not isinstance(name, str) or not 0 < len(name) <= NAME_CHARS_MAX or not name.isprintable():
+        raise LoginRefused(
+            f"the provider's claim {settings.username_claim!r} is missing or is no name; "
+            "check apiServer.authn.oidc.usernameClaim and apiServer.authn.oidc.scopes"
+        )
+    if settings.username_claim == "email" and claims.get("email_verified") not in (True, "true"):
+        raise LoginRefused(
+            f"the provider has not verified the address {name!r}; verify it there, "
+            "or set apiServer.authn.oidc.usernameClaim to a claim that users cannot change"
+        )
+    given = claims.get(settings.groups_claim)
+    groups = given if isinstance(given, list) else [given]
+    matching = [
+        each for each in settings.mappings if (each.group in groups if each.group else each.user == name)
+    ]
+    if not matching:
+        raise LoginRefused(
+            f"neither the user {name!r} nor one of the groups in the claim {settings.groups_claim!r} "
+            "is listed in apiServer.authn.oidc.mappings; ask an administrator"
+        )
+    return User(PREFIX + name, tuple(sorted({group for each in matching for group in each.member_of})))

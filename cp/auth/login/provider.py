@@ -1,0 +1,174 @@
+"""The client of an OpenID Connect provider, for the device flow (RFC 8628).
+
+The control plane is the provider's client, not the command: the client's secret and the provider's tokens never
+leave it. It keeps nothing about a login in progress, so each step may reach another replica (docs/adr/0045).
+"""
+
+from __future__ import annotations
+
+import base64
+import ssl
+import time
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any, TypeVar
+from urllib.parse import quote_plus
+
+import aiohttp
+import msgspec
+
+from cp.auth.login.identity import LoginRefused, is_complete, mapped_user, verified_claims
+from cp.auth.users import User
+from cp.net.api_client import FAILURES, why
+from cp.runtime.settings.schema import Oidc
+from mesh.formats.urls import is_confidential
+
+T = TypeVar("T")
+
+DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
+TIMEOUT_S = 10.0
+RESPONSE_BYTES_MAX = 1 << 20
+DISCOVERY_KEPT_S = 300.0
+_REFUSALS = {
+    "access_denied": "the login was declined at the provider",
+    "expired_token": "the code has expired; run `raftmesh login` again",
+    "invalid_grant": "the code is unknown or was used; run `raftmesh login` again",
+}
+
+
+class ProviderFailed(Exception):
+    """The provider cannot be reached, or its response cannot be used."""
+
+
+class Pending(Exception):
+    """The person has not confirmed the login yet. slow_down: the provider asks for longer pauses."""
+
+    def __init__(self, slow_down: bool) -> None:
+        self.slow_down = slow_down
+
+
+class _Endpoints(msgspec.Struct, frozen=True):
+    issuer: str
+    device_authorization_endpoint: str
+    token_endpoint: str
+    jwks_uri: str
+    userinfo_endpoint: str = ""
+
+
+class _Tokens(msgspec.Struct, frozen=True):
+    id_token: str
+    access_token: str = ""
+
+
+class DeviceAuthorization(msgspec.Struct, frozen=True):
+    """A login in progress (RFC 8628, 3.2). expires_in, interval: seconds."""
+
+    device_code: str
+    user_code: str
+    verification_uri: str
+    expires_in: int
+    verification_uri_complete: str = ""
+    interval: int = 5
+
+
+class Provider:
+    """The provider in the settings. It is first contacted by a login, so a replica starts without it."""
+
+    def __init__(self, settings: Oidc) -> None:
+        self._settings = settings
+        self._discovered: tuple[_Endpoints, float] | None = None
+
+    async def begin(self) -> DeviceAuthorization:
+        """Start a login. Raises ProviderFailed."""
+        url = (await self._endpoints()).device_authorization_endpoint
+        scopes = dict.fromkeys(("openid", *self._settings.scopes))
+        body = await self._post(url, {"scope": " ".join(scopes)})
+        if "verification_url" in body:  # the name in drafts of the RFC
+            body.setdefault("verification_uri", body["verification_url"])
+        return _converted(url, body, DeviceAuthorization)
+
+    async def finish(self, device_code: str) -> User:
+        """The user who has confirmed a login. Raises Pending, LoginRefused, ProviderFailed."""
+        endpoints, settings = await self._endpoints(), self._settings
+        body = await self._post(
+            endpoints.token_endpoint, {"grant_type": DEVICE_GRANT, "device_code": device_code}
+        )
+        error = str(body.get("error", ""))
+        if error in ("authorization_pending", "slow_down"):
+            raise Pending(error == "slow_down")
+        if error in _REFUSALS:
+            raise LoginRefused(_REFUSALS[error])
+        tokens = _converted(endpoints.token_endpoint, body, _Tokens)
+        # Logins are rare, so the keys are fetched for each: one that the provider has withdrawn is never used.
+        claims = verified_claims(settings, tokens.id_token, await self._get(endpoints.jwks_uri), time.time())
+        if endpoints.userinfo_endpoint and not is_complete(settings, claims):
+            info = await self._get(endpoints.userinfo_endpoint, f"Bearer {tokens.access_token}")
+            if info.get("sub") != claims["sub"]:
+                raise LoginRefused("the provider's user info is that of another user than its ID token")
+            if info.get("email") != claims.get("email", info.get("email")):
+                info.pop("email_verified", None)  # it is about another address
+            claims = info | claims
+        return mapped_user(settings, claims)
+
+    async def _endpoints(self) -> _Endpoints:
+        if self._discovered is None or time.monotonic() > self._discovered[1]:
+            url = self._settings.issuer.rstrip("/") + "/.well-known/openid-configuration"
+            found = _converted(url, await self._get(url), _Endpoints)
+            if found.issuer != self._settings.issuer:
+                raise ProviderFailed(
+                    f"apiServer.authn.oidc.issuer: the provider calls itself {found.issuer[:200]!r}"
+                )
+            self._discovered = found, time.monotonic() + DISCOVERY_KEPT_S
+        return self._discovered[0]
+
+    async def _get(self, url: str, authorization: str = "") -> dict[str, Any]:
+        return _converted(url, await self._request(url, None, authorization), dict[str, Any])
+
+    async def _post(self, url: str, form: Mapping[str, str]) -> dict[str, Any]:
+        client, secret = self._settings.client_id, self._settings.client_secret
+        basic = base64.b64encode(f"{quote_plus(client)}:{quote_plus(secret)}".encode()).decode()
+        return await self._request(url, {"client_id": client, **form}, f"Basic {basic}" if secret else "")
+
+    async def _request(self, url: str, form: Mapping[str, str] | None, authorization: str) -> dict[str, Any]:
+        """The JSON object of the response; that of a failure has `error`. Raises ProviderFailed."""
+        if not is_confidential(url):
+            raise ProviderFailed(f"{url[:200]}: the provider's endpoints must use https")
+        headers = {"Accept": "application/json"} | ({"Authorization": authorization} if authorization else {})
+        method, content = "GET" if form is None else "POST", bytearray()
+        try:
+            async with (
+                aiohttp.ClientSession(
+                    timeout=aiohttp.ClientTimeout(total=TIMEOUT_S), headers=headers
+                ) as session,
+                session.request(method, url, data=form, ssl=self._tls, allow_redirects=False) as response,
+            ):
+                async for chunk in response.content.iter_any():
+                    content += chunk
+                    if len(content) > RESPONSE_BYTES_MAX:
+                        raise ProviderFailed(f"{url}: the response exceeds {RESPONSE_BYTES_MAX} bytes")
+        except FAILURES as error:
+            raise ProviderFailed(f"{url}: {why(error, is_replica=False)}") from error
+        try:
+            body = msgspec.json.decode(content, type=dict[str, Any])
+        except (msgspec.DecodeError, RecursionError):
+            raise ProviderFailed(f"{url}: status {response.status} without a JSON object") from None
+        return body if response.status == 200 else {"error": f"status {response.status}"} | body
+
+    @cached_property
+    def _tls(self) -> ssl.SSLContext:
+        try:
+            return ssl.create_default_context(cafile=self._settings.ca_cert_file or None)
+        except OSError as error:
+            raise ProviderFailed(
+                f"apiServer.authn.oidc.caCertFile: must hold PEM certificates: {error}"
+            ) from error
+
+
+def _converted(url: str, body: Mapping[str, Any], form: type[T]) -> T:
+    """Raises ProviderFailed, which quotes only the code of an error: its description may repeat the request."""
+    if "error" in body:
+        raise ProviderFailed(f"{url}: the provider refuses the request: {str(body['error'])[:80]!r}")
+    try:
+        return msgspec.convert(body, form, strict=False)
+    except msgspec.ValidationError as error:
+        raise ProviderFailed(f"{url}: the response does not fit the device flow: {error}") from None

@@ -1,0 +1,66 @@
+"""A response of our own HTTP API, and the limits of its clients (api_client.py, raftmesh/cli/transport.py)."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import orjson
+
+from cp.net.headers import INDEX_HEADER
+
+ANSWER_BYTES_MAX = 256 << 20
+READ_BYTES = 1 << 16
+CONNECT_S = 5.0  # short, so that an address that drops packets leaves time for the others
+
+# The results of OpenSSL's verification (X509_V_ERR_…).
+_WRONG_TIME, _WRONG_NAME = (9, 10), (62, 64)
+
+
+class AnswerTooLarge(Exception):
+    """The response has more than ANSWER_BYTES_MAX bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """A response. body: decoded JSON, or text."""
+
+    status: int
+    body: Any
+    headers: Mapping[str, str]
+
+    @property
+    def index(self) -> int:
+        """The log index of the write, or of the view that was read; 0 if the response has none."""
+        written = self.headers.get(INDEX_HEADER, "")
+        return int(written) if written.isdecimal() else 0
+
+
+def check_size(content: bytearray) -> None:
+    """Raise AnswerTooLarge if what has been read of a body exceeds the limit."""
+    if len(content) > ANSWER_BYTES_MAX:
+        raise AnswerTooLarge(f"response: exceeds the limit of {ANSWER_BYTES_MAX} bytes")
+
+
+def decoded_body(content: bytearray) -> Any:
+    """The body as JSON, or as text if it is not JSON."""
+    try:
+        return orjson.loads(content)
+    except orjson.JSONDecodeError:
+        return content.decode(errors="replace")
+
+
+def certificate_problem(error: ssl.SSLCertVerificationError) -> str:
+    """Why a server's certificate was not accepted, and what to do."""
+    if error.verify_code in _WRONG_NAME:
+        remedy = "use an address that the certificate names; `raftmesh doctor` on the replica lists them"
+    elif error.verify_code in _WRONG_TIME:
+        remedy = "renew the certificate, or correct the clock of this machine"
+    else:
+        remedy = (
+            "name its CA with --ca-cert-file or RAFTMESH_CP_CA_CERT_FILE: the cluster's ca.pem, "
+            "or tls/server.pem in the data directory of a single replica"
+        )
+    return f"cannot verify the server's certificate ({error.verify_message.rstrip('.')}); {remedy}"

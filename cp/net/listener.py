@@ -1,0 +1,360 @@
+"""Ports with gRPC and HTTP behind one listener, with TLS: for data-plane proxies (5678), and for zones (5685).
+
+The first bytes of a connection identify its protocol: the HTTP/2 preface means gRPC, anything else is
+HTTP/1.1 (`/bootstrap`). TLS ends here for both, so there is one certificate and one context:
+
+    TLS ── "PRI * HTTP/2.0" ──> proxies: the ADS server takes the transport over
+       │                       zones: relayed to grpc.aio on a private Unix socket
+       └── otherwise ─────────> aiohttp's protocol takes the transport over
+
+grpc.aio opens its own sockets and cannot take over a connection, hence the relay: it adds a few microseconds
+per message and one more buffer for slow clients, which is bounded by pausing the other side. A client that
+offers both protocols in ALPN gets HTTP/1.1, because it is an HTTP client; gRPC clients offer only h2.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+import socket
+import ssl
+import tempfile
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Protocol, cast
+
+from aiohttp import web
+
+from cp.limits import API_HEAD_S, API_WRITE_S, TOKEN_CHARS_MAX
+from cp.net import strangers
+from cp.net.address_limit import PerAddress, descriptors
+from cp.net.relayed_address import name_of, socket_name
+from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
+from cp.net.tls_server import TlsServer
+from xds.server.addresses import plain_address
+from xds.server.ads_server import AdsServer
+
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+
+# Go's ReadHeaderTimeout of Kuma's dp-server: a connection that sends nothing is closed.
+FIRST_BYTES_TIMEOUT_S = 5.0
+HANDSHAKE_TIMEOUT_S = 10.0
+# A header may hold a token.
+HEADER_BYTES_MAX, HEADERS_MAX = TOKEN_CHARS_MAX + 64, 64
+KEEPALIVE_S = 15.0
+
+# Timeout for the last bytes of ended streams to reach the proxies.
+FLUSH_TIMEOUT_S = 1.0
+
+# Bytes in flight between the two halves of a relay before the faster side is paused.
+RELAY_BUFFER_MAX = 1 << 20
+
+# A relayed connection takes three file descriptors: its own, and both ends of the relay.
+DESCRIPTORS_PER_CONNECTION = 3
+
+
+def connections_per_address() -> int:
+    """The limit of connections per address: one address can use at most half of the process's file descriptors."""
+    return descriptors(2 * DESCRIPTORS_PER_CONNECTION)
+
+
+class GrpcServer(Protocol):
+    """Listens on an address such as "unix:/run/ads.sock" until `stop`."""
+
+    async def start(self, address: str) -> int: ...
+    async def stop(self, grace: float = 1.0) -> None: ...
+
+
+class DpServer:
+    """Serves one gRPC server and one HTTP application on a socket.
+
+    tls: a server context with its certificate; its ALPN protocols are set here. None: without TLS. setting: the name
+    of the limit `per_address`, for the log.
+    """
+
+    def __init__(
+        self,
+        grpc: GrpcServer,
+        app: web.Application,
+        tls: ssl.SSLContext | None,
+        first_bytes_timeout: float = FIRST_BYTES_TIMEOUT_S,
+        head_timeout: float = API_HEAD_S,
+        per_address: int | None = None,
+        setting: str = "dpServer.limits.connectionsPerAddress",
+    ) -> None:
+        app.middlewares.append(timed)
+        self._head_timeout = head_timeout
+        self._per_address = PerAddress(
+            connections_per_address() if per_address is None else per_address,
+            setting,
+        )
+        self._timeouts: ClientTimeouts | None = None
+        if tls is not None:
+            tls.set_alpn_protocols(["http/1.1", "h2"])
+        self._grpc = grpc
+        self._tls = tls
+        self._runner = web.AppRunner(
+            app,
+            access_log=None,
+            keepalive_timeout=KEEPALIVE_S,
+            auto_decompress=False,
+            max_field_size=HEADER_BYTES_MAX,
+            max_headers=HEADERS_MAX,
+        )
+        self.strangers = strangers.Strangers()
+        self._first_bytes_timeout = first_bytes_timeout
+        self._directory = ""
+        self._listener: TlsServer | None = None
+        # Each with the address that it counts for; None for one that was refused.
+        self._connections: dict[asyncio.BaseTransport, str | None] = {}
+        self._empty = asyncio.Event()
+        self._empty.set()
+
+    async def start(self, listening: socket.socket) -> None:
+        """Serve on a bound socket, and close it in `stop`. Raises OSError."""
+        path = ""
+        if not isinstance(self._grpc, AdsServer):
+            self._directory = tempfile.mkdtemp(
+                prefix="raftmesh-grpc-"
+            )  # mode 0700: other users have no access
+            path = str(Path(self._directory) / "grpc.sock")
+            await self._grpc.start(f"unix:{path}")
+        await self._runner.setup()
+        self._timeouts = ClientTimeouts(self._head_timeout, API_WRITE_S)
+        if isinstance(self._grpc, AdsServer):
+            self._timeouts.cpu = self._grpc.budgets.addresses
+        self._listener = TlsServer(
+            listening,
+            self._tls,
+            lambda: ProtocolDetector(self, path),
+            self._per_address.alike(),
+            handshake_timeout_s=HANDSHAKE_TIMEOUT_S,
+            shutdown_timeout_s=FLUSH_TIMEOUT_S,
+            unbuffered=not path,
+            cpu=self._timeouts.cpu,
+        )
+
+    async def stop(self, grace: float = 10.0) -> None:
+        """End the streams, so that proxies connect to another replica, finish HTTP requests and close. Idempotent."""
+        if self._listener is not None:
+            self._listener.close()
+            self._listener = None
+        await self._grpc.stop(grace)
+        await self._runner.cleanup()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(grace, FLUSH_TIMEOUT_S)):
+                await self._empty.wait()  # gRPC has ended the streams; the last bytes are still in flight
+        for connection in list(self._connections):
+            cast("asyncio.Transport", connection).abort()
+        if self._directory:
+            shutil.rmtree(self._directory, ignore_errors=True)
+            self._directory = ""
+
+    def http_protocol(self) -> asyncio.Protocol:
+        """A new HTTP/1.1 protocol for one connection."""
+        server, timeouts = self._runner.server, self._timeouts
+        assert server is not None and timeouts is not None, "both are set before connections are accepted"
+        return _Http(server(), timeouts, self)
+
+    def grpc_protocol(self, transport: asyncio.BaseTransport) -> asyncio.Protocol | None:
+        """A new gRPC protocol for one connection; None if it has to be relayed."""
+        if not isinstance(self._grpc, AdsServer):
+            return None
+        address = self._connections.get(transport)
+        return self._grpc.protocol(plain_address(address) if address else "", partial(self.closed, transport))
+
+    @property
+    def first_bytes_timeout(self) -> float:
+        return self._first_bytes_timeout
+
+    def judged(self, peer: str, is_admitted: bool) -> None:
+        """A relayed gRPC server has admitted or refused a call. peer: gRPC's `peer()` of it."""
+        self.strangers.judged(name_of(peer), is_admitted)
+
+    def opened(self, transport: asyncio.BaseTransport) -> bool:
+        """Count a connection. Returns False if its address exceeds the limit."""
+        address = address_of(transport)
+        is_allowed = self._per_address.open(address)
+        self._connections[transport] = address if is_allowed else None
+        self._empty.clear()
+        return is_allowed
+
+    def closed(self, transport: asyncio.BaseTransport) -> None:
+        """Stop counting a connection. Idempotent."""
+        address = self._connections.pop(transport, None)
+        if address is not None:
+            self._per_address.close(address)
+        if not self._connections:
+            self._empty.set()
+
+
+class _Http(Connection):
+    """An HTTP connection, counted by the dp-server until it ends."""
+
+    def __init__(self, inner: asyncio.Protocol, timeouts: ClientTimeouts, server: DpServer) -> None:
+        super().__init__(inner, timeouts)
+        self._server = server
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._server.closed(self.transport)
+        super().connection_lost(exc)
+
+
+class ProtocolDetector(asyncio.Protocol):
+    """A new connection, until its first bytes identify the protocol."""
+
+    def __init__(self, server: DpServer, relay_path: str) -> None:
+        self._server = server
+        self._relay_path = relay_path
+        self._received = b""
+        self._transport: asyncio.Transport
+        self._timer: asyncio.TimerHandle
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)  # uvloop's is not a subclass
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(self._server.first_bytes_timeout, transport.close)
+        if not self._server.opened(transport):
+            self._transport.abort()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._timer.cancel()
+        self._server.closed(self._transport)
+
+    def data_received(self, data: bytes) -> None:
+        if self._transport.is_closing():
+            return  # it timed out, but TLS still delivers decrypted data
+        self._received += data
+        if self._received.startswith(PREFACE):
+            if (protocol := self._server.grpc_protocol(self._transport)) is not None:
+                self._hand_to(protocol)
+            else:
+                self._relay()
+        elif not PREFACE.startswith(self._received):
+            self._hand_to(self._server.http_protocol())
+
+    def _hand_to(self, protocol: asyncio.Protocol) -> None:
+        self._timer.cancel()
+        self._transport.set_protocol(protocol)
+        protocol.connection_made(self._transport)
+        protocol.data_received(self._received)
+
+    def _relay(self) -> None:
+        self._timer.cancel()
+        self._transport.pause_reading()
+        relay = _Relay(self._server, self._transport, self._received)
+        self._transport.set_protocol(relay.client)
+        relay.connect(self._relay_path)
+
+
+class _Relay:
+    """Connects a client's connection with one of gRPC's."""
+
+    def __init__(self, server: DpServer, transport: asyncio.Transport, received: bytes) -> None:
+        self._server = server
+        self._transport = transport
+        self._task: asyncio.Task[None] | None = None
+        address = address_of(transport)
+        self._name = socket_name(address)
+        self.client = _Half(self._client_lost, received, strangers.BYTES_MAX)
+        self.client.transport = transport
+        server.strangers.add(self._name, address, self.client.lift_limit, transport.abort)
+
+    def connect(self, path: str) -> None:
+        self._task = asyncio.get_running_loop().create_task(self._connect(path))
+
+    async def _connect(self, path: str) -> None:
+        inner = _Half(self._transport.close)
+        try:
+            with contextlib.suppress(OSError):  # the server is stopping
+                await asyncio.get_running_loop().create_unix_connection(
+                    lambda: inner, sock=await _connected(path, self._name)
+                )
+                assert inner.transport is not None
+                inner.transport.set_write_buffer_limits(RELAY_BUFFER_MAX)
+                self._transport.set_write_buffer_limits(RELAY_BUFFER_MAX)
+                inner.join(self._transport)
+                self._transport.resume_reading()
+                self.client.join(inner.transport)
+        finally:
+            if (
+                self.client.peer is None
+            ):  # for any reason: otherwise the proxy would wait for a response for ever
+                self._transport.close()
+
+    def _client_lost(self) -> None:
+        self._server.strangers.forget(self._name)
+        self._server.closed(self._transport)
+        if self._task is not None and not self._task.done():
+            self._task.cancel()
+        if self.client.peer is not None:
+            self.client.peer.close()
+
+
+async def _connected(path: str, name: bytes) -> socket.socket:
+    """A connection to gRPC from a socket of this name. Raises OSError."""
+    inner = socket.socket(socket.AF_UNIX)
+    try:
+        inner.setblocking(False)
+        inner.bind(name)
+        await asyncio.get_running_loop().sock_connect(inner, path)
+    except BaseException:
+        inner.close()
+        raise
+    return inner
+
+
+class _Half(asyncio.Protocol):
+    """One side of a relay: forwards received data to `peer`, and pauses `peer` while it cannot write.
+
+    A transport may deliver decrypted data although reading is paused, so data that arrives before
+    `peer` is set is kept. allowance: how many bytes are forwarded until `lift_limit`; None for no limit.
+    """
+
+    def __init__(self, lost: Callable[[], None], received: bytes = b"", allowance: int | None = None) -> None:
+        self._allowance = allowance
+        self._lost = lost
+        self._received = received
+        self.transport: asyncio.Transport | None = None
+        self.peer: asyncio.Transport | None = None
+
+    def join(self, peer: asyncio.Transport) -> None:
+        """Forward to `peer` from now on."""
+        self.peer = peer
+        self.data_received(b"")
+
+    def lift_limit(self) -> None:
+        """Forward everything from now on."""
+        was_paused, self._allowance = self._allowance == 0, None
+        if was_paused and self.transport is not None and not self.transport.is_closing():
+            self.transport.resume_reading()
+        self.data_received(b"")
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        if self.peer is None or not self._received:
+            return
+        passed = self._received[: self._allowance]
+        self._received = self._received[len(passed) :]
+        if self._allowance is not None:
+            self._allowance -= len(passed)
+        if self._allowance == 0 and self.transport is not None:
+            self.transport.pause_reading()
+        self.peer.write(passed)
+
+    def pause_writing(self) -> None:
+        if self.peer is not None:
+            self.peer.pause_reading()
+
+    def resume_writing(self) -> None:
+        if self.peer is not None:
+            with contextlib.suppress(RuntimeError):  # it was closed meanwhile
+                self.peer.resume_reading()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._lost()

@@ -1,0 +1,277 @@
+"""Timeouts for slow clients, which aiohttp lacks: for the head of a request, and for writing a response.
+
+Kuma's server (in Go) limits reading the head of a request to one second and writing a response to thirty. aiohttp has
+no such limits: a client that sends half a head, or does not read the response, keeps its connection for ever. So each
+connection is wrapped: the wrapper sees when bytes arrive and when writing has to pause, and the application's
+middleware reports when a head was read and when the response is complete.
+
+The write timeout starts when writing has to pause for the client, not with the response, so that a watch may stay open
+for days as long as it is read. `Deadlines` is the pure part; one timer per site checks all its connections.
+
+The wrapper also charges the budgets of the client's address (ADR 64): memory for a request until it is authenticated or
+answered, and processor time for handshakes and requests, which is refunded to authenticated clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Generic, TypeVar, cast
+
+from aiohttp import web
+
+from cp.limits import HANDSHAKE_S, HTTP_UNAUTHENTICATED_BYTES_MAX, HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX
+from cp.net.address_limit import PerAddress
+from cp.net.tls_server import TlsServer
+from xds.limits import CALL_CPU_S, HANDSHAKE_CPU_S, PARSED_BYTE_CPU_S
+from xds.server.addresses import network_of
+from xds.server.budgets import CpuBudget, MemoryBudget
+
+Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+
+C = TypeVar("C", bound=Hashable)
+
+
+class Deadlines(Generic[C]):
+    """Items with the same timeout, ordered by their start."""
+
+    def __init__(self, timeout_s: float) -> None:
+        self.timeout_s = timeout_s
+        self._since: dict[C, float] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._since)
+
+    def begin(self, item: C, now: float) -> None:
+        """Start the timeout of an item, unless it is running. now: seconds of one clock."""
+        self._since.setdefault(item, now)
+
+    def end(self, item: C) -> None:
+        """Stop the timeout of an item. Idempotent."""
+        self._since.pop(item, None)
+
+    def take_overdue(self, now: float) -> list[C]:
+        """Remove and return the items whose timeout has expired."""
+        found = []
+        for item, since in self._since.items():
+            if now - since < self.timeout_s:
+                break  # the others started later
+            found.append(item)
+        for item in found:
+            del self._since[item]
+        return found
+
+
+class ClientTimeouts:
+    """The timeouts of the connections of one site, and the limit of connections per address (None: no limit)."""
+
+    def __init__(self, head_s: float, write_s: float, connections: PerAddress | None = None) -> None:
+        self.connections = connections
+        self.cpu = CpuBudget()
+        self.memory = MemoryBudget["Connection"](
+            HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX, HTTP_UNAUTHENTICATED_BYTES_MAX
+        )
+        self.heads: Deadlines[Connection] = Deadlines(head_s)
+        self.writes: Deadlines[Connection] = Deadlines(write_s)
+        self._loop = asyncio.get_running_loop()
+        self._every_s = min(head_s, write_s) / 4
+        self._timer: asyncio.TimerHandle | None = None
+
+    def begin(self, deadlines: Deadlines[Connection], connection: Connection) -> None:
+        deadlines.begin(connection, self._loop.time())
+        if self._timer is None:
+            self._timer = self._loop.call_later(self._every_s, self._check)
+
+    def _check(self) -> None:
+        now = self._loop.time()
+        for connection in self.heads.take_overdue(now):
+            connection.transport.close()
+        for connection in self.writes.take_overdue(now):
+            connection.transport.abort()  # `close` would wait for the client to read the rest
+        busy = self.heads or self.writes
+        self._timer = self._loop.call_later(self._every_s, self._check) if busy else None
+
+
+class Connection(asyncio.Protocol):
+    """One connection: forwards everything to aiohttp's protocol, and controls the timeouts."""
+
+    transport: asyncio.Transport
+
+    def __init__(self, inner: asyncio.Protocol, timeouts: ClientTimeouts) -> None:
+        self._inner = inner
+        self._timeouts = timeouts
+        self._is_idle = False
+        self._is_refused = False
+        self._address = ""  # for which this connection is counted
+        self._network = ""
+        self._held_bytes: int | None = 0  # of the current request; None once it is authenticated
+        self._owed_s = 0.0
+        self._is_trusted = False  # its last request was authenticated
+        self._waiting: asyncio.Task[object] | None = None
+
+    # --- called by the application -------------------------------------------------------
+
+    def head_read(self) -> None:
+        """The head of a request is complete. Its handler has no timeout."""
+        self._timeouts.heads.end(self)
+
+    async def turn(self) -> None:
+        """Wait until the client's address can pay for a request; not if its last one was authenticated. Cancelled if
+        the client leaves meanwhile."""
+        cpu, self._waiting = self._timeouts.cpu, asyncio.current_task()
+        try:
+            if self._is_trusted or not self._network:
+                cpu.spend(self._network, CALL_CPU_S)
+            else:
+                await cpu.turn(self._network, CALL_CPU_S)
+        finally:
+            self._waiting = None
+        self._owed_s += CALL_CPU_S
+
+    def authenticated(self) -> None:
+        """The request does not count for the budgets of strangers. Idempotent."""
+        self._hold(None)
+        self._timeouts.cpu.spend(self._network, -self._owed_s)
+        self._owed_s, self._is_trusted = 0.0, True
+
+    def answered(self) -> None:
+        """The response is complete: the next byte starts the head of another request."""
+        if self._held_bytes is not None:
+            self._timeouts.cpu.spend(self._network, self._held_bytes * PARSED_BYTE_CPU_S)
+            self._owed_s, self._is_trusted = 0.0, False
+        self._hold(0)
+        self._is_idle = True
+
+    def _hold(self, size_bytes: int | None) -> None:
+        """Count bytes for the address, and abort the oldest connections that exceed a budget."""
+        self._held_bytes, memory = size_bytes, self._timeouts.memory
+        memory.hold(self._network, self, size_bytes or 0)
+        while size_bytes and (oldest := memory.excess(self._network)) is not None:
+            oldest._hold(0)
+            oldest.transport.abort()
+
+    # --- called by the transport -----------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        self._address = address_of(transport)
+        self._network = network_of(self._address)
+        self._owed_s = HANDSHAKE_CPU_S if transport.get_extra_info("ssl_object") is not None else 0.0
+        connections = self._timeouts.connections
+        if connections is not None and not connections.open(self._address):
+            self._is_refused = True
+            self.transport.abort()
+            return
+        self._timeouts.begin(self._timeouts.heads, self)
+        self._inner.connection_made(transport)
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_refused:
+            return
+        if self._is_idle:
+            self._is_idle = False
+            self._timeouts.begin(self._timeouts.heads, self)
+        if self._held_bytes is not None and not self.transport.is_closing():
+            self._hold(self._held_bytes + len(data))
+        self._inner.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        return None if self._is_refused else self._inner.eof_received()
+
+    def pause_writing(self) -> None:
+        self._timeouts.begin(self._timeouts.writes, self)
+        self._inner.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._timeouts.writes.end(self)
+        self._inner.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self._is_refused:
+            return  # it was not passed to the application
+        if self._timeouts.connections is not None:
+            self._timeouts.connections.close(self._address)
+        self._timeouts.heads.end(self)
+        self._timeouts.writes.end(self)
+        self._timeouts.memory.hold(self._network, self, 0)
+        if self._waiting is not None:
+            self._waiting.cancel()
+        self._inner.connection_lost(exc)
+
+
+def address_of(transport: asyncio.BaseTransport) -> str:
+    """The client's IP address; "" over a Unix socket."""
+    peer = transport.get_extra_info("peername")
+    return str(peer[0]) if isinstance(peer, tuple) else ""
+
+
+@web.middleware
+async def timed(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Middleware that reports requests to their connection, for applications without one that does."""
+    connection = connection_of(request)
+    if connection is None:
+        return await handler(request)
+    connection.head_read()
+    try:
+        await connection.turn()
+        response = await handler(request)
+        if response.status < 400:  # on these ports, a handler decides who may ask
+            connection.authenticated()
+        return response
+    finally:
+        connection.answered()
+
+
+def connection_of(request: web.Request) -> Connection | None:
+    """The connection of a request; None if it has no timeouts."""
+    protocol = request.transport.get_protocol() if request.transport is not None else None
+    return protocol if isinstance(protocol, Connection) else None
+
+
+class Site(web.BaseSite):
+    """A listening socket with timeouts for its clients. The application's middleware has to call `head_read` and
+    `answered` of each connection."""
+
+    def __init__(
+        self,
+        runner: web.BaseRunner,
+        opened: socket.socket,
+        *,
+        ssl_context: ssl.SSLContext | None,
+        backlog: int,
+        timeouts: ClientTimeouts,
+    ) -> None:
+        super().__init__(runner, ssl_context=ssl_context, backlog=backlog)
+        self._opened = opened
+        self._tls_server: TlsServer | None = None
+        self.timeouts = timeouts
+
+    @property
+    def name(self) -> str:
+        return str(self._opened.getsockname())
+
+    async def start(self) -> None:
+        await super().start()
+        server = self._runner.server
+        assert server is not None, "the base class refuses a runner that is not set up"
+        tls, connections = self._ssl_context, self.timeouts.connections
+        if tls is not None and connections is not None:
+            self._tls_server = TlsServer(
+                self._opened,
+                tls,
+                lambda: Connection(server(), self.timeouts),
+                connections.alike(),
+                handshake_timeout_s=HANDSHAKE_S,
+                cpu=self.timeouts.cpu,
+            )
+            return
+        self._server = await asyncio.get_running_loop().create_server(
+            lambda: Connection(server(), self.timeouts), sock=self._opened, ssl=tls, backlog=self._backlog
+        )
+
+    async def stop(self) -> None:
+        if self._tls_server is not None:
+            self._tls_server.close()
+        await super().stop()

@@ -1,0 +1,120 @@
+"""A listening socket for TLS that counts a client's connections from their first moment.
+
+asyncio's own server tells of a connection when its TLS handshake is done. A client that opens connections and says
+nothing would until then be counted by nobody, and could take all file descriptors of the process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+import time
+from collections.abc import Callable
+
+from cp.net.address_limit import PerAddress
+from cp.net.tls_alerts import CONNECTION
+from cp.net.tls_socket import TlsTransport, handshake
+from cp.runtime.background_tasks import BackgroundTasks
+from raftstore.net.throttled_log import ThrottledLog
+from xds.limits import HANDSHAKE_CPU_S
+from xds.server.addresses import network_of
+from xds.server.budgets import CpuBudget
+
+log = logging.getLogger(__name__)
+
+# Connections that are accepted in one iteration of the event loop, at some 20 microseconds each.
+ACCEPTED_AT_ONCE = 64
+# The pause when the process has no file descriptor left.
+ACCEPT_RETRY_S = 0.5
+
+
+class TlsServer:
+    """Serves a bound socket, which it owns, until `close`. Made on a running event loop.
+
+    tls: None for a port without TLS. handshakes: limits the connections of each address that are in their handshake.
+    make_protocol: called for each connection whose handshake is done. unbuffered: for thousands of connections that
+    are mostly idle (tls_socket.py). cpu: is charged for each handshake, which waits while its address is overdrawn.
+    """
+
+    def __init__(
+        self,
+        listening: socket.socket,
+        tls: ssl.SSLContext | None,
+        make_protocol: Callable[[], asyncio.Protocol],
+        handshakes: PerAddress,
+        *,
+        handshake_timeout_s: float,
+        shutdown_timeout_s: float | None = None,
+        unbuffered: bool = False,
+        cpu: CpuBudget | None = None,
+    ) -> None:
+        self._cpu = cpu if cpu is not None else CpuBudget()
+        self._listening = listening
+        self._tls = tls
+        self._unbuffered = unbuffered
+        self._make_protocol = make_protocol
+        self._handshakes = handshakes
+        self._handshake_timeout_s = handshake_timeout_s
+        self._shutdown_timeout_s = shutdown_timeout_s
+        self._loop = asyncio.get_running_loop()
+        self._tasks = BackgroundTasks()
+        self._retry: asyncio.TimerHandle | None = None
+        self._log = ThrottledLog(log, time.monotonic)
+        listening.setblocking(False)
+        self._listen()
+
+    def close(self) -> None:
+        """Accept nothing more. Connections that were accepted go on. Idempotent."""
+        if self._retry is not None:
+            self._retry.cancel()
+        if self._listening.fileno() >= 0:
+            self._loop.remove_reader(self._listening)
+            self._listening.close()
+
+    def _listen(self) -> None:
+        self._retry = None
+        self._loop.add_reader(self._listening, self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(ACCEPTED_AT_ONCE):
+            try:
+                connection, (address, *_rest) = self._listening.accept()
+            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+                return
+            except OSError as error:
+                self._log.warning(error.errno, f"cannot accept a connection: {error.strerror or error}")
+                self._loop.remove_reader(self._listening)
+                self._retry = self._loop.call_later(ACCEPT_RETRY_S, self._listen)
+                return
+            if self._handshakes.open(address):
+                self._tasks.start("TLS handshake", self._welcome(connection, address))
+            else:
+                connection.close()
+
+    async def _welcome(self, connection: socket.socket, address: str) -> None:
+        """Give a connection its protocol, or close it."""
+        try:
+            connection.setblocking(False)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            async with asyncio.timeout(self._handshake_timeout_s):
+                await self._cpu.turn(network_of(address), HANDSHAKE_CPU_S)
+            if self._unbuffered and self._tls is not None:
+                peer = connection.getpeername()
+                secured = await handshake(connection, self._tls, self._handshake_timeout_s)
+                TlsTransport(secured, peer, self._make_protocol(), self._shutdown_timeout_s or 0.0)
+                return
+            CONNECTION.set(connection)
+            await self._loop.connect_accepted_socket(
+                self._make_protocol,
+                connection,
+                ssl=self._tls,
+                ssl_handshake_timeout=self._handshake_timeout_s if self._tls is not None else None,
+                ssl_shutdown_timeout=self._shutdown_timeout_s if self._tls is not None else None,
+            )
+        except OSError as error:  # no TLS, a certificate that is not trusted, silence
+            log.debug("no TLS handshake with %s: %s", address, error)
+            connection.close()
+        finally:
+            self._handshakes.close(address)

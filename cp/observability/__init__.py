@@ -1,0 +1,1 @@
+"""Traffic statistics and the discovery of metrics endpoints."""

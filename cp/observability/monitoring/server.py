@@ -1,0 +1,144 @@
+"""Kuma's discovery for Prometheus on port 5676 (`kuma_sd_configs`): long polls for the targets of one Prometheus.
+
+`GET /targets?clientId=` has the same for `http_sd_configs`: Debian builds Prometheus without Kuma's discovery.
+
+As in Kuma, a client needs no token: it learns where metrics are, not the metrics. Nothing is derived until the first
+client asks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from aiohttp import web
+
+from cp.net.answers import error_answer
+from cp.net.request_body import read_json
+from cp.net.slow_clients import timed
+from cp.observability.monitoring.discovery import Discovery
+from cp.problems import Problem, bad_request
+from cp.runtime.reconciliation.waiting import Wakeup
+from cp.runtime.settings.schema import MonitoringAssignmentServer
+from cp.runtime.view.live import LiveView
+from mesh.formats.durations import parse_ns
+from mesh.health.set_aside import EffectiveView
+from mesh.view import Changes, View
+from raftstore.types import Commit
+from xds.proto import from_json
+
+PATH = "/v3/discovery:monitoringassignments"
+# A request names its node, and nothing that grows.
+REQUEST_BYTES_MAX = 64 << 10
+# Changes are collected for so long: Prometheus need not know each step of a rollout.
+PAUSE_S = 1.0
+# Clients that wait at the same time. Each costs a few kilobytes; a mesh has a handful of Prometheus servers.
+WAITING_MAX = 1_000
+# A client that wants to wait longer asks again.
+WAIT_S_MAX = 600.0
+_TOO_SLOW = Problem(408, "Request Timeout", "body: arrived too slowly")
+
+
+class MonitoringAssignments:
+    """Answers each Prometheus as soon as its targets change. `run` must run beside it."""
+
+    def __init__(self, settings: MonitoringAssignmentServer, live: LiveView) -> None:
+        self._settings = settings
+        self._live = live
+        self._asked = asyncio.Event()
+        self._changed = Wakeup()
+        self._discovery: Discovery | None = None
+        self._moved = asyncio.Event()  # replaced after each update
+        self._waiting = 0
+
+    def app(self) -> web.Application:
+        """The application of the port."""
+        app = web.Application(middlewares=[timed])
+        app.add_routes([web.post(PATH, self._discover), web.get("/targets", self._targets)])
+        return app
+
+    async def run(self) -> None:
+        """Keep the targets up to date, from the first request on, until cancelled."""
+        await self._asked.wait()
+        effective = EffectiveView(self._live.view)
+        discovery = Discovery(effective.view)
+
+        def follow(view: View, changes: Changes, commit: Commit | None) -> None:
+            discovery.follow(*effective.follow(view, changes))
+            self._changed.notify()
+
+        unsubscribe = self._live.subscribe(follow)
+        try:
+            while True:
+                while discovery.step():
+                    await asyncio.sleep(0)
+                self._discovery = discovery
+                moved, self._moved = self._moved, asyncio.Event()
+                moved.set()
+                await asyncio.sleep(PAUSE_S)
+                await self._changed.wait()
+        finally:
+            unsubscribe()
+
+    async def _targets(self, request: web.Request) -> web.Response:
+        self._asked.set()
+        while self._discovery is None:
+            await self._moved.wait()
+        found = self._discovery.response(request.query.get("clientId", ""))
+        return web.Response(body=found.groups, content_type="application/json")
+
+    async def _discover(self, request: web.Request) -> web.Response:
+        try:
+            wait_s = self._wait_s(request)
+            client, version = _client(await read_json(request, REQUEST_BYTES_MAX))
+            if self._waiting >= WAITING_MAX:
+                raise Problem(
+                    503, "Service Unavailable", f"{WAITING_MAX} clients wait already; ask again later"
+                )
+        except TimeoutError:
+            return error_answer(_TOO_SLOW.body(), _TOO_SLOW.status)
+        except Problem as problem:
+            return error_answer(problem.body(), problem.status, problem.headers)
+        self._asked.set()
+        self._waiting += 1
+        try:
+            body = await self._newer(client, version, wait_s)
+        finally:
+            self._waiting -= 1
+        if body is None:
+            return web.Response(status=304)
+        return web.Response(body=body, content_type="application/json")
+
+    def _wait_s(self, request: web.Request) -> float:
+        text = request.query.get("fetch-timeout")
+        if not text:
+            return self._settings.default_fetch_timeout
+        try:
+            return min(max(parse_ns(text) / 1e9, 0.0), WAIT_S_MAX)
+        except ValueError as error:
+            raise bad_request(str(error), "Could not parse fetch-timeout") from error
+
+    async def _newer(self, client: str, version: str, wait_s: float) -> bytes | None:
+        """The targets of a client when they differ from the version that it has; None if they do not in time."""
+        while self._discovery is None:  # the first request waits for its answer, whatever its timeout
+            await self._moved.wait()
+        try:
+            async with asyncio.timeout(wait_s or None):
+                while True:
+                    moved, found = self._moved, self._discovery.response(client)
+                    if found.version != version:
+                        return found.body
+                    if not wait_s:
+                        return None
+                    await moved.wait()
+        except TimeoutError:
+            return None
+
+
+def _client(body: Any) -> tuple[str, str]:
+    """(id of the client, version that it has) of a DiscoveryRequest. Raises Problem."""
+    try:
+        found = from_json("envoy.service.discovery.v3.DiscoveryRequest", body)
+    except (TypeError, ValueError) as error:
+        raise bad_request(str(error), "Could not parse request body") from error
+    return found.node.id, found.version_info

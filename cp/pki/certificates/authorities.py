@@ -1,0 +1,153 @@
+"""Finds the certificate authority of a mesh: a pure function of the view, and of files that the Mesh names.
+
+`builtin`: two Secrets of the mesh that the control plane creates, with Kuma's names, so that
+a migrated mesh keeps its authority. `provided`: the user's certificate and key, each a
+DataSource. External ones (cp/pki/external/): only their roots, which are read like a provided certificate.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from cp.pki.certificates.source_files import NotReadYet
+from cp.pki.certificates.x509 import NoAuthority, Pair
+from cp.runtime.settings.data_source_files import PROVIDED, Unreadable
+from mesh.formats.durations import parse_long_ms, parse_s
+from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf, CaCert, CertificateAuthorityBackend, external_roots
+from mesh.kinds.mesh_backends import read_conf
+from mesh.limits import NEW_RSA_BITS_MAX
+from mesh.proxies.mtls_rollout import departing_backend
+from mesh.reader import Reader
+from xds.envoy.inputs.secret_material import without_private_keys
+
+BUILTIN = "builtin"
+CA_LIFETIME = "10y"
+LEAF_LIFETIME = "24h"
+REQUEST_TIMEOUT = "10s"
+# Smaller RSA keys are insecure; larger ones take a minute to generate, which delays other meshes.
+RSA_BITS_MIN, RSA_BITS_MAX = 2048, NEW_RSA_BITS_MAX
+# With a shorter lifetime, certificates would be renewed continuously.
+LEAF_LIFETIME_S_MIN = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class External:
+    """An entry of the setting `externalAuthorities`, and how long it may take to sign."""
+
+    type: str
+    name: str
+    timeout_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Backend:
+    """An authority, and the lifetime of its certificates. Equal as long as no certificate must be replaced."""
+
+    name: str
+    pair: Pair
+    leaf_lifetime_s: float
+    external: External | None = None  # then `pair` has the roots, and no key
+
+
+def cert_secret(mesh: str, backend: str) -> str:
+    """The name of the Secret that holds a builtin authority's certificate."""
+    return f"{mesh}.ca-builtin-cert-{backend}"
+
+
+def key_secret(mesh: str, backend: str) -> str:
+    """The name of the Secret that holds a builtin authority's private key."""
+    return f"{mesh}.ca-builtin-key-{backend}"
+
+
+def enabled(reader: Reader, mesh: str) -> CertificateAuthorityBackend | None:
+    """The backend that a mesh has enabled; None without mTLS."""
+    resource = reader.get("Mesh", "", mesh)
+    backend: CertificateAuthorityBackend | None = resource.spec.enabled_ca if resource is not None else None
+    return backend
+
+
+ReadFile = Callable[[str], bytes]
+"""The contents of a file that a resource names (cp/pki/certificates/source_files.py). Raises Unreadable."""
+
+
+def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None:
+    """The authority of a mesh; None while mTLS is off.
+
+    Raises NoAuthority if it is not usable, NotReadYet while one of its files is being read.
+    """
+    found = enabled(reader, mesh) or departing_backend(reader, mesh)
+    if found is None:
+        return None
+    if found.type in EXTERNAL_TYPES:
+        roots = without_private_keys(_source(reader, mesh, external_roots(mesh, found), "cert", read_file))
+        return Backend(found.name, Pair(roots, b""), leaf_lifetime_s(found), external_of(found))
+    if found.type == BUILTIN:
+        names = cert_secret(mesh, found.name), key_secret(mesh, found.name)
+        certificate, key = (secret_value(reader, mesh, name) for name in names)
+    elif found.type == PROVIDED:
+        conf = found.conf or {}
+        certificate, key = (
+            _source(reader, mesh, conf.get(field), field, read_file) for field in ("cert", "key")
+        )
+    else:
+        raise NoAuthority(f"mtls.backends: type {found.type!r} is not supported; use {BUILTIN} or {PROVIDED}")
+    return Backend(found.name, Pair(certificate, key), leaf_lifetime_s(found))
+
+
+def external_of(backend: CertificateAuthorityBackend) -> External:
+    """The external authority that a backend names."""
+    timeout_s = parse_s((backend.dp_cert and backend.dp_cert.request_timeout) or REQUEST_TIMEOUT)
+    return External(backend.type, str((backend.conf or {}).get("authority", "")), timeout_s)
+
+
+def leaf_lifetime_s(backend: CertificateAuthorityBackend) -> float:
+    """The lifetime of proxies' certificates, in seconds."""
+    rotation = backend.dp_cert.rotation if backend.dp_cert is not None else None
+    wanted_ms = parse_long_ms((rotation and rotation.expiration) or LEAF_LIFETIME)
+    return max(wanted_ms / 1000, LEAF_LIFETIME_S_MIN)
+
+
+def ca_settings(backend: CertificateAuthorityBackend) -> tuple[int, float]:
+    """(bits of the RSA key, lifetime in seconds) for a new builtin authority."""
+    conf, _ = read_conf(AuthorityConf, backend.conf)
+    wanted = conf.ca_cert or CaCert()
+    try:
+        lifetime_s = parse_long_ms(wanted.expiration or CA_LIFETIME) / 1000
+    except ValueError:  # earlier versions accepted any text
+        lifetime_s = parse_long_ms(CA_LIFETIME) / 1000
+    return min(max(wanted.rsa_bits or 0, RSA_BITS_MIN), RSA_BITS_MAX), lifetime_s
+
+
+def secret_value(reader: Reader, mesh: str, name: str) -> bytes:
+    """The contents of a Secret. Raises NoAuthority."""
+    resource = reader.get("Secret", mesh, name)
+    if resource is None:
+        raise NoAuthority(f"Secret {name!r} does not exist in mesh {mesh!r}")
+    value: bytes = resource.spec.value()
+    return value
+
+
+def _source(reader: Reader, mesh: str, source: Any, field: str, read_file: ReadFile) -> bytes:
+    """The bytes of a DataSource."""
+    given: Mapping[str, Any] = source if isinstance(source, Mapping) else {}
+    if name := given.get("secret"):
+        return secret_value(reader, mesh, str(name))
+    if text := given.get("inlineString"):
+        return str(text).encode()
+    if text := given.get("inline"):
+        try:
+            return base64.b64decode(str(text), validate=True)
+        except (binascii.Error, ValueError):
+            raise NoAuthority(f"conf.{field}.inline: must be base64-encoded") from None
+    if path := given.get("file"):
+        try:
+            return read_file(str(path))
+        except NotReadYet:
+            raise
+        except Unreadable as error:
+            raise NoAuthority(f"conf.{field}.file: {error}") from None
+    raise NoAuthority(f"conf.{field}: one of secret, file, inline and inlineString must be set")

@@ -1,0 +1,293 @@
+"""The identity provider of a worker: issues certificates of Mesh.mtls and of bundled MeshIdentities to its proxies.
+
+    RenewalSchedule (what is due, pure)  ──>  a thread that signs  ──>  the proxy's secrets, reported to its source
+
+Every worker issues for its own proxies, since its view has the authority's key: this needs no leader and no
+round trip, and renewal continues without a quorum. Keys of proxies never enter the log. See docs/adr/0017.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from cp.pki.certificates.authorities import Backend, ReadFile, backend_of
+from cp.pki.certificates.bundled import bundled_backend
+from cp.pki.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
+from cp.pki.certificates.signing import IssueRemotely, NotSigned, Signing, authority_of
+from cp.pki.certificates.source_files import NotReadYet, SourceFiles
+from cp.pki.certificates.x509 import KeyType, NoAuthority
+from cp.runtime.reconciliation.waiting import timer_s
+from cp.runtime.view.clock import Clock
+from cp.runtime.view.live import LiveView
+from mesh.kinds.security.transition import rotating_roots
+from mesh.reader import Reader
+from mesh.view import Changes, View
+from raftstore.types import Commit
+from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.types import Encoded
+
+log = logging.getLogger(__name__)
+
+# Kinds that determine the authority of a mesh and its settings.
+_DECISIVE = frozenset({"Mesh", "Secret", "MeshTLS", "MeshIdentity"})
+
+
+class Issued(NamedTuple):
+    """The last certificate issued to a proxy: by which backend, when, and until when it is valid (Unix seconds)."""
+
+    backend: str
+    at_s: float
+    expires_s: float
+
+
+class Handle:
+    """The certificates of one connected proxy."""
+
+    def __init__(self, forget: Callable[[Handle], None], entry: Entry, on_change: Callable[[], None]) -> None:
+        self._forget = forget
+        self.entry = entry
+        self.on_change = on_change
+        self.issued: Issued | None = None
+        self._secrets: Mapping[str, Encoded] = {}
+
+    def secrets(self) -> Mapping[str, Encoded]:
+        return self._secrets
+
+    def close(self) -> None:
+        self._forget(self)
+
+    def update(self, rotating: bytes) -> bool:
+        """Take the certificate of the entry. Returns whether a secret changed.
+
+        rotating: the authorities to trust instead of that of the certificate, while it is being replaced.
+        """
+        identity, leaf, signer = self.entry.identity, self.entry.leaf, self.entry.signer
+        found = []
+        if leaf is not None:  # else the proxy may still have one of another worker
+            found.append(certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key))
+        roots = rotating or (signer.authority.roots if signer is not None else b"")
+        if identity.ca_secret and roots:
+            found.append(authority_secret(identity.ca_secret, roots))
+        before, self._secrets = self._secrets, {secret.name: secret for secret in found}
+        return before != self._secrets
+
+
+class Issuer:
+    """Implements xds.envoy.inputs.identity_provider.IdentityProvider. Used on the loop; `close` when the worker stops.
+
+    clock: for the times in certificates; the view's by default. source_dir: `general.dataSourceDir`.
+    """
+
+    def __init__(
+        self,
+        live: LiveView,
+        clock: Clock | None = None,
+        *,
+        source_dir: str = "",
+        remotely: IssueRemotely | None = None,
+    ) -> None:
+        self._live = live
+        self._files = SourceFiles(source_dir, self._look_again)
+        self._clock = clock or live.clock
+        self._now_s = self._clock.latest
+        self._schedule = RenewalSchedule()
+        self._handles: dict[Entry, Handle] = {}
+        self._problems: dict[str, str] = {}
+        self._of_proxy: dict[tuple[str, str], list[Handle]] = {}
+        self._rotating: dict[str, bytes] = {}
+        self._signing = Signing(self._clock, remotely)
+        self._timer: asyncio.TimerHandle | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._unsubscribe = live.subscribe(self._moved)
+
+    @property
+    def problems(self) -> Mapping[str, str]:
+        """Issuers (`Identity.issuer`) whose authority cannot issue, with the reason."""
+        return self._problems
+
+    def entries(self) -> list[Entry]:
+        """The proxies that get certificates from this worker."""
+        return [entry for entry in self._handles if entry.identity.uris]
+
+    def issued(self, mesh: str, dataplane: str) -> Issued | None:
+        """The last certificate issued to a proxy that is connected to this worker."""
+        handles = self._of_proxy.get((mesh, dataplane))
+        return handles[-1].issued if handles else None
+
+    def is_current(self, mesh: str, dataplane: str) -> bool:
+        """Whether a proxy has a certificate of the present authority, if it needs one from this worker."""
+        return all(
+            each.entry.signer is not None
+            and each.entry.signer == self._schedule.signer(each.entry.identity.issuer)
+            for each in self._of_proxy.get((mesh, dataplane), ())
+        )
+
+    def open(self, identity: Identity, on_change: Callable[[], None]) -> Handle:
+        """Start issuing for a proxy; `on_change` is called when its certificate is available."""
+        if identity.provider and not identity.spiffe_id:
+            log.warning(
+                "%s.%s gets no certificate: MeshIdentity %s is not ready, or has no SPIFFE ID for it; "
+                "see `raftmesh mesh status`",
+                identity.mesh,
+                identity.dataplane,
+                identity.provider,
+            )
+            return Handle(self.forget, Entry(identity, open=False), on_change)
+        if self._schedule.signer(identity.issuer) is None:
+            self._look(self._live.view, identity.issuer)
+        entry = self._schedule.open(identity)
+        handle = self._handles[entry] = Handle(self.forget, entry, on_change)
+        handle.update(self._rotating.get(identity.issuer, b""))
+        if identity.uris:  # a mere ingress may have no name
+            self._of_proxy.setdefault(_proxy_of(entry), []).append(handle)
+        self._arm()
+        return handle
+
+    def forget(self, handle: Handle) -> None:
+        """Remove a closed handle."""
+        entry = handle.entry
+        self._schedule.close(entry)
+        self._handles.pop(entry, None)
+        if others := [each for each in self._of_proxy.pop(_proxy_of(entry), ()) if each is not handle]:
+            self._of_proxy[_proxy_of(entry)] = others
+
+    def close(self) -> None:
+        """Stop issuing."""
+        self._unsubscribe()
+        self._files.close()
+        if self._timer is not None:
+            self._timer.cancel()
+        for task in self._tasks:
+            task.cancel()
+        self._signing.close()
+
+    # --- who issues ---
+
+    def _moved(self, view: View, changes: Changes, commit: Commit | None) -> None:
+        touched = {key.mesh or key.name for key in changes.keys if key.kind in _DECISIVE}
+        if touched:
+            for issuer in self._schedule.issuers:
+                if issuer.partition("/")[0] in touched:
+                    self._look(view, issuer)
+            self._arm()
+
+    def _look_again(self) -> None:
+        """Check all meshes: a file may have changed."""
+        for issuer in self._schedule.issuers:
+            self._look(self._live.view, issuer)
+        self._arm()
+
+    def _look(self, view: View, issuer: str) -> None:
+        self._follow_rotation(view, issuer)
+        try:
+            known = self._schedule.signer(issuer)
+            self._schedule.set_signer(issuer, signer_of(view, issuer, self._files.read, known))
+            self._problems.pop(issuer, None)
+        except NotReadYet:
+            return
+        except NoAuthority as error:
+            self._schedule.set_signer(issuer, None)
+            if self._problems.get(issuer) != str(error):
+                log.warning("cannot issue certificates for mesh %s: %s", issuer, error)
+            self._problems[issuer] = str(error)
+        except Exception as error:  # it must not keep other meshes from their certificates
+            log.exception("the authority of mesh %s cannot be used", issuer)
+            self._problems[issuer] = repr(error)
+
+    def _follow_rotation(self, view: View, issuer: str) -> None:
+        """Change which authorities the proxies trust. Nothing is signed for that, so it works while one is failing."""
+        roots = rotating_roots(view, issuer)
+        before = self._rotating.pop(issuer, b"")
+        if roots:
+            self._rotating[issuer] = roots
+        for entry in self._schedule.entries(issuer) if roots != before else ():
+            handle = self._handles.get(entry)
+            if handle is not None and handle.update(roots):
+                asyncio.get_running_loop().call_soon(handle.on_change)
+
+    # --- issuing ---
+
+    def _arm(self) -> None:
+        """Issue the due certificates, and set the timer for the next one."""
+        loop, now_s = asyncio.get_running_loop(), self._now_s()
+        for entry, signer in self._schedule.due(now_s, loop.time()):
+            task = loop.create_task(self._issue(entry, signer))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        times = [self._schedule.next_retry_s(), timer_s(self._schedule.next_renewal_s(), now_s)]
+        if known := [each for each in times if each is not None]:
+            self._timer = loop.call_at(max(min(known), loop.time()), self._arm)
+
+    async def _issue(self, entry: Entry, signer: Signer) -> None:
+        uris = entry.identity.uris
+        loop, lifetime_s = asyncio.get_running_loop(), signer.backend.leaf_lifetime_s
+        try:
+            leaf = await self._signing.issue(
+                signer.authority, entry.identity.mesh, lifetime_s, uris, signer.key
+            )
+        except Exception as error:  # e.g. a tag value that is not valid in a URI, or an expired authority
+            expected = isinstance(error, ValueError)
+            pause_s = self._schedule.failed(entry, loop.time())
+            log.log(
+                logging.DEBUG if isinstance(error, NotSigned) else logging.ERROR,
+                "cannot issue a certificate for %s.%s: %s; trying again in %.0f s",
+                entry.identity.mesh,
+                entry.identity.dataplane,
+                error if expected else repr(error),
+                pause_s,
+                exc_info=None if expected else error,
+            )
+            self._arm()
+            return
+        self._schedule.issued(entry, signer, leaf, self._now_s())
+        handle = self._handles.get(entry)
+        if handle is not None:
+            handle.issued = Issued(signer.backend.name, self._now_s(), leaf.not_after_s)
+            handle.update(self._rotating.get(entry.identity.issuer, b""))
+            handle.on_change()
+        self._arm()
+
+
+def _proxy_of(entry: Entry) -> tuple[str, str]:
+    return entry.identity.mesh, entry.identity.dataplane
+
+
+def signer_of(reader: Reader, issuer: str, read_file: ReadFile, known: Signer | None = None) -> Signer | None:
+    """The signer of an issuer (`Identity.issuer`); None if it is gone. Raises the errors of `backend_of`.
+
+    known: the current signer, which is returned if nothing changed.
+    """
+    mesh = issuer.partition("/")[0]
+    backend = backend_of_issuer(reader, issuer, read_file)
+    if backend is None:
+        return None
+    key = key_type(reader, mesh)
+    if known is not None and known.backend == backend:
+        return known if known.key == key else Signer(backend, key, known.authority)
+    return Signer(backend, key, authority_of(backend))
+
+
+def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backend | None:
+    """The authority of a mesh, or of one of its identities. Raises the errors of `backend_of`."""
+    mesh, _, name = issuer.partition("/")
+    if not name:
+        return backend_of(reader, mesh, read_file)
+    identity = reader.get("MeshIdentity", mesh, name)
+    return bundled_backend(reader, identity, read_file) if identity is not None else None
+
+
+def key_type(reader: Reader, mesh: str) -> KeyType:
+    """ECDSA, unless a MeshTLS of the mesh names only ciphers that require RSA."""
+    for policy in reader.list("MeshTLS", mesh):
+        spec = policy.spec
+        for rule in (*(spec.rules or ()), *(spec.from_ or ())):
+            ciphers = (rule.default and rule.default.tls_ciphers) or ()
+            if ciphers and not any("ECDSA" in cipher for cipher in ciphers):
+                return "rsa"
+    return "ecdsa"

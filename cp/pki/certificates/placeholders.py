@@ -1,0 +1,50 @@
+"""Placeholders for a proxy's secrets: their names without contents, for showing its configuration.
+
+The configuration that the API shows is derived again on the replica that receives the request, possibly from a view
+of last week. That must not issue a certificate; the response hides the contents of secrets anyway.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from cp.pki.certificates.authorities import backend_of
+from cp.pki.certificates.x509 import NoAuthority
+from mesh.reader import Reader
+from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.types import Encoded
+
+
+class _Secrets:
+    def __init__(self, secrets: Mapping[str, Encoded]) -> None:
+        self._secrets = secrets
+
+    def secrets(self) -> Mapping[str, Encoded]:
+        return self._secrets
+
+    def close(self) -> None:
+        return None
+
+
+def _empty_file(_: str) -> bytes:
+    """Contents of files are not needed for names."""
+    return b""
+
+
+class Placeholders:
+    """An identity provider (xds.envoy.inputs.identity_provider) of empty secrets, for proxies to which the mesh's
+    authority could issue real ones."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+
+    def open(self, identity: Identity, on_change: Callable[[], None]) -> _Secrets:
+        try:
+            issues = not identity.provider and bool(backend_of(self._reader, identity.mesh, _empty_file))
+        except NoAuthority:
+            issues = False
+        if not issues:
+            return _Secrets({})
+        own, ca = identity.identity_secret, identity.ca_secret
+        found = {own: certificate_secret(own, b"", b"")}
+        return _Secrets(found | ({ca: authority_secret(ca, b"")} if ca else {}))

@@ -1,0 +1,115 @@
+"""Authorities that the control plane creates: written once, by whichever replica is first.
+
+Two replicas may generate a key pair at the same time; the log accepts one, since both transactions require that
+none exists, and the other is discarded. A worker issues only once the pair is in its view.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from functools import partial
+
+from cp.pki.certificates.authorities import BUILTIN, ca_settings, cert_secret, enabled, key_secret
+from cp.pki.certificates.x509 import Authority, Pair, new_authority
+from cp.write.provisioning import Document, Need
+from mesh.formats.go_templates import TemplateError
+from mesh.kinds.mesh import CertificateAuthorityBackend
+from mesh.kinds.security.meshidentity import MANAGER, authority_secrets, bundled_of
+from mesh.proxies.identity import trust_domain
+from mesh.proxies.types import TYPE_OF_KIND
+from mesh.reader import Reader
+from mesh.resource import MANAGED_BY, ORIGIN
+from xds.envoy.identity.admin_tls import ADMIN_CA, CONTROL_PLANE_NAME
+
+TEN_YEARS_S = 10 * 365 * 86_400
+
+
+def builtin_authority(reader: Reader, mesh: str) -> Iterator[Need]:
+    """The authority of a mesh with a builtin backend, if it is absent.
+
+    If only one of its two Secrets exists, nothing is created: proxies may trust it. The issuer reports the missing one.
+    """
+    backend = enabled(reader, mesh)
+    if backend is None or backend.type != BUILTIN:
+        return
+    names = cert_secret(mesh, backend.name), key_secret(mesh, backend.name)
+    if all(reader.get("Secret", mesh, name) is None for name in names):
+        yield Need(f"authority {backend.name} of mesh {mesh}", mesh, partial(_builtin, mesh, backend))
+
+
+def _builtin(
+    mesh: str, backend: CertificateAuthorityBackend, reader: Reader, now_s: float
+) -> list[dict[str, str]]:
+    bits, lifetime_s = ca_settings(backend)
+    pair = new_authority(mesh, now_s, lifetime_s, uri=f"spiffe://{mesh}", bits=bits)
+    named = {cert_secret(mesh, backend.name): pair.certificate, key_secret(mesh, backend.name): pair.key}
+    return [_document("Secret", name, data, mesh) for name, data in named.items()]
+
+
+def identity_authorities(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
+    """The absent authorities of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
+    for identity in reader.list("MeshIdentity", mesh):
+        bundled, names = bundled_of(identity), authority_secrets(identity)
+        if (
+            bundled is None
+            or bundled.ca is not None
+            or any(reader.get("Secret", mesh, each) for each in names)
+        ):
+            continue
+        try:
+            domain = trust_domain(identity, zone)
+        except TemplateError:
+            continue  # its status tells
+        name = f"authority of MeshIdentity {identity.display_name} of mesh {mesh}"
+        yield Need(name, mesh, partial(_generated, mesh, domain, names))
+
+
+def _generated(
+    mesh: str, domain: str, names: tuple[str, str], reader: Reader, now_s: float
+) -> list[Document]:
+    pair = new_authority(domain, now_s, TEN_YEARS_S, uri=f"spiffe://{domain}")
+    return [
+        {**_document("Secret", name, data, mesh), "labels": {MANAGED_BY: MANAGER, ORIGIN: "zone"}}
+        for name, data in zip(names, (pair.certificate, pair.key), strict=True)
+    ]
+
+
+def admin_authority(reader: Reader) -> Iterator[Need]:
+    """The authority for the admin interfaces of proxies, and the certificate that they present, if absent.
+
+    It is created with the first proxy: a control plane without proxies needs none.
+    """
+    if reader.get("GlobalSecret", "", ADMIN_CA) is None and any(reader.list(kind) for kind in TYPE_OF_KIND):
+        yield Need("authority of the proxies' admin interfaces", "", _admin)
+
+
+def _admin(reader: Reader, now_s: float) -> list[dict[str, str]]:
+    return [_document("GlobalSecret", ADMIN_CA, admin_bundle(now_s))]
+
+
+def admin_bundle(now_s: float) -> bytes:
+    """The contents of `envoy-admin-ca`: PEM of the authority, then of a certificate for all proxies.
+
+    Only replicas of earlier releases use that certificate, during an upgrade; this one does not accept it.
+    """
+    ca = new_authority("envoy-admin-ca", now_s, TEN_YEARS_S, key_type="ecdsa")
+    shown = Authority(ca).issue(now_s, TEN_YEARS_S, dns="envoy-admin").pair
+    return ca.certificate + ca.key + shown.certificate + shown.key
+
+
+def admin_client(bundle: bytes, now_s: float) -> Pair:
+    """A certificate with which the control plane connects to admin interfaces. Raises NoAuthority."""
+    certificate, _, rest = bundle.partition(_END_OF_CERTIFICATE)
+    key, _, _ = rest.partition(_BEGIN_OF_CERTIFICATE)
+    ca = Authority(Pair(certificate + _END_OF_CERTIFICATE, key))
+    return ca.issue(now_s, TEN_YEARS_S, dns=CONTROL_PLANE_NAME).pair
+
+
+_BEGIN_OF_CERTIFICATE = b"-----BEGIN CERTIFICATE-----"
+_END_OF_CERTIFICATE = b"-----END CERTIFICATE-----\n"
+
+
+def _document(kind: str, name: str, data: bytes, mesh: str = "") -> dict[str, str]:
+    document = {"type": kind, "name": name, "data": base64.b64encode(data).decode()}
+    return document | ({"mesh": mesh} if mesh else {})

@@ -1,0 +1,147 @@
+"""Certificates of the control plane's own servers (API over TLS, dp-server).
+
+Configured ones are used as they are. Otherwise a replica uses the certificate with which it identifies itself to the
+other replicas (`raftmesh cert`, `raftmesh cluster join`), so that proxies and clients only need the cluster's ca.pem.
+Without one, it creates a self-signed certificate, as Kuma does, and keeps it in the data directory so that its
+fingerprint survives a restart.
+"""
+
+from __future__ import annotations
+
+import ssl
+import time
+from pathlib import Path
+
+from cryptography import x509
+
+from cp.net.tls_alerts import AlertingContext
+from cp.pki.certificates.own_names import own_names
+from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
+from cp.runtime.settings.ports import Unusable
+from cp.runtime.settings.schema import Config, DpServer, GlobalKds, Https, MonitoringAssignmentServer
+from raftstore.net.certificates import CA_CERT
+from raftstore.private_files import write_private
+
+
+def server_files(config: Config, cert_file: str = "", key_file: str = "") -> tuple[Path, Path]:
+    """(certificate, key) of a server: the given files, else `general`'s, else the replica's, else self-signed ones."""
+    if existing := existing_files(config, cert_file, key_file):
+        return existing
+    cert, key = self_signed_files(config)
+    try:
+        write_pair(cert, key, self_signed("raftmesh control plane", own_names(), time.time()))
+    except OSError as error:
+        raise Unusable(f"cannot write {cert.parent} (general.workDir, raft.dataDir): {error}") from error
+    return cert, key
+
+
+def existing_files(config: Config, cert_file: str = "", key_file: str = "") -> tuple[Path, Path] | None:
+    """Like `server_files`, but None if a self-signed certificate has yet to be created."""
+    if cert_file:
+        return Path(cert_file), Path(key_file)
+    if config.general.tls_cert_file:
+        return Path(config.general.tls_cert_file), Path(config.general.tls_key_file)
+    cert, key = self_signed_files(config)
+    if cert.exists() and key.exists():  # once created, it is kept, because clients trust it
+        return cert, key
+    return _replica_files(config)
+
+
+def self_signed_files(config: Config) -> tuple[Path, Path]:
+    """Where the self-signed certificate and its key are, or would be."""
+    directory = Path(config.general.work_dir or config.raft.data_dir) / "tls"
+    return directory / "server.pem", directory / "server.key"
+
+
+def _replica_files(config: Config) -> tuple[Path, Path] | None:
+    """The files of the replica's own certificate; None if it has none that names a host, as in earlier releases."""
+    if not config.raft.tls_dir:
+        return None
+    cert, key = (Path(config.raft.tls_dir) / f"{config.raft.node_id}.{end}" for end in ("pem", "key"))
+    try:
+        hosts = host_names(x509.load_pem_x509_certificate(cert.read_bytes()))
+    except (OSError, ValueError):
+        return None  # the store reports what is wrong with it
+    return (cert, key) if hosts and key.exists() else None
+
+
+def trust_anchors(config: Config, cert: Path) -> bytes:
+    """The certificates (PEM) by which a client verifies a server's: the cluster's CA if that issued it, else the
+    certificate itself, with its chain."""
+    chain = cert.read_bytes()
+    if not config.raft.tls_dir:
+        return chain
+    try:
+        bundle = (Path(config.raft.tls_dir) / CA_CERT).read_bytes()
+        leaf, authorities = x509.load_pem_x509_certificate(chain), x509.load_pem_x509_certificates(bundle)
+    except (OSError, ValueError):
+        return chain
+    return bundle if any(is_issued_by(leaf, each) for each in authorities) else chain
+
+
+def server_context(
+    config: Config, server: Https | DpServer | GlobalKds | MonitoringAssignmentServer
+) -> ssl.SSLContext:
+    """The TLS context of a server. Raises Unusable if the files are not a certificate and its key, or if OpenSSL knows
+    none of the cipher suites."""
+    cert, key = server_files(config, server.tls_cert_file, server.tls_key_file)
+    general = config.general
+    context = AlertingContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = _VERSIONS[server.tls_min_version or general.tls_min_version or "TLSv1_2"]
+    if latest := server.tls_max_version or general.tls_max_version:
+        context.maximum_version = _VERSIONS[latest]
+    if suites := server.tls_cipher_suites or general.tls_cipher_suites:
+        try:
+            context.set_ciphers(":".join(map(_openssl_name, suites)))
+        except ssl.SSLError as error:
+            raise Unusable(f"tlsCipherSuites: OpenSSL has none of {', '.join(suites)}: {error}") from error
+    try:
+        context.load_cert_chain(cert, key)
+    except (OSError, ssl.SSLError) as error:
+        raise Unusable(f"{cert} and {key} must be a certificate and its private key: {error}") from error
+    return context
+
+
+_VERSIONS = {"TLSv1_2": ssl.TLSVersion.TLSv1_2, "TLSv1_3": ssl.TLSVersion.TLSv1_3}
+
+
+def _openssl_name(suite: str) -> str:
+    """OpenSSL's name of a cipher suite of TLS 1.2, from its IANA name (TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256)."""
+    exchange, _, cipher = suite.removeprefix("TLS_").partition("_WITH_")
+    cipher = cipher.replace("AES_128", "AES128").replace("AES_256", "AES256")
+    cipher = cipher.replace("CHACHA20_POLY1305_SHA256", "CHACHA20_POLY1305").replace("_CBC", "")
+    return "-".join(part.replace("_", "-") for part in (exchange, cipher) if part not in ("", "RSA"))
+
+
+def api_context(config: Config) -> ssl.SSLContext:
+    """The TLS context of the API: clients may, or must, present a certificate of `apiServer.auth.clientCertsDir`.
+
+    Raises Unusable if that directory has no valid certificate, or is not set although certificates are required.
+    """
+    https, directory = config.api_server.https, config.api_server.auth.client_certs_dir
+    context = server_context(config, https)
+    if not directory:
+        if https.require_client_cert:
+            raise Unusable(
+                "apiServer.auth.clientCertsDir: must be set if apiServer.https.requireClientCert is true"
+            )
+        return context
+    files = sorted([*Path(directory).glob("*.pem"), *Path(directory).glob("*.crt")])
+    if not files:
+        raise Unusable(f"apiServer.auth.clientCertsDir: {directory} contains no *.pem or *.crt file")
+    for file in files:
+        try:
+            context.load_verify_locations(file)
+        except (OSError, ssl.SSLError) as error:
+            raise Unusable(f"apiServer.auth.clientCertsDir: {file} is not a certificate: {error}") from error
+    context.verify_mode = ssl.CERT_REQUIRED if https.require_client_cert else ssl.CERT_OPTIONAL
+    # Each certificate in the directory is trusted itself, not only as an authority.
+    context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
+def write_pair(cert: Path, key: Path, pair: Pair) -> None:
+    """Write a certificate and its key, which only the owner can read. Raises OSError."""
+    cert.parent.mkdir(parents=True, exist_ok=True)
+    write_private(key, pair.key)
+    write_private(cert, pair.certificate, mode=0o644)

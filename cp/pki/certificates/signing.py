@@ -1,0 +1,80 @@
+"""Signs the certificates of proxies: with a key that this worker has, or by an external authority.
+
+Authorities with very large keys have a separate thread, so that they do not delay other meshes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
+
+from cp.pki.certificates.authorities import Backend, External
+from cp.pki.certificates.x509 import Authority, KeyType, Leaf
+from cp.runtime.view.clock import Clock
+
+
+class NotSigned(ValueError):
+    """An external authority gave no usable certificate. The failure is already logged and counted."""
+
+
+class Remote(NamedTuple):
+    """An authority whose key is elsewhere. roots: PEM of what peers trust; its certificates must lead to one."""
+
+    external: External
+    roots: bytes
+
+
+class Order(NamedTuple):
+    """A certificate that is needed. now_s: Unix seconds. offset_s: how far the system clock is ahead."""
+
+    mesh: str
+    now_s: float
+    lifetime_s: float
+    uris: Sequence[str]
+    key: KeyType
+    offset_s: float = 0.0
+
+
+IssueRemotely = Callable[[Remote, Order], Awaitable[Leaf]]
+"""Gets a certificate from an external authority (cp/pki/external/). Raises NotSigned."""
+
+
+def authority_of(backend: Backend) -> Authority | Remote:
+    """What signs for a backend. Raises NoAuthority."""
+    if backend.external is None:
+        return Authority(backend.pair)
+    return Remote(backend.external, backend.pair.certificate)
+
+
+class Signing:
+    """Used on the loop; `close` when the worker stops."""
+
+    def __init__(self, clock: Clock, remotely: IssueRemotely | None = None) -> None:
+        self._clock = clock
+        self._remotely = remotely
+        self._thread = ThreadPoolExecutor(1, "certificates")
+        self._slow_thread = ThreadPoolExecutor(1, "slow certificates")
+
+    async def issue(
+        self, authority: Authority | Remote, mesh: str, lifetime_s: float, uris: Sequence[str], key: KeyType
+    ) -> Leaf:
+        """A new key with its certificate. Raises NotSigned; ValueError for invalid names or an expired authority."""
+        await self._clock.check()
+        begin_s, now_s = self._clock.valid_from(), self._clock.latest()
+        if isinstance(authority, Authority):
+            return await asyncio.get_running_loop().run_in_executor(
+                self._slow_thread if authority.slow else self._thread,
+                lambda: authority.issue(now_s, lifetime_s, begin_s=begin_s, uris=uris, key=key),
+            )
+        if self._remotely is None:
+            raise ValueError("this process has no external authorities")
+        return await self._remotely(
+            authority, Order(mesh, now_s, lifetime_s, uris, key, self._clock.offset_s())
+        )
+
+    def close(self) -> None:
+        """End the threads."""
+        for thread in (self._thread, self._slow_thread):
+            thread.shutdown(wait=False, cancel_futures=True)

@@ -1,0 +1,1 @@
+"""Controllers of MeshIdentities and of mTLS rollouts."""

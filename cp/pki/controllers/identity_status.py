@@ -1,0 +1,161 @@
+"""What a zone writes for its MeshIdentities: their status, and the MeshTrust of each bundled authority. Pure.
+
+An identity becomes ready in the transaction that writes its MeshTrust. Types and reasons of conditions are Kuma's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from cp.pki.certificates.authorities import ReadFile, enabled
+from cp.pki.certificates.bundled import bundled_backend
+from cp.pki.certificates.source_files import NotReadYet
+from cp.pki.certificates.x509 import Authority, NoAuthority, has_root
+from mesh.admission.admit import complete
+from mesh.admission.labels import ControlPlane
+from mesh.formats.go_templates import TemplateError
+from mesh.formats.pem import certificates_in
+from mesh.kinds.common import Condition
+from mesh.kinds.security.meshidentity import (
+    MANAGER,
+    CaBundle,
+    MeshIdentityStatus,
+    MeshTrust,
+    MeshTrustStatus,
+    Origin,
+    Pem,
+    bundled_of,
+    creates_trust,
+    generated_names,
+    origin_name,
+    origin_of,
+)
+from mesh.kinds.security.secrets import in_use
+from mesh.naming import kri_of
+from mesh.proxies.identity import trust_domain
+from mesh.reader import Reader
+from mesh.resource import MANAGED_BY, Resource
+from mesh.view import Change
+
+# Authorities that were replaced in place stay trusted, since their certificates are still in use; the newest ones.
+BUNDLES_MAX = 8
+# Keys without an identity and a MeshTrust may have just been imported, and their identity is still to come.
+UNUSED_KEY_S = 86_400
+
+_PROVIDER = Condition("Provider", "True", "ProviderInitialized", "the provider can issue certificates")
+_TRUST = Condition("MeshTrustCreated", "True", "MeshTrustCreated", "a MeshTrust has the authority")
+_READY = Condition("Ready", "True", "Ready", "the selected proxies use this identity")
+_FAILED = Condition("Ready", "False", "Failure", "see the condition that is false")
+_ONLY_IDS = (
+    Condition(
+        "SpiffeIDProvider", "True", "SpiffeIDProvided", "services list the SPIFFE IDs of this identity"
+    ),
+    Condition("Ready", "False", "PartiallyReady", "without spec.provider, no certificates are issued"),
+)
+
+
+def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s: float) -> Iterator[Change]:
+    """The resources of a mesh that differ from what its identities need; None: to be deleted. now_s: Unix seconds."""
+    for identity in reader.list("MeshIdentity", mesh):
+        try:
+            status, trust = _judged(reader, identity, zone, read_file, now_s)
+        except NotReadYet:
+            continue
+        if trust is not None and trust != reader.get(*trust.key):
+            yield trust.key, trust
+        if status != identity.status:
+            yield identity.key, replace(identity, status=status)
+    for each in _left_over(reader, mesh, now_s):
+        yield each.key, None
+
+
+def _judged(
+    reader: Reader, identity: Resource, zone: str, read_file: ReadFile, now_s: float
+) -> tuple[MeshIdentityStatus, Resource | None]:
+    """The status of an identity, and its MeshTrust. Raises NotReadYet."""
+    fixed = identity.status.trust_domain if identity.status else None
+    if identity.spec.provider is None:
+        return MeshIdentityStatus(_ONLY_IDS, fixed), None
+    try:
+        domain = trust_domain(identity, zone)
+        roots = _roots(reader, identity, read_file, now_s)
+    except (NoAuthority, TemplateError) as error:
+        fault = Condition("Provider", "False", "ProviderValidationError", str(error))
+        return MeshIdentityStatus((fault, _FAILED), fixed), None
+    if not creates_trust(identity):
+        return MeshIdentityStatus((_PROVIDER, _READY), domain), None
+    stored = reader.get("MeshTrust", identity.mesh, identity.name)
+    if stored is not None and (stored.spec.trust_domain != domain or stored.origin == "global"):
+        message = f'MeshTrust "{stored.display_name}" belongs to Global or to another trust domain; rename it'
+        fault = Condition("MeshTrustCreated", "False", "MeshTrustCreationError", message)
+        return MeshIdentityStatus((_PROVIDER, fault, _FAILED), fixed), None
+    trust = stored or complete(
+        Resource(
+            "MeshTrust", identity.mesh, identity.name, spec=MeshTrust(trust_domain=domain, ca_bundles=())
+        ),
+        ControlPlane(mode="zone", zone=zone),
+    )
+    return MeshIdentityStatus((_PROVIDER, _TRUST, _READY), domain), _with_roots(trust, identity, roots)
+
+
+def _roots(reader: Reader, identity: Resource, read_file: ReadFile, now_s: float) -> bytes:
+    """The certificates of a usable bundled authority; b"" for SPIRE. Raises NoAuthority."""
+    if identity.spec.provider.type == "Extension":
+        raise NoAuthority("spec.provider.type: raftmesh has no extensions; use Bundled or Spire")
+    if reason := unbridgeable(reader, identity.mesh):
+        raise NoAuthority(reason)
+    backend, bundled = bundled_backend(reader, identity, read_file), bundled_of(identity)
+    if backend is None or bundled is None:
+        return b""
+    authority = Authority(backend.pair)
+    if authority.not_after_s <= now_s:
+        raise NoAuthority("the certificate of the authority has expired; see `raftmesh mesh rotate-ca`")
+    if authority.is_self_signed and not bundled.insecure_allow_self_signed:
+        raise NoAuthority(
+            "the authority is self-signed; set spec.provider.bundled.insecureAllowSelfSigned to allow it"
+        )
+    if creates_trust(identity) and not has_root(authority.roots):
+        raise NoAuthority(
+            "spec.provider.bundled.ca.certificate: append its issuers up to the root, which Envoy needs"
+        )
+    return authority.roots
+
+
+def unbridgeable(reader: Reader, mesh: str) -> str:
+    """Why the CA of `Mesh.mtls` cannot be in the trust bundle; "" if it can, or there is none."""
+    backend = enabled(reader, mesh)
+    source = (backend.conf or {}).get("cert") if backend is not None else None
+    if isinstance(source, dict) and source.get("file"):
+        return (
+            "mtls.backends[0].conf.cert of the Mesh is a file, which a trust bundle cannot hold; use a Secret"
+        )
+    return ""
+
+
+def _with_roots(trust: Resource, identity: Resource, roots: bytes) -> Resource:
+    spec = trust.spec
+    known = certificates_in(*(each.pem.value.encode() for each in spec.ca_bundles if each.pem))
+    if not set(certificates_in(roots)) <= set(known):
+        bundles = (*spec.ca_bundles, CaBundle("Pem", Pem(roots.decode())))
+        spec = MeshTrust(trust_domain=spec.trust_domain, ca_bundles=bundles[-BUNDLES_MAX:])
+    return replace(trust, spec=spec, status=MeshTrustStatus(Origin(kri_of(identity))))
+
+
+def generated_secrets(reader: Reader, mesh: str | None) -> list[Resource]:
+    """The Secrets that this zone has generated for identities; of all meshes for None."""
+    labelled = (each for each in reader.list("Secret", mesh) if each.labels.get(MANAGED_BY) == MANAGER)
+    return [each for each in labelled if each.origin != "global"]
+
+
+def _left_over(reader: Reader, mesh: str, now_s: float) -> Iterator[Resource]:
+    """The MeshTrusts and generated keys of deleted identities."""
+    untrusted: set[str] = set()
+    for trust in reader.list("MeshTrust", mesh):
+        if origin_of(trust) and trust.origin != "global" and not reader.get("MeshIdentity", mesh, trust.name):
+            untrusted.update(generated_names(origin_name(trust)))
+            yield trust
+    for each in generated_secrets(reader, mesh):
+        is_due = each.name in untrusted or now_s >= each.modified_ms / 1000 + UNUSED_KEY_S
+        if is_due and not any(in_use(each, reader)):
+            yield each

@@ -1,0 +1,91 @@
+"""What a store contains, as far as encryption is concerned: sensitive records as stored, keyring, reports. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import Struct
+
+from cp.pki.encryption.envelope import is_sensitive, key_id_of
+from cp.pki.encryption.keyring import KEYRING, KIND, Keyring, read_keyring
+from raftstore.replica.snapshots import purging
+from raftstore.state.records import record_hash
+from raftstore.types import Absent, Guard, Key, Record, VersionIs
+
+OWN_KINDS = frozenset({KIND, purging.KIND})
+"""Kinds of records that are no resources: the view, and so API and KDS, never have them."""
+
+
+class Report(Struct, frozen=True, rename="camel"):
+    """What a replica says of itself. problem: why it cannot use a key. set_aside: directories with old copies of
+    its log, which only the operator deletes."""
+
+    master_keys: tuple[str, ...] = ()
+    problem: str = ""
+    set_aside: tuple[str, ...] = ()
+
+
+def report_key(node_id: str) -> Key:
+    """The record with a replica's Report."""
+    return Key(KIND, "", f"report-of-{node_id}")
+
+
+class Inventory:
+    """The state at `index`. checksum_offset: the checksum of what the view gets, less that of what is stored.
+
+    pending: the sensitive records that are plain, or encrypted with an older key.
+    """
+
+    def __init__(self, index: int = -1) -> None:
+        self.index = index
+        self.keyring: Keyring | None = None
+        self.sensitive: dict[Key, Record] = {}
+        self.pending: dict[Key, Record] = {}
+        self.checksum_offset = 0
+        self._own: dict[Key, Record] = {}
+        self._offsets: dict[Key, int] = {}
+
+    def put(self, stored: Record, plain: bytes) -> None:
+        """Add or replace a record."""
+        key = stored.key
+        self.delete(key)
+        if key.kind in OWN_KINDS:
+            self._own[key], self._offsets[key] = stored, -record_hash(stored)
+            if key == KEYRING:
+                self.keyring = read_keyring(plain)
+                self.pending = {each.key: each for each in self.sensitive.values() if self._is_pending(each)}
+        elif key_id_of(stored.value):
+            self.sensitive[key] = stored
+            self._offsets[key] = record_hash(msgspec.structs.replace(stored, value=plain)) - record_hash(
+                stored
+            )
+        elif is_sensitive(key, plain):
+            self.sensitive[key] = stored
+        if key in self.sensitive and self._is_pending(stored):
+            self.pending[key] = stored
+        self.checksum_offset += self._offsets.get(key, 0)
+
+    def _is_pending(self, stored: Record) -> bool:
+        return self.keyring is None or key_id_of(stored.value) != self.keyring.active
+
+    def delete(self, key: Key) -> None:
+        """Remove a record, if it is there."""
+        self._own.pop(key, None)
+        self.sensitive.pop(key, None)
+        self.pending.pop(key, None)
+        self.checksum_offset -= self._offsets.pop(key, 0)
+
+    def keyring_unchanged(self) -> Guard:
+        """The guard that the keyring is still as it is here."""
+        return VersionIs(KEYRING, self._own[KEYRING].version) if self.keyring else Absent(KEYRING)
+
+    def report(self, node_id: str) -> Report:
+        """The last report of a replica; empty if it has none."""
+        record = self._own.get(report_key(node_id))
+        return msgspec.json.decode(record.value, type=Report) if record else Report()
+
+    def has_purged(self, node_id: str) -> bool:
+        """Whether a replica's log and snapshots contain neither plain text nor older keys."""
+        request, receipt = self._own.get(purging.REQUEST), self._own.get(purging.receipt_key(node_id))
+        if self.keyring is None or not self.keyring.settled or request is None or receipt is None:
+            return False
+        return receipt.value == b"%d" % request.version

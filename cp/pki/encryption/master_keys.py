@@ -1,0 +1,142 @@
+"""The master keys of a replica, which wrap data keys: from Vault's transit engine, a file, the environment."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hmac
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+from msgspec import Struct
+
+from cp.pki.encryption.envelope import KEY_BYTES, KeyProblem, seal, unseal
+from cp.pki.external.interface import ExternalError
+from cp.pki.external.vault import Vault
+from cp.runtime.settings.schema import Encryption, VaultTransit
+
+T = TypeVar("T")
+FILE_BYTES_MAX = 16 << 10
+VAULT_TIMEOUT_S = 5.0
+_CONTEXT = b"raftmesh data key"
+
+
+class MasterKey(Protocol):
+    """id: not secret, and equal on all replicas that have the key. Both methods raise KeyProblem."""
+
+    id: str
+
+    async def wrap(self, data_key: bytes) -> bytes: ...
+
+    async def unwrap(self, wrapped: bytes) -> bytes: ...
+
+
+def new_master_key() -> str:
+    """A random key, as the settings take it."""
+    return base64.b64encode(os.urandom(KEY_BYTES)).decode()
+
+
+class LocalKey:
+    """A key that the replica has."""
+
+    def __init__(self, key: bytes) -> None:
+        self._key = key
+        self.id = "local:" + hmac.digest(key, b"raftmesh key id", "sha256")[:6].hex()
+
+    async def wrap(self, data_key: bytes) -> bytes:
+        return seal(self._key, data_key, _CONTEXT)
+
+    async def unwrap(self, wrapped: bytes) -> bytes:
+        return unseal(self._key, wrapped, _CONTEXT, "the keyring")
+
+
+class _Encrypted(Struct):
+    ciphertext: str
+
+
+class _Decrypted(Struct):
+    plaintext: bytes
+
+
+class TransitKey:
+    """A key that stays in Vault."""
+
+    def __init__(self, settings: VaultTransit) -> None:
+        self._settings = settings
+        self.id = f"vault:{settings.mount}/{settings.key_name}"
+
+    async def wrap(self, data_key: bytes) -> bytes:
+        body = {"plaintext": base64.b64encode(data_key).decode()}
+        return (await self._call("encrypt", body, _Encrypted)).ciphertext.encode()
+
+    async def unwrap(self, wrapped: bytes) -> bytes:
+        return (await self._call("decrypt", {"ciphertext": wrapped.decode()}, _Decrypted)).plaintext
+
+    async def _call(self, operation: str, body: dict[str, str], shape: type[T]) -> T:
+        settings = self._settings
+        vault = Vault(settings)
+        try:
+            async with asyncio.timeout(VAULT_TIMEOUT_S):
+                return await vault.call(f"{settings.mount}/{operation}/{settings.key_name}", body, shape)
+        except TimeoutError:
+            raise KeyProblem(f"encryption.vault: no answer within {VAULT_TIMEOUT_S:g} s") from None
+        except ExternalError as error:
+            raise KeyProblem(f"encryption.vault: {error}") from None
+        finally:
+            await vault.close()
+
+
+async def master_keys(settings: Encryption) -> Mapping[str, MasterKey]:
+    """The keys by id, the preferred one first. Reads the file again. Raises KeyProblem."""
+    found: list[MasterKey] = [TransitKey(settings.vault)] if settings.vault.key_name else []
+    if settings.key_file:
+        found += _parsed("encryption.keyFile", await asyncio.to_thread(_read, settings.key_file))
+    if settings.key:
+        found += _parsed("encryption.key", settings.key)
+    return {each.id: each for each in found}
+
+
+async def master_key(settings: Encryption, wanted: str = "") -> MasterKey:
+    """The key with an id, or the preferred one. Raises KeyProblem."""
+    keys = await master_keys(settings)
+    found = keys.get(wanted or next(iter(keys), ""))
+    if found is None:
+        raise KeyProblem(
+            f"{f'master key {wanted}' if wanted else 'a master key'} is needed, but the settings have "
+            f"{', '.join(keys) or 'none'}; add it to encryption.keyFile, encryption.key or encryption.vault"
+        )
+    return found
+
+
+async def wrap_checked(master: MasterKey, data_key: bytes) -> bytes:
+    """Wrap a key, and prove that it can be unwrapped: Vault may allow only one of the two. Raises KeyProblem."""
+    wrapped = await master.wrap(data_key)
+    if await master.unwrap(wrapped) != data_key:
+        raise KeyProblem(f"master key {master.id} does not decrypt what it has encrypted")
+    return wrapped
+
+
+def _read(path: str) -> str:
+    try:
+        with Path(path).open("rb") as file:
+            return file.read(FILE_BYTES_MAX).decode(errors="replace")
+    except OSError as error:  # without the path: it may be a key in the wrong setting
+        raise KeyProblem(f"encryption.keyFile: cannot be read: {error.strerror}") from None
+
+
+def _parsed(setting: str, text: str) -> list[LocalKey]:
+    found = []
+    for number, word in enumerate(text.replace(",", " ").split() or [""], 1):
+        try:
+            key = base64.b64decode(word, validate=True)
+        except ValueError:
+            key = b""
+        if len(key) != KEY_BYTES:
+            raise KeyProblem(
+                f"{setting}: key {number} must be {KEY_BYTES} bytes in base64; "
+                "create one with `raftmesh encryption new-key`"
+            )
+        found.append(LocalKey(key))
+    return found

@@ -1,0 +1,64 @@
+"""The state of the encryption, for `GET /cluster/encryption`, `raftmesh doctor` and metrics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from prometheus_client import CollectorRegistry, Gauge
+
+from cp.pki.encryption.inventory import Inventory
+from cp.pki.encryption.store import EncryptedStore
+
+
+def describe(inventory: Inventory, members: Sequence[str]) -> dict[str, Any]:
+    """The JSON of the state: off, waiting (for replicas without the key), encrypting, purging, or on."""
+    keyring, pending = inventory.keyring, len(inventory.pending)
+    reports = {each: inventory.report(each) for each in members}
+    if keyring is None:
+        state = "waiting" if any(each.master_keys or each.problem for each in reports.values()) else "off"
+    elif pending or not keyring.settled:
+        state = "encrypting"
+    else:
+        state = "on" if all(map(inventory.has_purged, members)) else "purging"
+    return {
+        "state": state,
+        "masterKey": keyring.master_key if keyring else "",
+        "dataKey": keyring.active if keyring else "",
+        "records": len(inventory.sensitive),
+        "pendingRecords": pending,
+        "replicas": [
+            {"id": each, "masterKeys": list(report.master_keys), "purged": inventory.has_purged(each)}
+            for each, report in reports.items()
+        ],
+        "warnings": list(_warnings(inventory, members, state)),
+    }
+
+
+def _warnings(inventory: Inventory, members: Sequence[str], state: str) -> Iterator[str]:
+    if state == "waiting":
+        yield "secrets are not encrypted until all replicas have the same master key"
+    for member in members:
+        report, keyring = inventory.report(member), inventory.keyring
+        if report.problem:
+            yield f"{member}: {report.problem}"
+        elif keyring is not None and keyring.master_key not in report.master_keys:
+            yield f"{member}: has not reported master key {keyring.master_key}, without which it starts locked"
+        if state == "purging" and not inventory.has_purged(member):
+            yield f"{member}: has not removed its older log yet, which may contain plain text or older keys"
+        for directory in report.set_aside:
+            yield f"{member}: {directory} is an old copy of the log, which may contain plain text; delete it"
+
+
+def observe(store: EncryptedStore, registry: CollectorRegistry) -> None:
+    """Register the metrics of a store."""
+    locked = Gauge(
+        "encryption_locked", "1 while this replica lacks a key, and serves nothing.", registry=registry
+    )
+    locked.set_function(store.locked.is_set)
+    pending = Gauge(
+        "encryption_pending_records",
+        "Records with secrets that are stored in plain text, or with an older key.",
+        registry=registry,
+    )
+    pending.set_function(lambda: len(store.inventory.pending))

@@ -1,0 +1,237 @@
+"""The Store of a worker: encrypts what is submitted, and decrypts the feed.
+
+A record that cannot be decrypted is never left out: to a controller or to KDS it would look deleted. Instead the store
+*locks*: the feed ends before that record, and nothing is written any more (cp/process/locked.py).
+
+A transaction with a sensitive record is guarded by the keyring that this worker knows, or by its absence. So the log
+decides: a worker that lags can store neither plain text nor a value whose key has been dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+from collections.abc import AsyncGenerator
+from typing import cast
+
+from msgspec.structs import replace
+
+from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
+from cp.pki.encryption.envelope import MARK, KeyProblem, is_sensitive, is_sensitive_kind
+from cp.pki.encryption.inventory import OWN_KINDS, Inventory
+from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
+from cp.pki.encryption.master_keys import master_key, master_keys
+from cp.runtime.settings.schema import Encryption
+from raftstore.errors import Compacted, Overloaded, Unavailable
+from raftstore.limits import REQUEST_ID_BYTES_MAX
+from raftstore.port import Checksum, Status, Store
+from raftstore.replica.snapshots import purging
+from raftstore.state.digest import MODULUS
+from raftstore.types import (
+    OLDEST,
+    Absent,
+    Bookmark,
+    Commit,
+    FeedItem,
+    Key,
+    Outcome,
+    Put,
+    Record,
+    SnapshotChunk,
+    SnapshotEnd,
+    SnapshotStart,
+    Txn,
+    Write,
+)
+
+
+class EncryptedStore:
+    """A Store (raftstore/port.py) around `inner`. Its feed must be followed, since that keeps `inventory` current.
+
+    locked: set, with `locked_reason`, once a key is missing or `lock` was called; for good.
+    changed: set when the keyring or a report has.
+    """
+
+    def __init__(self, inner: Store, settings: Encryption) -> None:
+        self.inner = inner
+        self.settings = settings
+        self.has_master_keys = settings != Encryption()
+        self.keys = DataKeys(settings)
+        self.inventory = Inventory()
+        self.locked, self.changed = asyncio.Event(), asyncio.Event()
+        self.locked_reason = ""
+        self._moved = asyncio.Event()
+
+    async def read_index(self, *, timeout_s: float = 5.0) -> int:
+        return await self.inner.read_index(timeout_s=timeout_s)
+
+    async def checksum(self) -> Checksum:
+        """The checksum of the decrypted feed. It is wrong while a sensitive record changes; the self-check of the view
+        then compares record by record."""
+        stored = await self.inner.checksum()
+        return Checksum(stored.index, (stored.sum + self.inventory.checksum_offset) % MODULUS)
+
+    async def status(self) -> Status:
+        return await self.inner.status()
+
+    async def close(self) -> None:
+        await self.inner.close()
+
+    # --- writing ------------------------------------------------------------------------------
+
+    async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
+        """See Store.submit. Raises Unavailable, too, if the key is missing."""
+        self.check_unlocked()
+        if not any(isinstance(each, Put) and is_sensitive(each.key, each.value) for each in txn.writes):
+            return await self.inner.submit(txn, timeout_s=timeout_s)
+        if self.inventory.keyring is None and self.has_master_keys:
+            await self._avoid_plain_text(timeout_s)
+        for attempt in range(WRITE_RACES_MAX):
+            is_plain = self.inventory.keyring is None
+            guarded = replace(
+                txn,
+                writes=tuple(map(self._encrypted, txn.writes)),
+                guards=(self.inventory.keyring_unchanged(), *txn.guards),
+                request_id=_request_id(txn.request_id, attempt),
+            )
+            outcome = await self.inner.submit(guarded, timeout_s=timeout_s)
+            if outcome.failed_guard is None:
+                return outcome
+            if outcome.failed_guard > 0:
+                return replace(outcome, failed_guard=outcome.failed_guard - 1)
+            if is_plain:  # it had no effect, but its entry is in the log
+                await self.inner.submit(Txn((Put(purging.REQUEST, b""),)), timeout_s=timeout_s)
+            await self.reach(outcome.index)
+        raise Overloaded("the keys of the encryption keep changing; retry")
+
+    def lock(self, reason: str) -> None:
+        """Refuse all further writes and feeds; the worker stops."""
+        self.locked_reason = reason
+        self.locked.set()
+        self._moved.set()
+
+    def check_unlocked(self) -> None:
+        """Raise Unavailable, with the reason, if the store is locked."""
+        if self.locked_reason:
+            raise Unavailable(self.locked_reason)
+
+    async def reach(self, index: int) -> None:
+        """Wait until the inventory is at an index. Raises Unavailable."""
+        try:
+            async with asyncio.timeout(INDEX_WAIT_S):
+                while self.inventory.index < index:
+                    self.check_unlocked()
+                    self._moved.clear()
+                    await self._moved.wait()
+        except TimeoutError:
+            raise Unavailable(f"this replica has not reached index {index} yet") from None
+
+    async def _avoid_plain_text(self, timeout_s: float) -> None:
+        """Learn whether encryption is on by now. In a store without sensitive records, switch it on."""
+        await self.reach(await self.inner.read_index(timeout_s=timeout_s))
+        if self.inventory.keyring is None and not self.inventory.sensitive:
+            try:
+                keyring = await self.keys.next_keyring(None, await master_key(self.settings))
+            except KeyProblem as problem:
+                raise Unavailable(f"cannot encrypt: {problem}") from None
+            outcome = await self.inner.submit(Txn((keyring.put(),), (Absent(KEYRING),)), timeout_s=timeout_s)
+            await self.reach(outcome.index)
+
+    def _encrypted(self, write: Write) -> Write:
+        keyring = self.inventory.keyring
+        if keyring is None or not isinstance(write, Put) or not is_sensitive(write.key, write.value):
+            return write
+        return Put(write.key, self.keys.encrypt(write.key, write.value, keyring))
+
+    # --- reading ------------------------------------------------------------------------------
+
+    async def feed(self, after: int | None = None) -> AsyncGenerator[FeedItem]:
+        """See Store.feed. Raises Unavailable when the store locks; Compacted if only the past needs a missing key."""
+        self.check_unlocked()
+        is_past = after == OLDEST
+        held: list[Record] = []  # of a snapshot, in which the keyring may be last
+        try:
+            if self.inventory.index < 0:
+                await master_keys(
+                    self.settings
+                )  # with an unreadable key, nothing may be written in plain text
+            async with contextlib.aclosing(cast("AsyncGenerator[FeedItem]", self.inner.feed(after))) as items:
+                async for item in items:
+                    match item:
+                        case Commit(index, events):
+                            if any(_is_tracked(each.key, each.value) for each in events):
+                                item = await self._commit(item)
+                            self._advance(index)
+                            if events and not item.events:
+                                if is_past:  # a bookmark would end the past
+                                    continue
+                                item = Bookmark(index)
+                        case SnapshotStart():
+                            held = []
+                        case SnapshotChunk(records):
+                            held += (each for each in records if _is_tracked(each.key, each.value))
+                            item = SnapshotChunk(tuple(r for r in records if not _is_tracked(r.key, r.value)))
+                        case SnapshotEnd(index):
+                            yield await self._snapshot(index, held)
+                            held = []
+                        case Bookmark(index):
+                            is_past = False
+                            self._advance(index)
+                    yield item
+        except KeyProblem as problem:
+            if is_past:
+                raise Compacted(OLDEST, (await self.inner.status()).applied_index) from None
+            self.lock(f"this replica is locked, because it cannot decrypt secrets: {problem}")
+            raise Unavailable(self.locked_reason) from None
+
+    async def _commit(self, commit: Commit) -> Commit:
+        for event in commit.events:
+            if event.key == KEYRING and event.value:
+                await self.keys.unlock(read_keyring(event.value))
+        shown = [replace(e, value=self.keys.plain(e.key, e.value)) if e.value else e for e in commit.events]
+        if commit.index > self.inventory.index:  # else another reader was first
+            for event, plain in zip(commit.events, shown, strict=True):
+                if event.value is None or plain.value is None:
+                    self.inventory.delete(event.key)
+                else:
+                    stored = Record(event.key, event.value, event.index, event.created_ms, event.time_ms)
+                    self.inventory.put(stored, plain.value)
+                if event.key.kind in OWN_KINDS:
+                    self.changed.set()
+        return Commit(commit.index, tuple(each for each in shown if each.key.kind not in OWN_KINDS))
+
+    async def _snapshot(self, index: int, records: list[Record]) -> SnapshotChunk:
+        for record in records:
+            if record.key == KEYRING:
+                await self.keys.unlock(read_keyring(record.value))
+        inventory = Inventory(index)
+        shown = [replace(each, value=self.keys.plain(each.key, each.value)) for each in records]
+        for stored, plain in zip(records, shown, strict=True):
+            inventory.put(stored, plain.value)
+        if index >= self.inventory.index:
+            self.inventory = inventory
+            self.changed.set()
+            self._moved.set()
+        return SnapshotChunk(tuple(each for each in shown if each.key.kind not in OWN_KINDS))
+
+    def _advance(self, index: int) -> None:
+        self.inventory.index = max(self.inventory.index, index)
+        self._moved.set()
+
+
+def _is_tracked(key: Key, value: bytes | None) -> bool:
+    """Whether a record or deletion may concern the inventory. A later release may encrypt further kinds."""
+    return value is None or key.kind in OWN_KINDS or is_sensitive_kind(key.kind) or value.startswith(MARK)
+
+
+def _request_id(first: str, attempt: int) -> str:
+    """The id of an attempt. A retry through another replica goes through the same ids, and so finds the outcome."""
+    if not first or not attempt:
+        return first
+    derived = f"{first}+{attempt}"
+    return (
+        derived
+        if len(derived.encode()) <= REQUEST_ID_BYTES_MAX
+        else hashlib.sha256(derived.encode()).hexdigest()
+    )

@@ -1,0 +1,164 @@
+"""The external authorities of one worker: every request is limited in time, throttled after failures, and counted.
+
+Throttles are per authority and mesh, so that a mesh whose requests are refused does not delay the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import logging
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from cp.pki.certificates.authorities import REQUEST_TIMEOUT, External, external_of
+from cp.pki.certificates.signing import NotSigned, Order, Remote
+from cp.pki.certificates.x509 import Leaf, new_key
+from cp.pki.external.acmpca import AcmPcaAuthority
+from cp.pki.external.chains import roots_of, signing_request, verified
+from cp.pki.external.command import CommandAuthority
+from cp.pki.external.interface import ExternalAuthority, ExternalError
+from cp.pki.external.throttle import IN_FLIGHT_MAX, PAUSE_S_MIN, Throttle
+from cp.pki.external.vault import VaultAuthority
+from cp.runtime.settings.external_services import external_backends, why_unusable
+from cp.runtime.settings.schema import AuthoritySettings, Config
+from cp.write.provisioning import Document, Need, NotYet
+from mesh.formats.durations import parse_s
+from mesh.kinds.mesh import CertificateAuthorityBackend, external_roots
+from mesh.reader import Reader
+
+log = logging.getLogger(__name__)
+
+# A request that has waited so long for its turn returns to the issuer, which may have another authority by now.
+QUEUED_S_MAX = 10.0
+
+
+def open_authority(settings: AuthoritySettings) -> ExternalAuthority:
+    """The client for an entry of the settings. It connects when it is used."""
+    if settings.vault is not None:
+        return VaultAuthority(settings.vault)
+    if settings.acmpca is not None:
+        return AcmPcaAuthority(settings.acmpca)
+    return CommandAuthority(settings.command)
+
+
+class ExternalAuthorities:
+    """Used on the loop; `close` when the worker stops."""
+
+    def __init__(self, config: Config, registry: CollectorRegistry) -> None:
+        self._config = config
+        self._clients = {each.name: open_authority(each) for each in config.external_authorities}
+        self._lanes: dict[tuple[str, str], tuple[Throttle, asyncio.Semaphore]] = {}
+        self._requests = Counter(
+            "external_authority_requests",
+            "Requests to external certificate authorities, by result: ok or failed.",
+            ("authority", "mesh", "result"),
+            registry=registry,
+        )
+        self._failing = Gauge(
+            "external_authority_failing",
+            "1 while the requests of a mesh to an external certificate authority fail.",
+            ("authority", "mesh"),
+            registry=registry,
+        )
+
+    async def issue(self, remote: Remote, order: Order) -> Leaf:
+        """A new key, which the authority never sees, with its verified certificate.
+
+        Raises NotSigned; ValueError for an invalid name.
+        """
+        key = await asyncio.to_thread(new_key, "rsa") if order.key == "rsa" else new_key(order.key)
+        request = signing_request(key, order.uris)
+        async with self._request(remote.external, order.mesh) as authority:
+            answer = await authority.sign(order.mesh, request, round(order.lifetime_s))
+            leaf = verified(answer, key, order.uris, remote.roots, time.time() - order.offset_s)
+        await asyncio.sleep(max(leaf.not_before_s - time.time() + order.offset_s, 0))
+        return leaf
+
+    def absent_roots(self, reader: Reader, mesh: str) -> Iterator[Need]:
+        """The Secrets with roots that a mesh lacks."""
+        for backend in external_backends(reader.get("Mesh", "", mesh)):
+            if _lacks_roots(reader, mesh, backend):
+                name = f"roots of authority {backend.name} of mesh {mesh}"
+                yield Need(name, mesh, partial(self._fetch_roots, mesh, backend))
+
+    def states(self, reader: Reader) -> Iterator[tuple[str, str]]:
+        """(description, why it cannot issue or "") of each authority that a mesh uses, as far as this worker knows."""
+        now_s = asyncio.get_running_loop().time()
+        for mesh in reader.list("Mesh"):
+            for backend in external_backends(mesh):
+                external = external_of(backend)
+                problem = self._lane(external.name, mesh.name)[0].failure(now_s)
+                if self._config.mode == "zone":
+                    problem = why_unusable(self._config, external.type, external.name, mesh.name) or problem
+                if _lacks_roots(reader, mesh.name, backend):
+                    problem = problem or "its roots have not been fetched yet"
+                yield f"{external.name} ({external.type}) of mesh {mesh.name}", problem
+
+    async def close(self) -> None:
+        """Close all connections."""
+        for client in self._clients.values():
+            await client.close()
+
+    async def _fetch_roots(
+        self, mesh: str, backend: CertificateAuthorityBackend, reader: Reader, now_s: float
+    ) -> list[Document]:
+        timeout_s = parse_s((backend.root_chain and backend.root_chain.request_timeout) or REQUEST_TIMEOUT)
+        try:
+            async with self._request(replace(external_of(backend), timeout_s=timeout_s), mesh) as authority:
+                roots = roots_of(await authority.chain(mesh), time.time())
+        except NotSigned as error:
+            raise NotYet(str(error)) from None
+        name = external_roots(mesh, backend)["secret"]
+        return [{"type": "Secret", "mesh": mesh, "name": name, "data": base64.b64encode(roots).decode()}]
+
+    @asynccontextmanager
+    async def _request(self, external: External, mesh: str) -> AsyncIterator[ExternalAuthority]:
+        """Wait for the turn of one request, and record its result. Raises NotSigned."""
+        clock, name = asyncio.get_running_loop().time, external.name
+        throttle, slots = self._lane(name, mesh)
+        has_started = False
+        try:
+            async with asyncio.timeout(QUEUED_S_MAX) as limit, slots:
+                while not throttle.admit(clock()):
+                    await asyncio.sleep(PAUSE_S_MIN)
+                has_started = True
+                limit.reschedule(clock() + external.timeout_s)
+                if reason := why_unusable(self._config, external.type, name, mesh):
+                    raise ExternalError(reason)
+                yield self._clients[name]
+        except Exception as error:  # whatever an answer causes, the authority has failed
+            if not has_started:
+                raise NotSigned(throttle.failure(clock()) or f"authority {name} is busy") from None
+            reason = (
+                f"no answer within {external.timeout_s:g} s"
+                if isinstance(error, TimeoutError)
+                else str(error)
+            )
+            self._requests.labels(name, mesh, "failed").inc()
+            if throttle.failed(clock(), reason):
+                log.error(
+                    "authority %s of mesh %s fails: %s; proxies keep their certificates", name, mesh, reason
+                )
+            raise NotSigned(reason) from error
+        self._requests.labels(name, mesh, "ok").inc()
+        if throttle.succeeded():
+            log.info("authority %s of mesh %s works again", name, mesh)
+
+    def _lane(self, name: str, mesh: str) -> tuple[Throttle, asyncio.Semaphore]:
+        if (name, mesh) not in self._lanes:
+            throttle, clock = Throttle(), asyncio.get_running_loop().time
+            self._lanes[name, mesh] = throttle, asyncio.Semaphore(IN_FLIGHT_MAX)
+            self._failing.labels(name, mesh).set_function(lambda: bool(throttle.failure(clock())))
+        return self._lanes[name, mesh]
+
+
+def _lacks_roots(reader: Reader, mesh: str, backend: CertificateAuthorityBackend) -> bool:
+    if (backend.conf or {}).get("cert") is not None:
+        return False
+    return reader.get("Secret", mesh, external_roots(mesh, backend)["secret"]) is None

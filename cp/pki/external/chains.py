@@ -1,0 +1,125 @@
+"""Signing requests, and the verification of what an external authority returns. Pure; now_s: Unix seconds.
+
+A new certificate replaces one that works. So it is only accepted if peers will accept it, as the proxy that it is for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from cp.pki.certificates.x509 import Leaf, Pair, is_issued_by
+from cp.pki.external.interface import ExternalError
+from raftstore.net.certificate_parts import PrivateKey, private_pem
+
+Extension = TypeVar("Extension", bound=x509.ExtensionType)
+CHAIN_LENGTH_MAX = 10
+# The authority's clock may be ahead by this much; the caller waits until the certificate is valid.
+AHEAD_S_MAX = 5.0
+_USAGES = {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH}
+
+
+def signing_request(key: PrivateKey, uris: Sequence[str]) -> bytes:
+    """PEM of a request that has these names, and no subject. Raises ValueError for an invalid name."""
+    names = x509.SubjectAlternativeName(map(x509.UniformResourceIdentifier, uris))
+    builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
+    return builder.add_extension(names, critical=True).sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
+
+
+def roots_of(chain: bytes, now_s: float) -> bytes:
+    """PEM of the top of an authority's chain: what is below may be renewed freely. Raises ExternalError."""
+    found = _parsed(chain, "the authority's chain")
+    roots = [each for each in found if is_issued_by(each, each)] or found[-1:]
+    usable = [each for each in roots if _may_sign(each, 0) and _is_valid(each, now_s)]
+    if not usable:
+        raise ExternalError("the authority's chain does not end with a valid certificate of a CA")
+    return _pem(usable)
+
+
+def verified(answer: bytes, key: PrivateKey, uris: Sequence[str], roots: bytes, now_s: float) -> Leaf:
+    """The certificate with its intermediates, valid while all of them are. Raises ExternalError with the remedy."""
+    leaf, *others = _parsed(answer, "the answer")
+    if leaf.public_key() != key.public_key():
+        raise ExternalError("the certificate is for another key than the request")
+    names = _extension(leaf, x509.SubjectAlternativeName)
+    given = names.get_values_for_type(x509.UniformResourceIdentifier) if names else []
+    if different := sorted(set(given) ^ set(uris)):
+        raise ExternalError(
+            f"the authority must copy the URIs of the request; these differ: {', '.join(different)}"
+        )
+    constraints = _extension(leaf, x509.BasicConstraints)
+    if constraints is not None and constraints.ca:
+        raise ExternalError("the certificate is that of a CA; the authority must issue leaf certificates")
+    usages, usage = _extension(leaf, x509.ExtendedKeyUsage), _extension(leaf, x509.KeyUsage)
+    if (usages is not None and not set(usages) >= _USAGES) or (
+        usage is not None and not usage.digital_signature
+    ):
+        raise ExternalError("the certificate must allow digitalSignature, serverAuth and clientAuth")
+    if not _is_valid(leaf, now_s):
+        period = f"{leaf.not_valid_before_utc} to {leaf.not_valid_after_utc}"
+        raise ExternalError(f"the certificate is valid from {period}, and not now; check the clocks")
+    path = _path(leaf, others, _parsed(roots, "what the mesh trusts (conf.cert)"), now_s)
+    return Leaf(
+        Pair(_pem(path[:-1]), private_pem(key, is_traditional=True)),
+        max(each.not_valid_before_utc for each in path).timestamp(),
+        min(each.not_valid_after_utc for each in path).timestamp(),
+    )
+
+
+def _path(
+    leaf: x509.Certificate, others: list[x509.Certificate], roots: list[x509.Certificate], now_s: float
+) -> list[x509.Certificate]:
+    """The certificates from the leaf to a root."""
+    path = [leaf]
+    while True:
+        candidates = (each for each in (*roots, *others) if each not in path and _is_valid(each, now_s))
+        issuers = (
+            each for each in candidates if _may_sign(each, len(path) - 1) and is_issued_by(path[-1], each)
+        )
+        issuer = next(issuers, None)
+        if issuer is None:
+            raise ExternalError(
+                "the certificate does not lead to a valid root that the mesh trusts; "
+                "if the authority has a new root, change to it with `raftmesh mesh rotate-ca`"
+            )
+        path.append(issuer)
+        if issuer in roots:
+            return path
+
+
+def _parsed(pem: bytes, what: str) -> list[x509.Certificate]:
+    try:
+        found = x509.load_pem_x509_certificates(pem)
+    except ValueError:
+        raise ExternalError(f"{what} contains no certificates in PEM") from None
+    if len(found) > CHAIN_LENGTH_MAX:
+        raise ExternalError(f"{what} contains more than {CHAIN_LENGTH_MAX} certificates")
+    return found
+
+
+def _may_sign(certificate: x509.Certificate, intermediates_below: int) -> bool:
+    found, usage = _extension(certificate, x509.BasicConstraints), _extension(certificate, x509.KeyUsage)
+    if found is None or not found.ca or (usage is not None and not usage.key_cert_sign):
+        return False
+    return found.path_length is None or found.path_length >= intermediates_below
+
+
+def _is_valid(certificate: x509.Certificate, now_s: float) -> bool:
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return begin.timestamp() - AHEAD_S_MAX <= now_s < end.timestamp()
+
+
+def _extension(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+    try:
+        return certificate.extensions.get_extension_for_class(kind).value
+    except x509.ExtensionNotFound:
+        return None
+
+
+def _pem(certificates: Sequence[x509.Certificate]) -> bytes:
+    return b"".join(each.public_bytes(Encoding.PEM) for each in certificates)

@@ -1,0 +1,163 @@
+"""A client of Vault's HTTP API, and its PKI engine as an authority (https://developer.hashicorp.com/vault/api-docs).
+
+Files with credentials are read when they are used, so an agent can replace them. Redirects are not followed: the token
+is only sent to the address in the settings.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from pathlib import Path
+from typing import Any, TypeVar
+
+import aiohttp
+import msgspec
+from msgspec import Struct
+
+from cp.net.api_client import FAILURES, why
+from cp.pki.external.interface import ANSWER_BYTES_MAX, ExternalError
+from cp.runtime.settings.schema import VaultPki, VaultServer
+from mesh.redaction import HIDDEN
+
+T = TypeVar("T")
+CREDENTIAL_BYTES_MAX = 16 << 10
+
+
+class _Denied(ExternalError):
+    """Status 403: the token has expired, or lacks a right."""
+
+
+class _Auth(Struct):
+    client_token: str
+
+
+class _Answer(Struct):
+    data: Any = None
+    auth: _Auth | None = None
+    errors: tuple[str, ...] = ()
+
+
+class Vault:
+    """One server, with a token from a file or from a login with AppRole. The caller limits the time."""
+
+    def __init__(self, settings: VaultServer) -> None:
+        self._settings = settings
+        self._session: aiohttp.ClientSession | None = None
+        self._token = ""
+        self._logging_in = asyncio.Lock()
+
+    async def call(self, path: str, body: dict[str, str] | None, shape: type[T]) -> T:
+        """POST the body to /v1/`path`, or GET without one; returns the answer's `data`. Raises ExternalError."""
+        token = await self._current_token()
+        try:
+            answer = await self._send(path, body, token)
+        except _Denied:
+            if self._settings.token_file:
+                raise
+            answer = await self._send(path, body, await self._current_token(denied=token))
+        try:
+            return msgspec.convert(answer.data, shape)
+        except msgspec.ValidationError as error:
+            raise ExternalError(f"Vault: {path}: unexpected answer: {error}") from None
+
+    async def close(self) -> None:
+        """Close the connections; the next call opens new ones."""
+        session, self._session = self._session, None
+        if session is not None:
+            await session.close()
+
+    async def _current_token(self, denied: str = "") -> str:
+        settings = self._settings
+        if settings.token_file:
+            return await asyncio.to_thread(_credential, "tokenFile", settings.token_file)
+        async with self._logging_in:
+            if self._token in ("", denied):
+                secret_id = await asyncio.to_thread(_credential, "secretIdFile", settings.secret_id_file)
+                login = {"role_id": settings.role_id, "secret_id": secret_id}
+                answer = await self._send(f"auth/{settings.app_role_mount}/login", login, "")
+                if answer.auth is None:
+                    raise ExternalError("Vault: the login returned no token")
+                self._token = answer.auth.client_token
+            return self._token
+
+    async def _send(self, path: str, body: dict[str, str] | None, token: str) -> _Answer:
+        url = f"{self._settings.address.rstrip('/')}/v1/{path}"
+        headers = {"X-Vault-Token": token, "X-Vault-Namespace": self._settings.namespace}
+        content = bytearray()
+        try:
+            async with self._opened().request(
+                "GET" if body is None else "POST",
+                url,
+                json=body,
+                headers={name: value for name, value in headers.items() if value},
+                allow_redirects=False,
+            ) as response:
+                async for chunk in response.content.iter_any():
+                    content += chunk
+                    if len(content) > ANSWER_BYTES_MAX:
+                        raise ExternalError(f"{url}: the answer exceeds {ANSWER_BYTES_MAX} bytes")
+            answer = msgspec.json.decode(content, type=_Answer)
+        except FAILURES as error:
+            raise ExternalError(f"{url}: {why(error, is_replica=False)}") from None
+        except (msgspec.MsgspecError, UnicodeDecodeError):
+            raise ExternalError(f"{url}: status {response.status}, and not an answer of Vault") from None
+        if response.status == 200:
+            return answer
+        reason = "; ".join(answer.errors)
+        for secret in filter(None, (token, *map((body or {}).get, ("secret_id", "plaintext")))):
+            reason = reason.replace(secret, HIDDEN)
+        raise (_Denied if response.status == 403 else ExternalError)(
+            f"{url}: status {response.status}: {reason}"
+        )
+
+    def _opened(self) -> aiohttp.ClientSession:
+        if self._session is None:
+            ca_file = self._settings.ca_file
+            try:
+                tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+            except OSError as error:
+                raise ExternalError(f"vault.caFile: {ca_file}: {error.strerror or error}") from None
+            self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls or True))
+        return self._session
+
+
+def _credential(setting: str, path: str) -> str:
+    try:
+        with Path(path).open("rb") as file:
+            text = file.read(CREDENTIAL_BYTES_MAX).decode(errors="replace").strip()
+    except OSError as error:
+        raise ExternalError(f"vault.{setting}: {path}: {error.strerror}") from None
+    if not (text and text.isascii() and text.isprintable()):
+        raise ExternalError(f"vault.{setting}: {path}: must contain one line of text")
+    return text
+
+
+class _Chain(Struct):
+    certificate: str
+
+
+class _Signed(Struct):
+    certificate: str
+    issuing_ca: str
+    ca_chain: tuple[str, ...] | None = None
+
+
+class VaultAuthority:
+    """An ExternalAuthority: one role of a PKI engine."""
+
+    def __init__(self, settings: VaultPki) -> None:
+        self._settings = settings
+        self._vault = Vault(settings)
+
+    async def chain(self, mesh: str) -> bytes:
+        found = await self._vault.call(f"{self._settings.mount}/cert/ca_chain", None, _Chain)
+        return found.certificate.encode()
+
+    async def sign(self, mesh: str, request: bytes, lifetime_s: int) -> bytes:
+        path = f"{self._settings.mount}/sign/{self._settings.role}"
+        signed = await self._vault.call(path, {"csr": request.decode(), "ttl": f"{lifetime_s}s"}, _Signed)
+        return "\n".join((signed.certificate, *(signed.ca_chain or (signed.issuing_ca,)))).encode()
+
+    async def close(self) -> None:
+        await self._vault.close()

@@ -1,0 +1,92 @@
+"""Metrics of what runs out: the disk, certificates and tokens. They are read when the metrics are."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import shutil
+import time
+from collections.abc import Callable, Iterator
+
+from prometheus_client.metrics_core import GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from cp.api.context import Context
+from cp.api.summaries.expirations import expirations
+from cp.pki.certificates.issuer import Issuer
+from cp.runtime.settings.schema import Config
+
+
+class ReplicaDisk(Collector):
+    """The data directory of a replica. No metric if it cannot be read."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+
+    def collect(self) -> Iterator[Metric]:
+        with contextlib.suppress(OSError):
+            usage = shutil.disk_usage(self._config.raft.data_dir)
+            yield GaugeMetricFamily("raft_disk_free_bytes", "Free space for raft.dataDir.", usage.free)
+            yield GaugeMetricFamily("raft_disk_size_bytes", "Size of its file system.", usage.total)
+
+
+class Expirations(Collector):
+    """The list of cp/api/summaries/expirations.py. Of the tokens that need an operator, only the first of each mesh."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    def describe(self) -> Iterator[Metric]:
+        """Nothing, so that registering it reads neither the view nor files."""
+        yield from ()
+
+    def collect(self) -> Iterator[Metric]:
+        files = GaugeMetricFamily(
+            "certificate_file_expiration_timestamp_seconds",
+            "End of a certificate of the replica.",
+            labels=["file"],
+        )
+        cas = GaugeMetricFamily(
+            "certificate_authority_expiration_timestamp_seconds", "End of a CA.", labels=["mesh", "backend"]
+        )
+        tokens = GaugeMetricFamily(
+            "token_expiration_timestamp_seconds",
+            "End of the first token of a zone or connected proxy that is not being renewed.",
+            labels=["type", "mesh"],
+        )
+        first: dict[tuple[str, str], float] = {}
+        now_s = time.time()
+        for each in expirations(self._context, self._context.live.view):
+            if each.credential == "certificate":
+                files.add_metric([each.source], each.expires_s)
+            elif each.credential == "ca":
+                cas.add_metric([each.mesh, each.source], each.expires_s)
+            elif each.is_announced(now_s) or (each.notice_s is not None and not each.renews):
+                first[each.type, each.mesh] = min(each.expires_s, first.get((each.type, each.mesh), math.inf))
+        for labels, end_s in first.items():
+            tokens.add_metric(labels, end_s)
+        yield from (files, cas, tokens)
+
+
+class ProxyCertificates(Collector):
+    """The certificates of one worker's proxies. clock: Unix seconds."""
+
+    def __init__(self, issuer: Issuer, clock: Callable[[], float] = time.time) -> None:
+        self._issuer = issuer
+        self._clock = clock
+
+    def collect(self) -> Iterator[Metric]:
+        now_s = self._clock()
+        remaining: dict[str, float] = {}
+        for entry in self._issuer.entries():
+            mesh, leaf, part = entry.identity.mesh, entry.leaf, 0.0
+            if leaf is not None and entry.signer is not None:
+                part = (leaf.not_after_s - now_s) / max(leaf.not_after_s - leaf.not_before_s, 1)
+            remaining[mesh] = min(max(part, 0.0), remaining.get(mesh, 1.0))
+        text = (
+            "The least part of its lifetime that a proxy's certificate has left; 0 if a proxy waits for one."
+        )
+        parts = GaugeMetricFamily("certificate_proxy_remaining_ratio", text, labels=["mesh"])
+        for mesh, part in remaining.items():
+            parts.add_metric([mesh], part)
+        yield parts

@@ -1,0 +1,121 @@
+"""Starts and stops the export of one worker's traces and metrics over OTLP.
+
+The settings are Kuma's, and the standard `OTEL_` variables apply. OpenTelemetry's SDK is imported only if something
+is exported. Exports run in threads: a collector that is slow or away delays nothing, and loses data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import importlib
+import logging
+import os
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Literal
+
+from aiohttp import web
+
+from cp.api.administration.meta import current_metrics
+from cp.api.context import Context
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.settings.ports import Unusable
+from cp.version import version
+
+if TYPE_CHECKING:
+    from opentelemetry.sdk.resources import Resource
+
+    from cp.process.telemetry.spans import Spans, WhenDerived
+
+log = logging.getLogger(__name__)
+
+Signal = Literal["traces", "metrics"]
+# Of one export, with its retries. The last export delays the end of a worker by up to this time.
+TIMEOUT_S = 3.0
+_PACKAGES = {"grpc": "grpc", "http/protobuf": "http"}
+_EXPORTERS = {
+    "traces": ("trace_exporter", "OTLPSpanExporter"),
+    "metrics": ("metric_exporter", "OTLPMetricExporter"),
+}
+
+
+class Telemetry:
+    """The exports of one worker. number: of the worker in its replica."""
+
+    def __init__(self, context: Context, number: int) -> None:
+        self._context = context
+        self._number = number
+        self._spans: Spans | None = None
+        self._stops: list[Callable[[], object]] = []
+
+    def start(self, background: BackgroundTasks, when_derived: WhenDerived) -> None:
+        """Start what the settings ask for. Raises Unusable."""
+        context = self._context
+        traces, metrics = context.config.tracing.open_telemetry, context.config.metrics.open_telemetry
+        if traces.enabled or traces.endpoint:
+            from cp.process.telemetry.spans import Spans
+
+            self._spans = Spans(self._resource(), _exporter("traces", traces.endpoint), when_derived)
+            context.resources.around_commit = self._spans.commit
+            context.live.subscribe(self._spans.applied)
+            self._stops.append(self._spans.shutdown)
+        if metrics.enabled and (metrics.endpoint or _variable("metrics", "ENDPOINT")):
+            from cp.process.telemetry.metric_push import push
+
+            exporter, read = _exporter("metrics", metrics.endpoint), partial(current_metrics, context)
+            background.keep(
+                "export of metrics", partial(push, read, self._resource(), exporter, metrics.interval)
+            )
+            self._stops.append(exporter.shutdown)
+
+    def traced(self, app: web.Application) -> web.Application:
+        """The API, with a span for each request if traces are exported."""
+        if self._spans is not None:
+            app.middlewares.insert(0, self._spans.request)
+        return app
+
+    async def stop(self) -> None:
+        """Export the last spans."""
+        stops, self._stops = self._stops, []
+        await asyncio.gather(*map(asyncio.to_thread, stops))
+
+    def _resource(self) -> Resource:
+        from opentelemetry.sdk.resources import OTELResourceDetector, Resource
+
+        config = self._context.config
+        attributes: Mapping[str, str] = {
+            "service.name": "raftmesh",
+            "service.namespace": config.multizone.zone.name if config.mode == "zone" else "global",
+            "service.instance.id": f"{config.raft.node_id}/{self._number}",
+            "service.version": version(),
+            "host.name": self._context.hostname,
+        }
+        return Resource.create(attributes).merge(OTELResourceDetector().detect())
+
+
+def _variable(signal: Signal, name: str) -> str:
+    own = os.environ.get(f"OTEL_EXPORTER_OTLP_{signal.upper()}_{name}")
+    return own or os.environ.get(f"OTEL_EXPORTER_OTLP_{name}", "")
+
+
+def _exporter(signal: Signal, endpoint: str) -> Any:
+    """The SDK's exporter. endpoint: "" for that of the environment. Raises Unusable."""
+    protocol = _variable(signal, "PROTOCOL") or "grpc"
+    if protocol not in _PACKAGES:
+        raise Unusable(
+            f"OTEL_EXPORTER_OTLP_PROTOCOL: {protocol!r} is not allowed; allowed: {', '.join(_PACKAGES)}"
+        )
+    if endpoint:
+        endpoint = endpoint.rstrip("/") if "://" in endpoint else f"http://{endpoint}"
+        endpoint += "" if protocol == "grpc" else f"/v1/{signal}"
+    module, name = _EXPORTERS[signal]
+    make = getattr(
+        importlib.import_module(f"opentelemetry.exporter.otlp.proto.{_PACKAGES[protocol]}.{module}"), name
+    )
+    log.info("exporting %s over OTLP (%s) to %s", signal, protocol, endpoint or "OTEL_EXPORTER_OTLP_ENDPOINT")
+    try:
+        return make(endpoint=endpoint or None, timeout=None if _variable(signal, "TIMEOUT") else TIMEOUT_S)
+    except Exception as error:  # the SDK has no common class for invalid variables
+        raise Unusable(
+            f"cannot export {signal}; check the variables OTEL_EXPORTER_OTLP_*: {error}"
+        ) from error

@@ -1,0 +1,74 @@
+"""Pushes what `/metrics` shows to an OpenTelemetry collector, under the same names, as cumulative values."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from opentelemetry.sdk.metrics import export as otel
+from opentelemetry.sdk.resources import Resource
+from opentelemetry.sdk.util.instrumentation import InstrumentationScope
+
+from dp.metrics.families import Family, parse
+from dp.metrics.open_telemetry import Metric, Scope, converted
+
+_SCOPE = Scope("raftmesh", "")
+_CUMULATIVE = otel.AggregationTemporality.CUMULATIVE
+
+
+async def push(
+    read: Callable[[], Awaitable[bytes]], resource: Resource, exporter: otel.MetricExporter, interval_s: float
+) -> None:
+    """Export until cancelled. read: the metrics in the text format of Prometheus. The exporter logs its failures."""
+    started_ns = time.time_ns()
+
+    def export(text: bytes) -> None:
+        exporter.export(metrics_data(text.decode(), resource, started_ns, time.time_ns()))
+
+    while True:
+        await asyncio.to_thread(export, await read())
+        await asyncio.sleep(interval_s)
+
+
+def metrics_data(text: str, resource: Resource, started_ns: int, now_ns: int) -> otel.MetricsData:
+    """The metrics in the form of the SDK. Those without a type are Kuma's counters of xDS."""
+    families = (
+        Family(each.name, "counter" if each.type == "untyped" else each.type, each.help, each.samples)
+        for each in parse(text)
+        if not each.name.endswith("_created")
+    )
+    metrics = [
+        otel.Metric(each.name, each.help, "", _data(each, started_ns, now_ns))
+        for each in converted(families, _SCOPE, {}).get(_SCOPE, ())
+        if each.points or each.distributions
+    ]
+    scope = otel.ScopeMetrics(InstrumentationScope(_SCOPE.name), metrics, "")
+    return otel.MetricsData([otel.ResourceMetrics(resource, [scope], "")])
+
+
+def _data(metric: Metric, started_ns: int, now_ns: int) -> otel.Histogram | otel.Sum | otel.Gauge:
+    if metric.type == "histogram":
+        unknown: Any = None  # minimum and maximum, which OTLP does not require
+        distributions = [
+            otel.HistogramDataPoint(
+                dict(each.attributes),
+                started_ns,
+                now_ns,
+                each.count,
+                each.sum,
+                each.counts,
+                each.bounds,
+                unknown,
+                unknown,
+            )
+            for each in metric.distributions
+        ]
+        return otel.Histogram(distributions, _CUMULATIVE)
+    points = [
+        otel.NumberDataPoint(dict(each.attributes), started_ns, now_ns, each.value) for each in metric.points
+    ]
+    return (
+        otel.Sum(points, _CUMULATIVE, is_monotonic=True) if metric.type == "counter" else otel.Gauge(points)
+    )

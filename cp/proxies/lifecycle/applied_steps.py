@@ -1,0 +1,154 @@
+"""Finds the proxies of this worker that have applied the step of a transition (mesh/kinds/security/transition.py),
+or of a switch of mTLS (mesh/proxies/mtls_rollout.py).
+
+A proxy has applied a step when its configuration is derived from a view with it, its certificate comes from the present
+authority, and Envoy has acknowledged all of that. The token of the step then goes into the status of its stream, so the
+log, and that of Global, show it for the proxies of all workers. Nothing runs while no transition is under way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping
+from typing import NamedTuple
+
+from cp.proxies.lifecycle.connections import Connection, Connections
+from cp.runtime.reconciliation.waiting import Wakeup
+from cp.runtime.view.live import LiveView
+from mesh.kinds.security.transition import RECORD, Transition, transition_of
+from mesh.naming import admin_name
+from mesh.proxies.mtls_rollout import OFF, PREFIX, STRICT, target, token_of
+from mesh.view import Changes, View
+from raftstore.types import Commit
+from xds.envoy.observability.admin import ADMIN_SECRET
+from xds.protocol.blocking import Blocked
+from xds.protocol.ordering import SECURED
+from xds.protocol.session import Session
+from xds.server.stream import Stream
+from xds.types import CLUSTER, LISTENER, SECRET
+
+LOOK_S = 0.2
+# Streams that are checked in one event-loop iteration.
+SLICE = 100
+_ADMIN = (admin_name(), admin_name(unified=True))
+
+IsCurrent = Callable[[str, str], bool]
+"""(mesh, name of a proxy) -> whether it has the certificate that it should have."""
+
+
+class _Switch(NamedTuple):
+    """The step of a switch of mTLS, and the position at which the switch ends."""
+
+    token: str
+    target: int
+
+
+async def note_applied_steps(
+    live: LiveView,
+    connections: Connections,
+    when_derived: Callable[[Callable[[], object], Collection[str] | None], None],
+    is_current: IsCurrent,
+) -> None:
+    """Run until cancelled. when_derived: calls back once the newest view is derived for some meshes, or all."""
+    wakeup = Wakeup()
+
+    def follow(view: View, changes: Changes, commit: Commit | None) -> None:
+        if any(key.name == RECORD or key.name.startswith(PREFIX) for key in changes.keys):
+            wakeup.notify()
+
+    unsubscribe = live.subscribe(follow)
+    try:
+        while True:
+            view, derived = live.view, asyncio.Event()
+            found = {
+                mesh.name: each for mesh in view.list("Mesh") if (each := transition_of(view, mesh.name))
+            }
+            switches = {
+                mesh.name: _Switch(token, target(mesh.spec))
+                for mesh in view.list("Mesh")
+                if (token := token_of(view, mesh.name))
+            }
+            if not found and not switches:
+                await wakeup.wait()
+                continue
+            # While mTLS is being switched on, clients may still send plain text.
+            found = {mesh: each for mesh, each in found.items() if mesh not in switches}
+            # Other meshes may be halted or busy. They only count if their proxies take part.
+            is_cross_mesh = any(each.cross_mesh for each in found.values())
+            when_derived(derived.set, None if is_cross_mesh else ["", *found, *switches])
+            await derived.wait()
+            await asyncio.sleep(LOOK_S)
+            for number, connection in enumerate(connections, 1):
+                _note(connections, connection, found, switches, is_current)
+                if number % SLICE == 0:
+                    await asyncio.sleep(0)
+    finally:
+        unsubscribe()
+
+
+def _note(
+    connections: Connections,
+    connection: Connection,
+    found: Mapping[str, Transition],
+    switches: Mapping[str, _Switch],
+    is_current: IsCurrent,
+) -> None:
+    node = connection.stream.node
+    if node is None or connection not in connections:
+        return
+    own, _, name = node.id.partition(".")
+    tokens = tuple(
+        each.token
+        for mesh, each in found.items()
+        if (_only_adds_trust(each) or is_current(mesh, name) if own in ("", mesh) else each.cross_mesh)
+    )
+    switch = switches.get(own)
+    if switch and (switch.target == OFF or is_current(own, name)):  # without mTLS, the CA may be gone
+        tokens += (switch.token,)
+    if set(tokens) <= set(connection.applied_steps):
+        return
+    if not has_applied(connection.stream):
+        if switch is None or switch.token not in tokens or connection.held is None:
+            return
+        if switch.token in connection.applied_steps or not is_past(connection.stream.session, switch.target):
+            return
+        tokens = (switch.token,)
+    connection.applied_steps = tokens
+    connections.report_soon(node.id)
+
+
+def is_past(session: Session, position: int) -> bool:
+    """Whether a proxy that is held after a restore needs no step of a switch that ends at `position`, because it has
+    made that switch before. It is sent no step, and is released when the switch has ended."""
+    if position == OFF:
+        return {*session.versions(SECRET), *(session.differences(SECRET) or ())} <= {ADMIN_SECRET}
+    # Before servers become strict, it sends TLS; before clients may send plain text, it accepts that.
+    changes = session.differences(CLUSTER if position == STRICT else LISTENER)
+    return changes is not None and all(
+        change == "switched" or name in _ADMIN for name, change in changes.items()
+    )
+
+
+def _only_adds_trust(transition: Transition) -> bool:
+    """Whether the step needs no new certificate: the old authority may be replaced because it signs no more."""
+    return transition.step == "trust" and bool(transition.roots)
+
+
+def has_applied(stream: Stream) -> bool:
+    """Whether a proxy has accepted its clusters and listeners, and the secrets that they name.
+
+    Envoy acknowledges a listener before it asks for its secrets, so a quiet stream is not enough.
+    """
+    snapshot, session = stream.snapshot(), stream.session
+    if snapshot is None:
+        return False
+    secured = []
+    for type_url in SECURED:
+        accepted = session.versions(type_url)
+        for name, resource in snapshot.get(type_url, {}).items():
+            if accepted.get(name) != resource.version:
+                return False
+            secured.append(resource)
+    accepted = session.versions(SECRET)
+    missing = [name for name, each in snapshot.get(SECRET, {}).items() if accepted.get(name) != each.version]
+    return not any(any(map(Blocked({name: 0.0}), secured)) for name in missing)

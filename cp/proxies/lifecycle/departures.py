@@ -1,0 +1,294 @@
+"""Decides which proxies are silent, and which are deleted; pure: time, members and changes are arguments (ADR 65).
+
+One worker of each replica checks all insights. The decisions follow from the log, so nothing is left behind if a
+replica stops between the end of a proxy and its removal: the other replicas, and its next process, see the same log.
+
+| state in the log | action |
+|---|---|
+| a stream is open at a replica that the leader has lost | it is closed as silent, after the time to reconnect |
+| the last stream has ended without a goodbye | it is marked as silent after half of the deregistration delay |
+| the stream has ended after a goodbye, or its token is revoked | it is deleted after the deregistration delay |
+| the proxy is silent | the leader deletes it after the retention time, unless it is held (mesh/proxies/silence.py) |
+| there is an insight without a Dataplane | the insight is deleted |
+
+What a user wrote is deleted only after the clean-up age. That age also ends the hold of many, never that of the last.
+
+Marking a running proxy as silent is harmless, so it needs no proof: callers still use it if they need it, and a worker
+whose open stream is closed in the log opens it there again (cp/proxies/lifecycle/served_proxies.py).
+
+A deletion is guarded by the versions of what it deletes. So a Dataplane that a user has written meanwhile is kept, and
+so is an insight with a newer status. Delays are measured with a monotonic clock from when a version was first
+seen, not with the system clock.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import NamedTuple
+
+from cp.auth.tokens import ZONE, of_dataplanes, revoked
+from cp.proxies.lifecycle.presence import (
+    PROXIES,
+    belongs_to_proxy,
+    insight_key,
+    is_open,
+    newest,
+    proxy_key,
+    reconnect_s,
+    slot_of,
+)
+from cp.proxies.lifecycle.served_proxies import closing
+from cp.runtime.reconciliation.reconciler import Missing, Reconciler
+from cp.write.provisioning import ACTOR
+from mesh.proxies.credential import credential_in
+from mesh.proxies.serving import said_goodbye
+from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from raftstore.types import Absent, Delete, Key, VersionIs
+
+# An insight without a Dataplane is kept for this long: the two may be replicated from another zone in either order.
+ORPHAN_S = 30.0
+# The replica that served a proxy acts first; the others do so this much later if it has not.
+OTHERS_S = 3.0
+# A new leader deletes no silent proxy for this long, and a held one is checked again after it. After an outage of all
+# replicas, running proxies are back within this time, and the others are known to be silent.
+RECHECK_S = 60.0
+# The holds of a mesh are computed from all its proxies, so one result serves the decisions of this time.
+HOLDS_VALID_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Delays:
+    """Delays in seconds. returning_per_s: rate at which a replica admits reconnecting proxies; 0: no limit.
+
+    holds: whether silent proxies are kept while they are the last ones, or many.
+    """
+
+    deregistration_s: float
+    retention_s: float
+    dataplane_age_s: float
+    zone_proxy_age_s: float
+    returning_per_s: float = 0.0
+    holds: bool = True
+
+
+class _Seen(NamedTuple):
+    """An insight and its proxy at one version each. since: when they were first seen here; before_s: their age then."""
+
+    versions: tuple[int, int]
+    since: float
+    before_s: float
+    is_silent: bool
+
+    @property
+    def period(self) -> int:
+        """Proxies that fell silent together have the same or adjacent periods."""
+        return int((self.since - self.before_s) * 1000 // TOGETHER_MS)
+
+
+class Departures:
+    """Checks all proxies of a zone for one replica. wall_time: returns RFC 3339, for the insights."""
+
+    def __init__(
+        self,
+        node_id: str,
+        zone: str,
+        delays: Delays,
+        wall_time: Callable[[], str],
+        request_id: Callable[[], str],
+    ) -> None:
+        self.reconciler = Reconciler(self, request_id)
+        self._node_id = node_id
+        self._zone = zone
+        self._delays = delays
+        self._wall_time = wall_time
+        self._started = (0, 0)  # index, Unix milliseconds
+        self._leading_since = math.inf
+        self._reached: set[str] = set()  # node ids
+        self._lost_at: dict[str, float] = {}  # by node id
+        self._open_at: dict[ResourceKey, str] = {}  # proxy -> node id
+        self._open: Counter[str] = Counter()  # by node id
+        self._seen: dict[ResourceKey, _Seen] = {}  # the proxies without a stream
+        self._holds: dict[str, dict[ResourceKey, Hold | None]] = {}  # by mesh
+        self._holds_until = -math.inf
+        # By (mesh, period): when a proxy that fell silent then has last returned.
+        self._returned_at: dict[tuple[str, int], float] = {}
+
+    # --- events ---------------------------------------------------------------------------
+
+    def start(self, view: View, wall_ms: int) -> None:
+        """Start with a current view. wall_ms: this machine's system clock, Unix milliseconds."""
+        insights = [insight for kind in PROXIES for insight in view.list(kind)]
+        newest_ms = max((insight.modified_ms for insight in insights), default=0)
+        self._started = view.index, min(wall_ms, newest_ms)
+        self.changed(insight.key for insight in insights)
+
+    def changed(self, keys: Iterable[ResourceKey]) -> None:
+        """Enqueue the proxies of changed resources."""
+        for key in keys:
+            if key.kind in PROXIES:
+                self.reconciler.enqueue(proxy_key(key))
+            elif key.kind in INSIGHT_OF_KIND:
+                self.reconciler.enqueue(key)
+            elif key.kind in ("Secret", "GlobalSecret") and "-token-revocations" in key.name:
+                self.changed(self._seen)
+
+    def members(self, connected: Mapping[str, bool], now: float, *, leads: bool) -> None:
+        """Update the members of the cluster. connected: whether this replica reaches each of them; leads: whether it
+        is the leader and has a quorum."""
+        reached = {node_id for node_id, is_connected in connected.items() if is_connected}
+        lost, self._reached = self._reached - reached, reached
+        self._lost_at |= dict.fromkeys(lost, now)
+        self._returned_at = {each: at for each, at in self._returned_at.items() if now < at + RECHECK_S}
+        is_new_leader = leads and math.isinf(self._leading_since)
+        self._leading_since = min(self._leading_since, now) if leads else math.inf
+        if is_new_leader or (leads and lost):
+            self.changed(key for key, node_id in self._open_at.items() if node_id not in reached)
+
+    # --- state ----------------------------------------------------------------------------
+
+    def silent(self, view: View, now: float) -> dict[str, Mapping[ResourceKey, Hold | None]]:
+        """The silent proxies with their holds, by mesh; "" for zone proxies."""
+        found = {mesh: self._holds_of(mesh, view, now) for mesh in {key.mesh for key in self._seen}}
+        return {mesh: holds for mesh, holds in found.items() if holds}
+
+    def _holds_of(self, mesh: str, view: View, now: float) -> Mapping[ResourceKey, Hold | None]:
+        if now >= self._holds_until:
+            self._holds, self._holds_until = {}, now + HOLDS_VALID_S
+        if mesh not in self._holds:
+            found = silent_proxies(view, mesh, self._zone)
+            self._holds[mesh] = {each.key: each.hold if self._delays.holds else None for each in found}
+        return self._holds[mesh]
+
+    # --- decisions ------------------------------------------------------------------------
+
+    def judge(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
+        """See reconciler.Judge."""
+        proxy, insight = view.get(*key), view.get(*insight_key(key))
+        last = newest(insight)
+        if key in self._open_at:
+            self._open[self._open_at.pop(key)] -= 1
+        if insight is None or (proxy is not None and proxy.zone not in ("", self._zone)):
+            self._seen.pop(key, None)
+            return None
+        node_id = slot_of(last)[0] if last is not None else ""
+        if proxy is not None and is_open(last):
+            if (away := self._seen.pop(key, None)) and away.is_silent and self._delays.holds:
+                self._returned_at[key.mesh, away.period] = now
+            self._open_at[key] = node_id
+            self._open[node_id] += 1
+            return self._lost(key, insight, node_id, now)
+        seen = self._see(key, proxy, insight, now)
+        since = seen.since + (0.0 if node_id == self._node_id else OTHERS_S)
+        if proxy is None:
+            at = since + ORPHAN_S
+        elif last is not None and not said_goodbye(insight) and not _is_revoked(proxy, insight, view):
+            if last.silent:
+                return self._expiry(proxy, insight, seen, view, now)
+            return self._silence(key, insight, since + self._delays.deregistration_s / 2, now)
+        elif belongs_to_proxy(proxy, insight):
+            at = since + self._delays.deregistration_s
+        else:
+            at = since + self._age_s(key) - seen.before_s
+        return at if now < at else _removal(key, proxy, insight)
+
+    def _lost(self, key: ResourceKey, insight: Resource, node_id: str, now: float) -> Missing | float | None:
+        """What to do about a stream that is open in the log."""
+        if math.isinf(self._leading_since) or node_id in self._reached:
+            return None
+        lost_at = max(self._lost_at.get(node_id, -math.inf), self._leading_since)
+        at = lost_at + reconnect_s(self._open[node_id], self._delays.returning_per_s)
+        return self._silence(key, insight, at, now)
+
+    def _silence(self, key: ResourceKey, insight: Resource, at: float, now: float) -> Missing | float:
+        """Mark a proxy as silent at a time."""
+        return at if now < at else closing(key, insight, self._wall_time(), is_late=True)
+
+    def _expiry(
+        self, proxy: Resource, insight: Resource, seen: _Seen, view: View, now: float
+    ) -> Missing | float:
+        """What to do about a silent proxy."""
+        key, began = proxy.key, seen.since - seen.before_s
+        age_s = self._age_s(key)
+        kept_s = min(self._delays.retention_s, age_s) if belongs_to_proxy(proxy, insight) else age_s
+        if now < began + kept_s:
+            return began + kept_s
+        recheck_s = max(min(RECHECK_S, kept_s), HOLDS_VALID_S)
+        if now < self._leading_since + recheck_s:
+            return min(now, self._leading_since) + recheck_s
+        hold = self._holds_of(key.mesh, view, now).get(key, "last")  # unknown: the holds are older
+        if hold == "last":
+            return now + recheck_s
+        if hold == "many" and now < began + age_s:
+            return min(now + recheck_s, began + age_s)
+        # The first proxies that return after an outage end the hold of the others, which may be about to follow.
+        returned_at = max(self._returned_at.get((key.mesh, seen.period + n), -math.inf) for n in (-1, 0, 1))
+        if now < (at := min(returned_at + recheck_s, began + age_s)):
+            return at
+        return _removal(key, proxy, insight, "proxies stayed silent")
+
+    def _age_s(self, key: ResourceKey) -> float:
+        return self._delays.dataplane_age_s if key.kind == "Dataplane" else self._delays.zone_proxy_age_s
+
+    def _see(self, key: ResourceKey, proxy: Resource | None, insight: Resource, now: float) -> _Seen:
+        """Since when a proxy without a stream and its insight have been unchanged."""
+        versions = insight.version, proxy.version if proxy is not None else 0
+        seen = self._seen.get(key)
+        if seen is None or seen.versions != versions:
+            seen = self._seen[key] = _Seen(
+                versions, now, self._before_s(proxy, insight), insight.spec.is_silent
+            )
+        return seen
+
+    def _before_s(self, proxy: Resource | None, insight: Resource) -> float:
+        """The minimum time for which the two had been unchanged when this process started.
+
+        Three system clocks are involved: the leader's in the records, that of the replica that served the proxy in
+        the insight, and our own. Each may be wrong. So the calculation uses the earliest possible "now" and the latest
+        possible "then".
+        """
+        index, now_ms = self._started
+        if insight.version > index or (proxy is not None and proxy.version > index):
+            return 0.0
+        last = newest(insight)
+        ended_ms = _unix_ms(last.disconnect_time) if last is not None else 0
+        then_ms = max(insight.modified_ms, ended_ms, proxy.modified_ms if proxy is not None else 0)
+        return max(now_ms - then_ms, 0) / 1000
+
+
+def _is_revoked(proxy: Resource, insight: Resource, view: View) -> bool:
+    """Whether a proxy registered itself with a token that is revoked now. It must not stay as a last resort."""
+    if not belongs_to_proxy(proxy, insight):
+        return False
+    token = credential_in(insight)
+    claims = {"jti": token.id, "iat": token.issued, "Name": token.name}
+    return revoked(view, of_dataplanes(proxy.mesh) if proxy.mesh else ZONE).covers(claims)
+
+
+def _removal(
+    key: ResourceKey,
+    proxy: Resource | None,
+    insight: Resource,
+    cause: str = "proxies left and did not come back",
+) -> Missing:
+    """Delete a proxy and its insight, if both still have the checked versions."""
+    own = Key(*insight.key)
+    unchanged = VersionIs(own, insight.version)
+    if proxy is None:
+        return Missing((Delete(own),), (unchanged, Absent(Key(*key))), ACTOR, "insights without a proxy")
+    guards = (unchanged, VersionIs(Key(*key), proxy.version))
+    return Missing((Delete(Key(*key)), Delete(own)), guards, ACTOR, cause)
+
+
+def _unix_ms(time_text: str | None) -> int:
+    """0 for what cannot be read."""
+    try:
+        return int(datetime.fromisoformat(time_text or "").timestamp() * 1000)
+    except ValueError:
+        return 0

@@ -1,0 +1,140 @@
+"""Tells proxies which health checks to run, and records their results: the shell of inbound_health.py."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
+from cp.proxies.lifecycle.node_identity import key_of, run_id_in
+from cp.proxies.lifecycle.presence import insight_key, newest
+from cp.proxies.lifecycle.registration import request_id
+from cp.runtime.reconciliation.driver import ReconcilerDriver
+from cp.runtime.settings.schema import Hds
+from cp.runtime.view.live import LiveView
+from mesh.naming import admin_name, draining_name
+from mesh.proxies.host_addresses import at_ips
+from mesh.proxies.service_checks import service_checks
+from mesh.resource import ResourceKey
+from mesh.view import Changes, View
+from raftstore.port import Store
+from raftstore.types import Commit
+from xds.config_source import NodeInfo
+from xds.envoy.observability.health_checks import CheckDefaults, health_check_specifier
+from xds.envoy.proxies.node_metadata import client_of
+from xds.proto import serialize
+from xds.server.health import HealthHandle, Statuses
+
+
+class HealthChecks:
+    """The health checks of one worker's proxies (xds.server.health.HealthSource)."""
+
+    def __init__(self, settings: Hds, store: Store, live: LiveView) -> None:
+        checks = settings.check_defaults
+        self.defaults = CheckDefaults(
+            report_interval_s=settings.interval,
+            interval_s=checks.interval,
+            no_traffic_interval_s=checks.no_traffic_interval,
+            timeout_s=checks.timeout,
+            healthy_threshold=checks.healthy_threshold,
+            unhealthy_threshold=checks.unhealthy_threshold,
+        )
+        self.health = InboundHealth(settings.interval, request_id)
+        self.live = live
+        self._reconciling = ReconcilerDriver(self.health.reconciler, store, live)
+        self._streams: dict[ResourceKey, _Checked] = {}  # the newest of each proxy
+        self.without_address: set[_Checked] = set()  # their host names have not been looked up yet
+        self._unsubscribe = live.subscribe(self._follow)
+
+    async def stop(self) -> None:
+        """Stop recording."""
+        self._unsubscribe()
+        await self._reconciling.stop()
+
+    def connect(self, node: NodeInfo, on_change: Callable[[], None]) -> HealthHandle:
+        """See xds.server.health.HealthSource."""
+        key = key_of(node)
+        self.health.ended(key)
+        stream = self._streams[key] = _Checked(self, key, node, on_change)
+        return stream
+
+    def report(self, stream: _Checked, statuses: Statuses) -> None:
+        """Record results, unless the proxy has a newer stream."""
+        if self._streams.get(stream.key) is stream:
+            last = newest(self.live.view.get(*insight_key(stream.key)))
+            now = asyncio.get_running_loop().time()
+            self.health.report(stream.key, statuses, now, last.id if last is not None else "")
+            self._reconciling.wake()
+
+    def close(self, stream: _Checked) -> None:
+        """Forget a stream that has ended."""
+        self.without_address.discard(stream)
+        if self._streams.get(stream.key) is stream:
+            del self._streams[stream.key]
+            self.health.ended(stream.key)
+
+    def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
+        for key in changes.keys & self._streams.keys():
+            self._streams[key].on_change()
+        if self.without_address and any(key.kind == "Config" for key in changes.keys):
+            for stream in tuple(self.without_address):
+                stream.on_change()
+
+
+class _Checked:
+    """One stream of a proxy."""
+
+    def __init__(
+        self, owner: HealthChecks, key: ResourceKey, node: NodeInfo, on_change: Callable[[], None]
+    ) -> None:
+        self.key = key
+        self.on_change = on_change
+        self._owner = owner
+        self._client = client_of(node)
+        self._says_goodbye = bool(run_id_in(node))
+        self._made_of: Any = None
+        self._specifier: bytes | None = None
+
+    def specifier(self) -> bytes | None:
+        """See xds.server.health.HealthHandle. The checks of a deleted Dataplane go on: it may be written again."""
+        view = self._owner.live.view
+        dataplane = view.get(*self.key)
+        if dataplane is None:
+            return self._specifier
+        if self.key.kind != "Dataplane":
+            return self._specifier or (None if self._says_goodbye else self._specify(None))
+        networking = at_ips(view, dataplane.spec.networking)  # Envoy connects to IP addresses only
+        if networking is None:
+            self._owner.without_address.add(self)
+            return self._specifier
+        self._owner.without_address.discard(self)
+        return self._specifier if networking == self._made_of else self._specify(networking)
+
+    def _specify(self, networking: Any) -> bytes:
+        """Begin the checks of a Dataplane with this networking; None: of a zone proxy."""
+        defaults, client, finds_drain = self._owner.defaults, self._client, not self._says_goodbye
+        self._made_of = networking
+        self._specifier = serialize(
+            health_check_specifier(networking, client, defaults, finds_drain=finds_drain)
+        )
+        checks = {}
+        if finds_drain:
+            checks[draining_name(unified=client.unified)] = Check(
+                None, defaults.timeout_s + 1.0, finds_drain=True
+            )
+        if networking is not None:
+            checks[admin_name(unified=client.unified)] = Check(None, ENVOY_START_S, is_envoy=True)
+        for name, check in service_checks(networking).items() if networking is not None else ():
+            timeout_s = check.timeout_s if check.timeout_s is not None else defaults.timeout_s
+            checks[name] = Check(check, timeout_s + 1.0)
+        self._owner.health.checking(self.key, checks, asyncio.get_running_loop().time())
+        return self._specifier
+
+    def report(self, statuses: Statuses) -> None:
+        """See xds.server.health.HealthHandle."""
+        self._owner.report(self, statuses)
+
+    def close(self) -> None:
+        """See xds.server.health.HealthHandle."""
+        self._owner.close(self)

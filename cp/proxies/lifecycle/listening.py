@@ -1,0 +1,152 @@
+"""Finds out from a stream's acknowledgements whether Envoy listens, and at which ports it refused to (ADR 66).
+
+Envoy opens its listeners once it has their routes and secrets, and acknowledges those afterwards. If it rejects an
+update, the earlier version goes on running, so only a resource that it never accepted closes a port.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Collection, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from cp.proxies.lifecycle.node_identity import key_of
+from mesh import naming
+from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.resource import Resource
+from mesh.view import View
+from xds.config_source import NodeInfo
+from xds.protocol.effects import Acked, Effect, Nacked
+from xds.protocol.session import Session
+from xds.server.stream import Stream
+from xds.types import CLUSTER, LISTENER, ROUTE, SECRET
+
+# A stream that needs nothing acknowledges nothing, so it is looked at after this time, until its Envoy listens.
+LOOK_S = 1.0
+PORTS_MAX = 256
+# The listeners of inbounds, of zone proxies and of gateways whose names end in their port.
+_WITH_PORT = re.compile(r"(?:inbound:.*:|self_inbound_z[ie]_|[^:]+:(?:HTTPS?|TCP|TLS):)(\d{1,5})")
+
+
+class Listening(NamedTuple):
+    """What a stream shows. has_started: Envoy has listeners. has_answered: it has accepted or rejected those of this
+    stream. refused: ports without a working listener. doubtful: ports for which Envoy rejects something of which it
+    may have an earlier version; what is recorded for them stays."""
+
+    has_started: bool = False
+    has_answered: bool = False
+    refused: frozenset[int] = frozenset()
+    doubtful: frozenset[int] = frozenset()
+
+
+def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Listening:
+    """What the stream of a proxy shows now."""
+    refused: set[int] = set()
+    doubtful: set[int] = set()
+    for type_url in (LISTENER, CLUSTER, ROUTE):
+        lacking, unknown = session.lacking(type_url)
+        refused.update(_ports(type_url, lacking, proxy))
+        doubtful.update(_ports(type_url, unknown, proxy))
+    has_answered = had_answered or session.has_answered(LISTENER, ROUTE, SECRET)
+    has_started = has_answered or session.had_some(LISTENER)
+    return Listening(has_started, has_answered, frozenset(refused), frozenset(doubtful))
+
+
+def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[int]:
+    """The ports of a proxy that do not work without the resources of these names."""
+    if not names:
+        return
+    if type_url == LISTENER:
+        yield from (int(found[1]) for name in names if (found := _WITH_PORT.fullmatch(name)))
+    networking = proxy.spec.networking
+    if proxy.kind != "Dataplane" or networking is None:
+        return
+    for listener in networking.listeners:
+        if naming.zone_proxy_listener(listener.type or "", listener.section) in names:
+            yield listener.port
+    for inbound in networking.inbound:
+        ip_version = 6 if ":" in (inbound.address or networking.address) else 4
+        needed = {naming.contextual("inbound", inbound.section)}
+        if type_url == LISTENER:
+            needed |= {naming.passthrough_name("inbound", ip_version, unified=each) for each in (False, True)}
+        elif type_url == CLUSTER:
+            needed.add(naming.local_cluster_name(inbound.service_port or inbound.port))
+        if not needed.isdisjoint(names):
+            yield inbound.port
+
+
+def continued(
+    stream: DiscoverySubscription, last: DiscoverySubscription | None, *, may_listen: bool
+) -> DiscoverySubscription:
+    """A stream with the state in which it is first recorded.
+
+    last: the proxy's newest stream so far. may_listen: the client has a configuration, or is no Envoy.
+    """
+    if last is not None and (
+        last.id == stream.id or (last.run_id == stream.run_id and (last.run_id or may_listen))
+    ):  # the same Envoy
+        return replace(
+            stream,
+            state=last.state,
+            refused_ports=last.refused_ports,
+            cache_error=last.cache_error,
+            redirection_error=last.redirection_error,
+        )
+    # An Envoy that starts beside one that serves must not take that one's traffic away.
+    is_served = last is not None and not last.disconnect_time and not last.state
+    return stream if may_listen or is_served else replace(stream, state="starting")
+
+
+def with_listening(stream: DiscoverySubscription, found: Listening) -> DiscoverySubscription:
+    """A recorded stream with what it has shown since."""
+    if not found.has_started:
+        return stream
+    kept = found.doubtful.intersection(stream.refused_ports) if found.has_answered else stream.refused_ports
+    refused = found.refused.union(kept)
+    state = None if stream.state == "starting" else stream.state
+    return replace(stream, state=state, refused_ports=tuple(sorted(refused))[:PORTS_MAX])
+
+
+class ListeningObserver:
+    """Calls `report` when what a stream shows has changed (xds.server.stream.Observer)."""
+
+    def __init__(self, view: Callable[[], View], report: Callable[[NodeInfo, Listening], None]) -> None:
+        self._view = view
+        self._report = report
+        self._loop = asyncio.get_running_loop()
+        self._shown: dict[int, Listening] = {}
+
+    def stream_opened(self, stream: Stream) -> None:
+        self._shown[stream.id] = Listening()
+        self._loop.call_later(LOOK_S, self._look_until_answered, stream)
+
+    def stream_effect(self, stream: Stream, effect: Effect) -> None:
+        shown = self._shown.get(stream.id)
+        if shown is not None and (
+            isinstance(effect, Nacked) or (isinstance(effect, Acked) and shown != _ALL_WELL)
+        ):
+            self._look(stream)
+
+    def stream_closed(self, stream: Stream) -> None:
+        self._shown.pop(stream.id, None)
+
+    def _look_until_answered(self, stream: Stream) -> None:
+        if stream.id in self._shown and not self._look(stream).has_answered:
+            self._loop.call_later(LOOK_S, self._look_until_answered, stream)
+
+    def _look(self, stream: Stream) -> Listening:
+        assert stream.node is not None
+        before, proxy = self._shown[stream.id], self._view().get(*key_of(stream.node))
+        if proxy is None:
+            return before
+        found = listening_of(stream.session, proxy, had_answered=before.has_answered)
+        if found != before:
+            self._shown[stream.id] = _ALL_WELL if found == _ALL_WELL else found
+            self._report(stream.node, self._shown[stream.id])
+        return found
+
+
+_ALL_WELL = Listening(has_started=True, has_answered=True)

@@ -1,0 +1,272 @@
+"""Registers proxies when they connect, and records their streams in the log.
+
+A proxy that sends its Dataplane is registered when its stream begins, and removed some time after it has left,
+unless it reconnects, to this replica or another. Cores without I/O decide what must be in the log
+(cp/proxies/lifecycle/served_proxies.py, cp/proxies/lifecycle/departures.py), and it is written repeatedly until it is
+there: docs/adr/0004.
+
+This module is the asyncio shell of the first of them. It implements two interfaces of the ADS server: admission, and
+the source of configuration, which is notified when streams begin and end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import time
+from collections.abc import Callable, Collection, Mapping
+
+from msgspec.structs import replace
+
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.listening import Listening
+from cp.proxies.lifecycle.node_identity import NodeIdentity, proxy_of
+from cp.proxies.lifecycle.presence import Slot, stream_status, subscription_id
+from cp.proxies.lifecycle.served_proxies import (
+    ADMISSION_S,
+    DataplaneWrite,
+    Registration,
+    Report,
+    ServedProxies,
+)
+from cp.proxies.lifecycle.token_budget import TokenBudget
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.reconciliation.driver import ReconcilerDriver
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from cp.write.checks import control_plane_of
+from cp.write.operations import PutOp
+from cp.write.planner import plan
+from cp.write.writer import allow_everything
+from mesh.admission.admit import complete
+from mesh.documents.codec import decode, rfc3339
+from mesh.errors import BadRequest, Invalid
+from mesh.features import Feature
+from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.resource import SERVING, Resource
+from mesh.view import Changes, View
+from raftstore.port import Store
+from raftstore.types import Commit
+from xds.config_source import Admission, ConfigSource, NodeInfo, OnChange, ProxyHandle, StreamRefused
+from xds.server.ads_server import STOPPING
+from xds.types import Snapshot
+
+# Timeout in which a stopping worker writes the ends of earlier streams.
+STOP_S = 1.0
+
+Identify = Callable[[NodeInfo, Mapping[str, str]], NodeIdentity]
+
+
+class Registrar:
+    """Admits proxies, registers their Dataplanes, and records their streams.
+
+    authentication: checked before anything else. As a ConfigSource it wraps `source`, to be notified when streams
+    begin and end. number: of this worker. instance: the name of this process in the insights. identify: the proxy of
+    an authenticated stream, with as much of its resource as it may register.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        live: LiveView,
+        source: ConfigSource,
+        connections: Connections,
+        *,
+        authentication: Admission,
+        instance: str,
+        number: int = 0,
+        identify: Identify = lambda node, headers: proxy_of(node),
+    ) -> None:
+        self._config = config
+        self._live = live
+        self._source = source
+        self._connections = connections
+        self._authentication = authentication
+        self._identify = identify
+        self._budget = TokenBudget(config.dp_server.limits.proxies_per_token)
+        self._instance = instance
+        self._number = number
+        self._loop = asyncio.get_running_loop()
+        slot = Slot(config.raft.node_id, number, config.workers)
+        self._served = ServedProxies(self._plan, slot, wall_time, request_id)
+        self._reconciling = ReconcilerDriver(self._served.reconciler, store, live)
+        self._by_node: dict[int, Registration] = {}  # by identity: each stream has a NodeInfo of its own
+        self._stopping = False
+        self._unsubscribe = live.subscribe(self._follow)
+        self._tasks = BackgroundTasks()
+        self._tasks.start("waiting for a quorum", self._start_stale_streams())
+
+    async def _start_stale_streams(self) -> None:
+        """Start the time in which the proxies of this worker's former process can reconnect."""
+        await self._live.become_current()
+        rate = self._config.xds_server.streams.admission_per_second
+        self._served.start(self._live.view, rate, self._loop.time())
+        self._reconciling.wake()
+
+    async def stop(self) -> None:
+        """Stop recording. Streams that end from now on end because the worker stops: no proxy is removed for it."""
+        self._stopping = True
+        await self._tasks.stop()
+        await self._reconciling.stop(STOP_S)
+        self._unsubscribe()
+
+    def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
+        self._served.changed(view, changes.keys, commit)
+        self._reconciling.wake()
+
+    # --- Admission ---
+
+    async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        """See xds.config_source.Admission. On any exception the registration of the stream is undone."""
+        await self._authentication.admit(node, headers)
+        registration = self._begin(node, self._identify(node, headers))
+        try:
+            await self._admitted(registration)
+            # What is stored now may need another token than what was stored, or sent.
+            await self._authentication.admit(node, headers)
+        except BaseException:
+            self._end(registration, node)
+            raise
+        self._loop.call_soon(self._expect_connected, node, registration)
+
+    async def _admitted(self, registration: Registration) -> None:
+        """Wait until a stream may open. Raises StreamRefused."""
+        while not self._served.is_admitted(registration, self._live.view, self._loop.time()):
+            judged = asyncio.Event()
+            registration.judged = judged.set
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(registration.begun_at + ADMISSION_S):
+                    await judged.wait()
+
+    def _begin(self, node: NodeInfo, proxy: NodeIdentity) -> Registration:
+        if self._stopping:
+            raise StreamRefused("UNAVAILABLE", STOPPING)
+        stream = DiscoverySubscription(
+            id=subscription_id(self._config.raft.node_id, self._number, secrets.token_hex(8)),
+            control_plane_instance_id=self._instance,
+            connect_time=wall_time(),
+            version=proxy.version,
+            run_id=proxy.run_id,
+        )
+        registration = Registration(proxy, stream, self._loop.time(), self._live.index)
+        registration.probe = lambda: self._probe(node, registration)
+        self._budget.take(registration, self._live.view)
+        self._by_node[id(node)] = registration
+        self._served.begin(registration)
+        self._reconciling.wake()
+        return registration
+
+    def _probe(self, node: NodeInfo, registration: Registration) -> None:
+        def answered() -> None:
+            self._served.answered(registration)
+            self._reconciling.wake()
+
+        if (connection := self._connections.of(node)) is None:
+            answered()  # it is still being admitted
+        else:
+            connection.stream.probe(answered)
+
+    def _expect_connected(self, node: NodeInfo, registration: Registration) -> None:
+        """Undo the registration of an admitted stream that has not connected: it has ended."""
+        if not registration.connected:
+            self._end(registration, node)
+
+    def _end(self, registration: Registration, node: NodeInfo) -> None:
+        if self._by_node.get(id(node)) is registration:
+            del self._by_node[id(node)]
+        self._budget.release(registration)
+        if self._stopping:
+            return
+        connection = self._connections.of(node)
+        status = None if connection is None else stream_status(connection.stream.status, wall_time())
+        if status is not None and connection is not None:
+            status = replace(status, held=connection.held)  # the hold also applies if the proxy restarts
+        self._served.end(registration, self._loop.time(), status)
+        self._reconciling.wake()
+
+    def _plan(self, view: View, proxy: NodeIdentity) -> DataplaneWrite | None:
+        """See served_proxies.PlanDataplane."""
+        stored = view.get(*proxy.key)
+        if proxy.document is None or (
+            stored is not None and is_stored(proxy.document, stored, self._config, view)
+        ):
+            return None
+        document = proxy.document
+        is_starting = stored is None and proxy.kind == "ZoneIngress" and not proxy.may_listen
+        if is_starting and Feature.SERVING_LABEL.is_enabled(view):  # other zones must not see it without
+            document = {**document, "labels": {**(document.get("labels") or {}), SERVING: "false"}}
+        operation = PutOp(document, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
+        made = plan(view, [operation], self._config, allowed=allow_everything, own=True)
+        planned = made.results[0].resource
+        if stored and planned and (planned.spec, planned.labels) == (stored.spec, stored.labels):
+            return None
+        return DataplaneWrite(tuple(made.writes), tuple(made.guards))
+
+    # --- ConfigSource ---
+
+    def connect(self, node: NodeInfo, on_change: OnChange) -> ProxyHandle:
+        """See xds.config_source.ConfigSource."""
+        registration = self._by_node.get(id(node)) or self._begin(node, proxy_of(node))
+        registration.connected = True
+        try:
+            handle = self._source.connect(node, on_change)
+        except BaseException:
+            self._end(registration, node)
+            raise
+        return _Handle(handle, lambda: self._end(registration, node))
+
+    def report(self, node: NodeInfo, report: Report) -> None:
+        """Record the status of a node's stream."""
+        registration = self._by_node.get(id(node))
+        if registration is not None:
+            self._served.report(registration, report)
+            self._reconciling.wake()
+
+    def listens(self, node: NodeInfo, listening: Listening) -> None:
+        """Record what a node's stream shows about its listeners."""
+        registration = self._by_node.get(id(node))
+        if registration is not None:
+            self._served.listens(registration, listening)
+            self._reconciling.wake()
+
+
+def is_stored(document: Mapping[str, object], stored: Resource, config: Config, view: View) -> bool:
+    """Whether the Dataplane that a proxy sent equals the stored one."""
+    try:
+        sent = complete(decode(document), control_plane_of(config, view), stored)
+    except (Invalid, BadRequest):
+        return False
+    return bool(sent.spec == stored.spec) and sent.labels.items() <= stored.labels.items()
+
+
+def wall_time() -> str:
+    """The current system time, RFC 3339."""
+    return rfc3339(int(time.time() * 1000))
+
+
+def request_id() -> str:
+    """A new request id."""
+    return secrets.token_hex(12)
+
+
+class _Handle:
+    """The source's handle, which also calls `ended` when the stream has ended."""
+
+    def __init__(self, handle: ProxyHandle, ended: Callable[[], None]) -> None:
+        self._handle = handle
+        self._ended = ended
+        self._closed = False
+
+    def snapshot(self) -> Snapshot | None:
+        return self._handle.snapshot()
+
+    def pending_secrets(self) -> Collection[str]:
+        return self._handle.pending_secrets()
+
+    def close(self) -> None:
+        if not self._closed:
+            self._closed = True
+            self._handle.close()
+            self._ended()

@@ -1,0 +1,95 @@
+"""Reports the status of each stream to the insight of its proxy: counters, and rejected resources.
+
+    stream --ACK, NACK--> Connections --periodically--> Reporter --> ServedProxies --batched transactions--> log
+
+The counters change with every change of a mesh, for each of its proxies. Writing them each time would fill the
+log, and the history of resources, with numbers. So they are written at intervals, for at most
+REPORTS_PER_FLUSH_MAX proxies at a time; a proxy whose rejections have changed does not wait for the interval, and
+takes no others along. A report is retried until it is written (cp/proxies/lifecycle/served_proxies.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from cp.pki.certificates.issuer import Issued
+from cp.proxies.lifecycle.connections import Connection, Connections
+from cp.proxies.lifecycle.presence import stream_status
+from cp.proxies.lifecycle.served_proxies import Report
+from mesh.documents.codec import rfc3339
+from mesh.kinds.observability.insights import MtlsInsight
+from xds.config_source import NodeInfo
+
+# Insights written by one flush: at one flush in ten seconds and 1 KB each, 50 KB/s of the log.
+REPORTS_PER_FLUSH_MAX = 500
+# They are reported in slices: each takes some milliseconds to encode, and again to apply to the view.
+REPORTS_PER_SLICE, SLICE_PAUSE_S = 50, 0.05
+# Rejections are written at once, but at most one flush per second, for meshes in which all proxies reject something.
+URGENT_INTERVAL_S = 1.0
+INTERVAL_S_MIN = 0.1
+
+CertificateOf = Callable[[str, str], Issued | None]
+"""(mesh, name of a Dataplane) -> the certificate that this worker issued to its proxy."""
+
+
+class Reporter:
+    """Reports the status of one worker's streams. issued: returns the certificate of a proxy."""
+
+    def __init__(
+        self,
+        connections: Connections,
+        report: Callable[[NodeInfo, Report], None],
+        interval_s: float,
+        wall_time: Callable[[], str],
+        issued: CertificateOf = lambda mesh, dataplane: None,
+    ) -> None:
+        self._connections = connections
+        self._report = report
+        self._wall_time = wall_time
+        self._issued = issued
+        self._interval_s = max(interval_s, INTERVAL_S_MIN)
+
+    async def run(self) -> None:
+        """Report until cancelled."""
+        clock = asyncio.get_running_loop().time
+        due_at = clock() + self._interval_s
+        while True:
+            is_due = True
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(due_at):
+                    await self._connections.urgent.wait()
+                is_due = clock() >= due_at
+            begun_at = clock()
+            if is_due:
+                due_at = begun_at + self._interval_s
+            for _ in range(REPORTS_PER_FLUSH_MAX // REPORTS_PER_SLICE):
+                if self.flush(REPORTS_PER_SLICE, only_urgent=not is_due) < REPORTS_PER_SLICE:
+                    break
+                await asyncio.sleep(SLICE_PAUSE_S)
+            await asyncio.sleep(begun_at + min(URGENT_INTERVAL_S, self._interval_s) - clock())
+
+    def flush(self, limit: int = REPORTS_PER_FLUSH_MAX, *, only_urgent: bool = False) -> int:
+        """Report up to `limit` streams whose status has changed. Returns their number."""
+        taken = self._connections.take_changed(limit, only_urgent=only_urgent)
+        for connection in taken:
+            node = connection.stream.node
+            if node is not None:
+                self._report(node, self._report_of(node, connection))
+        return len(taken)
+
+    def _report_of(self, node: NodeInfo, connection: Connection) -> Report:
+        mesh, _, name = node.id.partition(".")
+        issued = self._issued(mesh, name) if mesh else None
+        certificate = issued and MtlsInsight(
+            issued_backend=issued.backend,
+            last_certificate_regeneration=rfc3339(int(issued.at_s * 1000)),
+            certificate_expiration_time=rfc3339(int(issued.expires_s * 1000)),
+        )
+        status = stream_status(connection.stream.status, self._wall_time())
+        return Report(
+            replace(status, applied_steps=connection.applied_steps, held=connection.held), certificate
+        )

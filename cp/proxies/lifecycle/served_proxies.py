@@ -1,0 +1,425 @@
+"""What the log must record about the proxies that this worker serves; pure: time and events are arguments.
+
+    begin(registration)       a stream waits for admission; nothing is written for it yet
+    is_admitted(...)          whether it may open now
+    report(registration, …)   the proxy has accepted or rejected resources
+    end(registration, ...)    the stream has ended, whatever was written for it until then
+    changed(view, ...)        the view has changed
+
+From these, `judge` tells the reconciler what is missing in the log: the Dataplane that a proxy sent, and an insight
+whose newest subscription is open exactly as long as a stream is. What has to be undone follows from the streams that
+*began*: if one ends while its registration is being written, it is closed in the log as soon as that write is applied.
+
+This module does not remove proxies whose streams have ended (cp/proxies/lifecycle/departures.py); it only records the
+end. So if a proxy moves or reconnects, the worker that serves it now is responsible for its records.
+
+It also closes the *stale* streams, which an earlier process of this slot left open, once their proxies had time to
+reconnect. Those proxies are silent from then on.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from cp.pki.certificates.authorities import enabled
+from cp.problems import Problem
+from cp.proxies.lifecycle.listening import Listening, continued, with_listening
+from cp.proxies.lifecycle.node_identity import NodeIdentity
+from cp.proxies.lifecycle.presence import (
+    PROXIES,
+    THIS_VERSION,
+    Slot,
+    belongs_to_proxy,
+    certified,
+    connected,
+    disconnected,
+    insight_key,
+    is_open,
+    newest,
+    proxy_key,
+    reconnect_s,
+    registered_version,
+    reported,
+    same_status,
+    version_kept,
+)
+from cp.runtime.reconciliation.reconciler import Missing, Reconciler
+from cp.write.provisioning import ACTOR
+from mesh.documents.codec import encode_value
+from mesh.kinds.observability.insights import DiscoverySubscription, DiscoverySubscriptionStatus, MtlsInsight
+from mesh.naming import kri_of
+from mesh.proxies.identity import identity_for, is_in_use
+from mesh.proxies.serving import said_goodbye
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from raftstore.types import Absent, Commit, Exists, Guard, Key, Op, Put, VersionIs, Write
+from xds.config_source import StreamRefused
+
+# Timeout for the admission of a stream: it may wait for a Dataplane that another replica has just written, or for the
+# registration of its own while a leader is elected.
+ADMISSION_S = 5.0
+# Connects and disconnects within this time are written together.
+GATHER_S = 0.05
+
+
+class Report(NamedTuple):
+    """The status of a stream, and the certificate that this worker issued to its proxy, if any."""
+
+    status: DiscoverySubscriptionStatus
+    issued: MtlsInsight | None = None
+
+
+class DataplaneWrite(NamedTuple):
+    """The write of the Dataplane that a proxy sent, with its guards."""
+
+    writes: tuple[Write, ...]
+    guards: tuple[Guard, ...]
+
+
+PlanDataplane = Callable[[View, NodeIdentity], DataplaneWrite | None]
+"""Plans the write of the Dataplane that a proxy sent; None if it is already stored. Raises Problem."""
+
+
+@dataclass(eq=False, slots=True)
+class Registration:
+    """One stream and its records in the log, from before its admission until after its end.
+
+    begun_at: seconds; begun_index: of the view. connected: it was admitted and is open. recorded: the log has,
+    or had, the stream.
+    current: the stored Dataplane is the one that the proxy sent. judged: called when `is_admitted` may have changed.
+    superseded_by: the id of a stream that the log has after this one. is_doubted: the client has not answered since;
+    `probe` asks it to.
+    """
+
+    proxy: NodeIdentity
+    stream: DiscoverySubscription
+    begun_at: float
+    begun_index: int
+    connected: bool = False
+    recorded: bool = False
+    current: bool = False
+    report: Report | None = None
+    listening: Listening = field(default_factory=Listening)
+    problem: Problem | None = None
+    judged: Callable[[], None] = lambda: None
+    superseded_by: str = ""
+    is_doubted: bool = False
+    probe: Callable[[], None] = lambda: None
+
+
+@dataclass(slots=True)
+class _Streams:
+    """The open streams of one proxy at this worker, the newest last, and those whose end may not be recorded yet."""
+
+    open: dict[str, Registration] = field(default_factory=dict)
+    ended: dict[str, DiscoverySubscriptionStatus | None] = field(default_factory=dict)
+
+
+class ServedProxies:
+    """The proxies of one worker. wall_time: returns RFC 3339, only for the insights: decisions do not use it."""
+
+    def __init__(
+        self,
+        plan_dataplane: PlanDataplane,
+        slot: Slot,
+        wall_time: Callable[[], str],
+        request_id: Callable[[], str],
+    ) -> None:
+        self.reconciler = Reconciler(self, request_id)
+        self._plan_dataplane = plan_dataplane
+        self._slot = slot
+        self._stale_at = math.inf
+        self._wall_time = wall_time
+        self._streams: dict[ResourceKey, _Streams] = {}
+
+    # --- events ---------------------------------------------------------------------------
+
+    def start(self, view: View, admitted_per_s: float, now: float) -> None:
+        """Start the time in which the proxies of stale streams can reconnect: from now on there is a quorum."""
+        insights = (insight for kind in PROXIES for insight in view.list(kind))
+        stale = [proxy_key(each.key) for each in insights if self._is_open_here(newest(each))]
+        self._stale_at = now + reconnect_s(len(stale), admitted_per_s)
+        for key in stale:
+            self.reconciler.enqueue(key)
+
+    def _is_open_here(self, last: DiscoverySubscription | None) -> bool:
+        return last is not None and is_open(last) and self._slot.has_served(last)
+
+    def begin(self, registration: Registration) -> None:
+        """Register a stream that waits for admission."""
+        streams = self._streams.setdefault(registration.proxy.key, _Streams())
+        streams.open[registration.stream.id] = registration
+        self.reconciler.enqueue(registration.proxy.key)
+
+    def end(self, registration: Registration, now: float, status: DiscoverySubscriptionStatus | None) -> None:
+        """Record the end of a stream. Idempotent."""
+        key, stream = registration.proxy.key, registration.stream.id
+        streams = self._streams.get(key)
+        if streams is not None and streams.open.pop(stream, None) is not None:
+            streams.ended[stream] = status
+            self.reconciler.enqueue(key, now + GATHER_S)
+
+    def report(self, registration: Registration, report: Report) -> None:
+        """Record a new status of a stream."""
+        before, registration.report = registration.report, report
+        if before is not None and before.status.applied_steps != report.status.applied_steps:
+            self.reconciler.reset_backoff(registration.proxy.key)  # a command waits for it
+        self.reconciler.enqueue(registration.proxy.key)
+
+    def listens(self, registration: Registration, listening: Listening) -> None:
+        """Record what a stream shows about the listeners of its proxy."""
+        if listening.has_started and not registration.listening.has_started:
+            self.reconciler.reset_backoff(registration.proxy.key)
+        registration.listening = listening
+        self.reconciler.enqueue(registration.proxy.key)
+
+    def answered(self, registration: Registration) -> None:
+        """Record that the client of a superseded stream is still there."""
+        registration.is_doubted = False
+        self.reconciler.enqueue(registration.proxy.key)
+
+    def changed(self, view: View, keys: Iterable[ResourceKey], commit: Commit | None) -> None:
+        """Process a change of the view. commit: its cause; None after a snapshot, when the events are unknown."""
+        for key in keys:
+            if key.kind in INSIGHT_OF_KIND and key in self._streams:
+                if view.get(*key) is None and _removed_by_control_plane(key, commit):
+                    for registration in self._streams[key].open.values():
+                        registration.recorded = False
+                self.reconciler.enqueue(key)
+            elif key.kind in PROXIES:
+                self._follow(proxy_key(key), view.get(*key))
+
+    def _follow(self, proxy: ResourceKey, insight: Resource | None) -> None:
+        """Process a changed insight."""
+        streams, last = self._streams.get(proxy), newest(insight)
+        if streams is not None:
+            if last is not None and last.id in streams.open:
+                streams.open[last.id].recorded = True
+            if last is not None:
+                _doubt_superseded(streams, last)
+            self.reconciler.enqueue(proxy)
+        elif self._is_open_here(last):
+            self.reconciler.enqueue(proxy)
+
+    # --- admission ------------------------------------------------------------------------
+
+    def is_admitted(self, registration: Registration, view: View, now: float) -> bool:
+        """Whether a stream may open now. Raises StreamRefused if it may not open at all.
+
+        A known proxy is served even while the store cannot be written.
+        """
+        if registration.problem is not None:
+            raise StreamRefused("INVALID_ARGUMENT", refusal(registration.problem))
+        proxy = registration.proxy
+        is_known = view.get(*proxy.key) is not None
+        if is_known and (proxy.document is None or registration.current or self.reconciler.is_blocked):
+            return True
+        if now < registration.begun_at + ADMISSION_S:
+            return False
+        if is_known:
+            return True
+        if proxy.document is not None:
+            raise StreamRefused(
+                "UNAVAILABLE",
+                f"{proxy.kind} {proxy.name!r}: was not registered within {ADMISSION_S:g} s; retry",
+            )
+        where = f" in mesh {proxy.mesh!r}" if proxy.mesh else ""
+        raise StreamRefused(
+            "NOT_FOUND",
+            f"{proxy.kind} {proxy.name!r}: does not exist{where}; create it, or start the proxy with --dataplane-file",
+        )
+
+    def _planned(self, registration: Registration, view: View) -> DataplaneWrite | None:
+        """The write of the Dataplane that the proxy sent; None if it is done, or not possible."""
+        if registration.recorded or registration.problem is not None or registration.proxy.document is None:
+            return None
+        if self._was_rewritten(registration, view):
+            return None
+        try:
+            return self._plan_dataplane(view, registration.proxy)
+        except Problem as problem:
+            registration.problem = problem
+            return None
+
+    def _was_rewritten(self, registration: Registration, view: View) -> bool:
+        """Whether somebody else wrote the Dataplane after the proxy had connected: that is newer than what it sent."""
+        key = registration.proxy.key
+        stored = view.get(*key)
+        is_newer = stored is not None and stored.version > registration.begun_index
+        return stored is not None and is_newer and not belongs_to_proxy(stored, view.get(*insight_key(key)))
+
+    # --- missing records ------------------------------------------------------------------
+
+    def judge(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
+        """See reconciler.Judge."""
+        insight = view.get(*insight_key(key))
+        streams = self._streams.get(key)
+        if streams is not None and not all(each.is_doubted for each in streams.open.values()):
+            found = self._present(streams, insight, view, now)
+            for registration in streams.open.values():
+                registration.judged()
+            return found
+        missing = self._absent(key, insight, view, now)
+        if missing is None and not (streams is not None and streams.open):
+            self._streams.pop(key, None)
+        return missing
+
+    def _present(
+        self, streams: _Streams, insight: Resource | None, view: View, now: float
+    ) -> Missing | float | None:
+        """The missing records of a proxy with an open stream."""
+        registration = next(each for each in reversed(streams.open.values()) if not each.is_doubted)
+        proxy, last = registration.proxy, newest(insight)
+        planned, stored = self._planned(registration, view), view.get(*proxy.key)
+        registration.current = stored is not None and planned is None
+        if planned is not None:
+            version: int | None = THIS_VERSION
+        elif stored is None:
+            return None
+        elif not registration.recorded and now < registration.begun_at + GATHER_S:
+            return registration.begun_at + GATHER_S
+        else:
+            version = version_kept(insight, stored) if proxy.document else registered_version(insight)
+        old = insight.spec if insight is not None else KINDS[INSIGHT_OF_KIND[proxy.kind]].spec_type()
+        spec = kept = replace(old, registered_version=version)
+        if not registration.recorded or not self._is_served(last, streams):
+            spec = self._connected(spec, registration)
+        spec = _with_report(_with_listening(spec, registration), registration, view)
+        if spec is kept:
+            return None
+        write = Put(Key(*insight_key(proxy.key)), _encoded(proxy.key, spec))
+        unchanged = _unchanged(proxy.key, insight)
+        if planned is not None:
+            actor, guards = f"proxy {proxy.mesh}.{proxy.name}", (*planned.guards, unchanged)
+            return Missing((*planned.writes, write), guards, actor, "proxy registration")
+        cause = "proxies acknowledged" if registration.recorded else "proxies connected"
+        return Missing((write,), (unchanged, Exists(Key(*proxy.key))), ACTOR, cause)
+
+    def _is_served(self, last: DiscoverySubscription | None, streams: _Streams) -> bool:
+        """Whether the newest stream in the log is open, on this worker or another one."""
+        if last is None or not is_open(last):
+            return False
+        return last.id in streams.open or not self._slot.has_served(last)
+
+    def _connected(self, spec: Any, registration: Registration) -> Any:
+        """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
+        status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
+        last = spec.subscriptions[-1] if spec.subscriptions else None
+        stream = continued(registration.stream, last, may_listen=registration.proxy.may_listen)
+        spec = connected(spec, replace(stream, status=status), self._wall_time())
+        return replace(spec, metadata=registration.proxy.recorded)
+
+    def _absent(
+        self, key: ResourceKey, insight: Resource | None, view: View, now: float
+    ) -> Missing | float | None:
+        """The missing records of a proxy without an open stream on this worker."""
+        last = newest(insight)
+        if insight is None or last is None or not is_open(last) or view.get(*key) is None:
+            return None
+        streams = self._streams.get(key)
+        if streams is not None and last.id in streams.ended:
+            return closing(key, insight, self._wall_time(), streams.ended[last.id])
+        if not self._slot.has_served(last):
+            return None
+        if now < self._stale_at:
+            return self._stale_at
+        return closing(key, insight, self._wall_time(), is_late=True)
+
+
+def _doubt_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
+    """Probe the streams that the log has left behind. Their clients may have gone unnoticed, and then they must not
+    take the place of the newer stream when that ends."""
+    for stream, registration in streams.open.items():
+        if stream == last.id:
+            registration.superseded_by, registration.is_doubted = "", False
+        elif registration.recorded and registration.superseded_by != last.id:
+            registration.superseded_by, registration.is_doubted = last.id, True
+            registration.probe()
+
+
+def closing(
+    key: ResourceKey,
+    insight: Resource,
+    now: str,
+    status: DiscoverySubscriptionStatus | None = None,
+    *,
+    is_late: bool = False,
+) -> Missing:
+    """The write that records the end of a proxy's newest stream.
+
+    is_late: the proxy had time to reconnect, so it is silent, unless it said goodbye.
+    """
+    silent = is_late and not said_goodbye(insight)
+    spec = replace(insight.spec, registered_version=registered_version(insight))
+    write = Put(Key(*insight.key), _encoded(key, disconnected(spec, now, status, silent=silent)))
+    cause = "proxies fell silent" if silent else "proxies disconnected"
+    return Missing((write,), (_unchanged(key, insight), Exists(Key(*key))), ACTOR, cause)
+
+
+def _removed_by_control_plane(proxy: ResourceKey, commit: Commit | None) -> bool:
+    """Whether a replica removed a proxy that is still served here, so that it has to be registered again.
+
+    A proxy that a user deleted stays deleted until it opens another stream.
+    """
+    return commit is None or any(
+        event.op is Op.DELETE and event.key == Key(*proxy) and event.actor == ACTOR for event in commit.events
+    )
+
+
+def _encoded(proxy: ResourceKey, spec: Any) -> bytes:
+    return encode_value(Resource(*insight_key(proxy), spec=spec))
+
+
+def _unchanged(proxy: ResourceKey, insight: Resource | None) -> Guard:
+    return (
+        Absent(Key(*insight_key(proxy))) if insight is None else VersionIs(Key(*insight.key), insight.version)
+    )
+
+
+def _with_listening(spec: Any, registration: Registration) -> Any:
+    """The insight with what the stream shows about listeners, if it is the newest stream and that has changed."""
+    *earlier, last = spec.subscriptions
+    stream = with_listening(last, registration.listening) if last.id == registration.stream.id else last
+    return spec if stream == last else replace(spec, subscriptions=(*earlier, stream))
+
+
+def _with_report(spec: Any, registration: Registration, view: View) -> Any:
+    """The insight with the reported status of the stream, if it is the newest stream and the status has changed."""
+    report, last = registration.report, spec.subscriptions[-1]
+    if report is None or last.id != registration.stream.id:
+        return spec
+    if not same_status(last.status, report.status):
+        spec = reported(spec, report.status)
+    if registration.proxy.kind != "Dataplane":
+        return spec
+    mtls = _certificate(spec.mtls, report.issued, view, registration.proxy.key)
+    return spec if mtls == spec.mtls else replace(spec, mtls=mtls)
+
+
+def _certificate(
+    recorded: MtlsInsight | None, issued: MtlsInsight | None, view: View, key: ResourceKey
+) -> MtlsInsight | None:
+    """The certificate data for a proxy's insight. recorded: that in the insight now."""
+    dataplane, backend = view.get(*key), enabled(view, key.mesh)
+    identity = identity_for(view, dataplane) if dataplane is not None else None
+    if identity is None and backend is None:
+        return None
+    if identity is not None and is_in_use(identity) and identity.spec.provider.type == "Spire":
+        return MtlsInsight(issued_backend=kri_of(identity))  # only the agent knows the certificate
+    if issued is None:
+        return recorded  # it was not issued yet, or on another worker
+    trusted = [kri_of(each) for each in view.list("MeshTrust", key.mesh)]
+    return certified(recorded, issued, [backend.name, *trusted] if backend is not None else trusted)
+
+
+def refusal(problem: Problem) -> str:
+    """A problem on one line, with all invalid fields."""
+    fields = "; ".join(f"{each.field}: {each.reason}" for each in problem.invalid)
+    return f"{problem.title}: {problem.detail}" + (f" ({fields})" if fields else "")

@@ -1,0 +1,54 @@
+"""Limits the number and size of the resources that one token without a name registers; pure.
+
+The insights record what each token has registered. A worker adds the registrations that it is still writing, so only
+those that other workers write at the same moment can exceed the limit.
+"""
+
+from __future__ import annotations
+
+from cp.proxies.lifecycle.presence import insight_key, proxy_key
+from cp.proxies.lifecycle.served_proxies import Registration
+from mesh.proxies.credential import credential_in
+from mesh.reader import Reader
+from xds.config_source import StreamRefused
+
+BYTES_PER_PROXY = 64 << 10
+
+
+class TokenBudget:
+    """limit: proxies for each token; 0 for any number."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._held: dict[str, dict[Registration, int]] = {}
+
+    def take(self, registration: Registration, view: Reader) -> None:
+        """Count a registration until `release`. Raises StreamRefused, but not for a resource that is stored already
+        and does not grow: a proxy can always reconnect."""
+        proxy, credential = registration.proxy, registration.proxy.credential
+        if not self._limit or credential is None or not credential.registered_bytes:
+            return
+        is_new = view.get(*proxy.key) is None
+        before = credential_in(view.get(*insight_key(proxy.key))).registered_bytes
+        if not is_new and (not before or credential.registered_bytes <= before):
+            return
+        keys = view.lookup("registered_by_token", credential.id)
+        sizes = {proxy_key(key): credential_in(view.get(*key)).registered_bytes for key in keys}
+        sizes |= {each.proxy.key: size for each, size in self._held.get(credential.id, {}).items()}
+        sizes[proxy.key] = credential.registered_bytes
+        if (is_new and len(sizes) > self._limit) or sum(sizes.values()) > self._limit * BYTES_PER_PROXY:
+            raise StreamRefused(
+                "RESOURCE_EXHAUSTED",
+                f"{proxy.kind} {proxy.name!r}: one token can register {self._limit} proxies, with "
+                f"{self._limit * BYTES_PER_PROXY} bytes in all; use another token, or raise "
+                "dpServer.limits.proxiesPerToken",
+            )
+        self._held.setdefault(credential.id, {})[registration] = credential.registered_bytes
+
+    def release(self, registration: Registration) -> None:
+        """Stop counting a registration, except by its insight. Idempotent."""
+        credential = registration.proxy.credential
+        if credential is not None and (held := self._held.get(credential.id)) is not None:
+            held.pop(registration, None)
+            if not held:
+                del self._held[credential.id]

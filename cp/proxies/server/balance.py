@@ -1,0 +1,219 @@
+"""Balances the streams of proxies over the replicas: a replica far above the mean slowly ends some of its own.
+
+After a replica restarts, its proxies stay connected to the other replicas: a stream only ends when something ends
+it. So each replica counts the streams of all replicas (the insights of the proxies say where each is connected, and
+every replica has them in its view), and one that is far above the mean ends a few of its streams. Their Envoys
+connect to the next address in their list.
+
+It is cautious on purpose: it waits after the set of replicas has changed, ends few streams at a time, and ignores a
+surplus within the tolerance. A proxy that reconnects to the same replica (it may have no other address) is not
+disconnected again for some time.
+
+A worker that is cut off from its cluster ends all its streams (`send_away_while_cut_off`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+
+from cp.proxies.lifecycle.connections import Connection, Connections
+from cp.runtime.settings.schema import Streams
+from cp.runtime.view.catch_up import CatchUp
+from cp.runtime.view.live import LiveView
+from mesh.proxies.types import INSIGHT_OF_KIND
+from mesh.view import View
+from raftstore.errors import StoreError
+from raftstore.port import Member, Store
+from xds.types import LISTENER, ROUTE, SECRET
+
+log = logging.getLogger(__name__)
+
+REASON = "rebalancing: another replica serves fewer proxies"
+# A surplus below this is not worth a reconnect.
+SURPLUS_MIN = 3
+# A proxy that was disconnected and came back is not disconnected again for this long.
+SENT_AWAY_S = 3600.0
+SENT_AWAY_KEPT = 10_000
+# Interval at which a worker that is cut off looks for streams to end.
+LOOK_S = 0.5
+
+
+def streams_by_instance(view: View) -> dict[str, int]:
+    """The number of open streams of each control-plane process, according to the insights."""
+    found: dict[str, int] = {}
+    for kind in INSIGHT_OF_KIND.values():
+        for insight in view.list(kind):
+            subscriptions = insight.spec.subscriptions
+            if subscriptions and not subscriptions[-1].disconnect_time:
+                instance = subscriptions[-1].control_plane_instance_id
+                found[instance] = found.get(instance, 0) + 1
+    return found
+
+
+def surplus(mine: int, siblings: int, elsewhere: int, replicas: int, tolerance: float) -> int:
+    """The number of surplus streams of this process, of which it has `mine`.
+
+    siblings: streams of this replica's other processes, each of which ends its share of the surplus.
+    elsewhere: streams of other replicas. replicas: the number of replicas that can serve.
+    """
+    of_replica = mine + siblings
+    if replicas < 2 or not mine:
+        return 0
+    mean = (of_replica + elsewhere) / replicas
+    over = of_replica - math.ceil(mean * (1 + tolerance))
+    return math.ceil(over * mine / of_replica) if over >= SURPLUS_MIN else 0
+
+
+@dataclass(slots=True)
+class Shedding:
+    """Chooses the proxies to disconnect; keeps the state between checks. Pure: the time is an argument."""
+
+    settings: Streams
+    _members: frozenset[str] = frozenset()
+    _since: float = -math.inf
+    _sent_away: dict[str, float] = field(default_factory=dict)
+
+    def choose(self, members: Iterable[str], too_many: int, nodes: Sequence[str], now: float) -> list[str]:
+        """The ids of the nodes to disconnect now. too_many: the surplus."""
+        present = frozenset(members)
+        if present != self._members:
+            self._members, self._since = present, now
+        if now - self._since < self.settings.balance_settle:
+            return []
+        for node_id in [each for each, at in self._sent_away.items() if now - at > SENT_AWAY_S]:
+            del self._sent_away[node_id]
+        share = max(1, int(self.settings.balance_per_second * self.settings.balance_interval))
+        chosen = [each for each in nodes if each not in self._sent_away][: min(too_many, share)]
+        if len(self._sent_away) < SENT_AWAY_KEPT:
+            self._sent_away.update(dict.fromkeys(chosen, now))
+        return chosen
+
+
+class Balancer:
+    """Checks periodically whether this process has too many streams.
+
+    instance: its own name. alone: whether it is the only process of its replica; then insights that name another
+    process of the replica are outdated.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        connections: Connections,
+        settings: Streams,
+        instance: str,
+        node_id: str,
+        *,
+        alone: bool,
+    ) -> None:
+        self._store = store
+        self._connections = connections
+        self._settings = settings
+        self._instance, self._alone = instance, alone
+        self._own = own_prefix(instance, node_id)
+        self._shedding = Shedding(settings)
+        self.sent_away = 0
+
+    async def run(self, live: LiveView) -> None:
+        """Check until cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            await asyncio.sleep(self._settings.balance_interval)
+            try:
+                await self.check(live.view, loop.time())
+            except Exception:
+                log.exception(
+                    "stream balancing: check failed, retrying in %g s", self._settings.balance_interval
+                )
+
+    async def check(self, view: View, now: float) -> list[str]:
+        """Disconnect surplus proxies. Returns the ids of their nodes."""
+        try:
+            members = (await self._store.status()).members
+        except StoreError:
+            return []  # the replicas that serve are unknown
+        serving = [member.id for member in members if serves(member)]
+        siblings, elsewhere = self._others(view)
+        mine, tolerance = len(self._connections), self._settings.balance_tolerance
+        too_many = surplus(mine, siblings, elsewhere, len(serving), tolerance)
+        by_node = {each.stream.node.id: each for each in self._newest_first() if each.stream.node is not None}
+        chosen = self._shedding.choose(serving, too_many, list(by_node), now)
+        if chosen:
+            log.info(
+                "stream balancing: %d surplus streams, ending %d so that they move to other replicas",
+                too_many,
+                len(chosen),
+            )
+        for number, node_id in enumerate(chosen):
+            self.sent_away += 1
+            by_node[node_id].stream.end("UNAVAILABLE", REASON)
+            if number + 1 < len(chosen):
+                await asyncio.sleep(1 / self._settings.balance_per_second)
+        return chosen
+
+    def _others(self, view: View) -> tuple[int, int]:
+        """Streams of this replica's other processes, and of other replicas."""
+        siblings = elsewhere = 0
+        for instance, count in streams_by_instance(view).items():
+            if not instance.startswith(self._own):
+                elsewhere += count
+            elif instance != self._instance and not self._alone:
+                siblings += count
+        return siblings, elsewhere
+
+    def _newest_first(self) -> list[Connection]:
+        """The newest first: those are the proxies that came because another replica failed."""
+        return sorted(self._connections, key=lambda each: each.since_ms, reverse=True)
+
+
+async def send_away_while_cut_off(
+    catch_up: CatchUp, live: LiveView, connections: Connections, per_second: float
+) -> None:
+    """End the streams of a worker that is cut off, so that their proxies try other replicas, until cancelled.
+
+    A proxy that comes back is kept for longer each time (cp/runtime/view/catch_up.py). per_second: 0 for no limit.
+    """
+    clock = asyncio.get_running_loop().time
+    while True:
+        await catch_up.until_cut_off()
+        visits, leave_at = catch_up.visits, dict.fromkeys(connections, clock())
+        log.warning("sending %d proxies to other replicas: %s", len(leave_at), live.cut_off)
+        while visits is catch_up.visits:
+            now = clock()
+            leave_at = {
+                each: leave_at[each] if each in leave_at else now + visits.stay_s(each.stream.node_id)
+                for each in connections
+            }
+            due = (each.stream for each, at in leave_at.items() if at <= now and _can_leave(each))
+            for stream in list(islice(due, math.ceil(per_second * LOOK_S) or None)):
+                visits.count(stream.node_id)
+                stream.end(
+                    "UNAVAILABLE", f"this replica is cut off: {live.cut_off}; connect to another replica"
+                )
+            await asyncio.sleep(LOOK_S)
+
+
+def _can_leave(connection: Connection) -> bool:
+    """Whether a proxy has a configuration. One that got half of it here would get no more if it came back."""
+    session = connection.stream.session
+    return (
+        session.only_certificates
+        or session.had_some(LISTENER)
+        or session.has_answered(LISTENER, ROUTE, SECRET)
+    )
+
+
+def own_prefix(instance: str, node_id: str) -> str:
+    """The common prefix of the names of this replica's processes: HOST-NODE-, before the number of the process."""
+    head, separator, _ = instance.rpartition("-")
+    return head + separator if head.endswith(f"-{node_id}") else instance
+
+
+def serves(member: Member) -> bool:
+    """Whether proxies can connect to this replica."""
+    return member.connected and member.role != "unknown" and member.wanted != "removed"

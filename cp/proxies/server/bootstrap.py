@@ -1,0 +1,443 @@
+"""`POST /bootstrap`: the configuration with which a data-plane proxy starts its Envoy.
+
+The request identifies the proxy and lists the features of its runner; the response is the Envoy bootstrap of
+cp/proxies/server/bootstrap_config.py, as YAML or inside JSON. The request may contain the Dataplane
+(`dataplaneResource`), which is validated here and registered when the proxy opens its stream; otherwise
+the Dataplane must exist already.
+
+Errors are plain text, because Kuma's runner prints them as they are: 400 if the proxy could not verify this
+control plane, 404 (without text: the runner retries) if the Dataplane does not exist yet, 422 if the request
+is invalid.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import ipaddress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import urlsplit
+
+import orjson
+from aiohttp import web
+from cryptography import x509
+
+from cp.limits import BODY_BYTES_MAX, BODY_TIMEOUT_S, YAML_INLINE_BYTES_MAX
+from cp.net.request_body import check_document, parse_yaml_inline
+from cp.pki.certificates.x509 import host_names
+from cp.problems import Problem
+from cp.proxies.server.bootstrap_config import (
+    ADMIN_SOCKET,
+    SOCKET_PATH_MAX,
+    Admin,
+    Parameters,
+    build,
+    features_of,
+    to_yaml,
+)
+from cp.proxies.server.bootstrap_request import BootstrapError, BootstrapRequest, decoded, metadata_of
+from dp.control_plane import RENEWAL_FEATURE
+from dp.envoy.token_file import can_read_token, reading_token
+from mesh.admission.validation import validate
+from mesh.documents.codec import decode
+from mesh.errors import BadRequest, Invalid
+from mesh.proxies.scraping import prometheus_of
+from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
+from mesh.resource import Resource
+from xds.config_source import Admission, AdmitAll, NodeInfo, StreamRefused
+from xds.envoy.inputs.client import LATENCY_FEATURE
+from xds.server.addresses import plain_address
+
+PORT_MAX = 65535
+CP_ADDRESSES_MAX = 64
+# Runners of older releases expect a port.
+ADMIN_SOCKET_SINCE = (2, 14)
+
+TOKEN_REQUIRED = (
+    "dataplaneToken: is required; generate a token with `raftmesh generate dataplane-token -f DATAPLANE_FILE "
+    "--valid-for 720h > FILE` (for a ZoneIngress or ZoneEgress: `generate zone-token`) and start the proxy with "
+    "--dataplane-token-file=FILE"
+)
+NOT_A_CA = (
+    "caCert: is not the certificate of a CA (its basic constraints have CA: false); set --ca-cert-file of the proxy "
+    "to the CA that signed the control plane's certificate"
+)
+
+# Finds a stored resource by kind, mesh and name.
+Find = Callable[[str, str, str], Resource | None]
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """The control plane's settings. `xds_host`, `xds_port`: the address to which proxies connect; with "" and 0,
+    the host of their request, and the port on which this dp-server listens.
+
+    admin_socket: Envoy's admin interface is a Unix socket, if the runner supports that.
+    cert_pem: the certificate that this dp-server presents (with its chain). ca_pem: by what proxies verify it that do
+    not bring a CA; with b"", by the certificate itself.
+    """
+
+    cert_pem: bytes
+    listen_port: int
+    ca_pem: bytes = b""
+    xds_host: str = ""
+    xds_port: int = 0
+    connect_timeout: str = "1s"
+    admin_address: str = "127.0.0.1"
+    admin_port: int = 9901
+    admin_socket: bool = True
+    admin_access_log: str = "/dev/null"
+    hds: bool = True
+    load_reports: bool = False
+    latency: bool = False
+    dp_token_required: bool = True
+    zone_token_required: bool = True
+    reloadable_tokens: bool = False
+    reread_token_files: bool = False
+    gateway_connections_max: int = 50_000
+
+
+@dataclass(frozen=True, slots=True)
+class BootstrapResponse:
+    """A bootstrap, and the settings for the runner."""
+
+    config: dict[str, Any]
+    sidecar: dict[str, Any]
+
+
+class Bootstrap:
+    """Handles bootstrap requests, based on the current view."""
+
+    def __init__(self, settings: Settings, find: Find, admission: Admission | None = None) -> None:
+        self._settings = settings
+        self._admission = admission if admission is not None else AdmitAll()
+        self._find = find
+        self._certificate = x509.load_pem_x509_certificate(settings.cert_pem)
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post("/bootstrap", self.handle)]
+
+    async def handle(self, request: web.Request) -> web.Response:
+        """The HTTP handler."""
+        try:
+            asked = decoded(await read_body(request))
+            # kuma-dp does not repeat the host in the body.
+            asked.host = asked.host or _host(request.headers.get("Host", ""))
+            answer = await self.respond(asked, plain_address(request.remote) if request.remote else "")
+        except BootstrapError as error:
+            return web.Response(status=error.status, text=error.text)
+        text = to_yaml(answer.config)
+        if "application/json" not in request.headers.get("Accept", ""):
+            return web.Response(text=text, content_type="text/x-yaml")
+        encoded = base64.b64encode(text.encode()).decode()
+        body = {"bootstrap": encoded, "kumaSidecarConfiguration": answer.sidecar}
+        return web.Response(body=orjson.dumps(body), content_type="application/json")
+
+    async def respond(self, request: BootstrapRequest, source: str = "") -> BootstrapResponse:
+        """The bootstrap for a request from the IP address `source`. Raises BootstrapError."""
+        proxy_type = request.proxy_type or SIDECAR
+        if proxy_type not in KIND_OF_TYPE:
+            raise BootstrapError(
+                422, f"proxyType: {proxy_type!r} is unknown; must be one of {', '.join(KIND_OF_TYPE)}"
+            )
+        self._require_token(request, proxy_type)
+        resource = await self._resource(request, proxy_type, source)
+        admin_port = self._admin_port(resource)
+        addresses = self._addresses(request)
+        latency = (LATENCY_FEATURE,) if self._settings.latency else ()
+        parameters = Parameters(
+            mesh=resource.mesh,
+            name=resource.name,
+            service=_service(resource, proxy_type),
+            addresses=addresses,
+            ca_pem=self._ca(request, addresses[0][0]),
+            proxy_type=proxy_type,
+            workdir=request.workdir or "",
+            features=features_of(request.features or (), request.release) + latency,
+            token="" if self._settings.reloadable_tokens else request.dataplane_token or "",
+            token_path=(request.dataplane_token_path or "") if self._settings.reloadable_tokens else "",
+            admin=self._admin(request, admin_port),
+            hds=self._settings.hds,
+            load_reports=self._settings.load_reports and proxy_type == SIDECAR,
+            connect_timeout=self._settings.connect_timeout,
+            builtin_gateway=proxy_type == SIDECAR and resource.spec.is_builtin_gateway,
+            gateway_connections_max=self._settings.gateway_connections_max,
+            heap_bytes_max=(request.resources and request.resources.max_heap_size_bytes) or 0,
+            fail_over=bool(request.cp_addresses),
+            metadata=metadata_of(request),
+        )
+        sidecar: dict[str, Any] = {
+            "networking": {"corefileTemplate": None, "address": resource.spec.networking.address},
+            "metrics": {"aggregate": list(self._applications(resource))},
+        }
+        if proxy_type == SIDECAR and request.cp_addresses is not None:  # our own runner
+            sidecar["dataplaneNetworking"] = _redirected_networking(resource.spec.networking)
+        return BootstrapResponse(self._rereading(build(parameters), request), sidecar)
+
+    # --- identity of the proxy -----------------------------------------------------------------
+
+    def _rereading(self, config: dict[str, Any], request: BootstrapRequest) -> dict[str, Any]:
+        """Let the Envoy of a runner that does not renew its token, such as kuma-dp, use a replaced token file."""
+        envoy = str(((request.version and request.version.envoy) or {}).get("version"))
+        path = request.dataplane_token_path
+        if not (self._settings.reread_token_files and path and can_read_token(envoy)):
+            return config
+        return (
+            config
+            if RENEWAL_FEATURE in (request.features or ())
+            else reading_token(config, path, keep_header=True)
+        )
+
+    def _require_token(self, request: BootstrapRequest, proxy_type: str) -> None:
+        settings = self._settings
+        required = settings.dp_token_required if proxy_type == SIDECAR else settings.zone_token_required
+        given = request.dataplane_token_path if settings.reloadable_tokens else request.dataplane_token
+        if required and not given:
+            raise BootstrapError(422, TOKEN_REQUIRED)
+
+    async def _resource(self, request: BootstrapRequest, proxy_type: str, source: str) -> Resource:
+        kind = KIND_OF_TYPE[proxy_type]
+        mesh = (request.mesh or "default") if proxy_type == SIDECAR else ""
+        if request.dataplane_resource:
+            document = _document(request.dataplane_resource)
+            # The token first: what follows may take long.
+            named = [request.mesh or document.get("mesh", mesh), request.name or document.get("name", "")]
+            await self._admit(request, proxy_type, ".".join(map(str, named)), None)
+            _check_values(document)
+            sent = _validated(document, kind, request.mesh, request.name)
+            await self._admit(request, proxy_type, f"{sent.mesh}.{sent.name}", document, source)
+            return sent
+        if not request.name:
+            raise BootstrapError(422, "name: cannot be empty")
+        await self._admit(request, proxy_type, f"{mesh}.{request.name}", None)
+        resource = self._find(kind, mesh, request.name)
+        if resource is None or resource.spec.networking is None:
+            raise BootstrapError(404)
+        return resource
+
+    async def _admit(
+        self,
+        request: BootstrapRequest,
+        proxy_type: str,
+        node_id: str,
+        document: Mapping[str, Any] | None,
+        source: str = "",
+    ) -> None:
+        """Check the token in the same way as for the proxy's stream, so that the runner can report a refusal at once.
+
+        Envoy would retry for ever instead. A token that Envoy reads from a file is not part of the request.
+        """
+        if self._settings.reloadable_tokens and not request.dataplane_token:
+            return
+        metadata = {"dataplane.proxyType": proxy_type}
+        if document is not None:
+            metadata["dataplane.resource"] = orjson.dumps(document).decode()
+        try:
+            headers = {"authorization": request.dataplane_token or ""}
+            await self._admission.admit(NodeInfo(node_id, metadata=metadata, address=source), headers)
+        except StreamRefused as refused:
+            status = 401 if refused.code == "UNAUTHENTICATED" else 422
+            raise BootstrapError(status, refused.detail) from refused
+
+    # --- how the proxy finds and trusts the control plane ---------------------------------------
+
+    def _addresses(self, request: BootstrapRequest) -> Sequence[tuple[str, int]]:
+        settings = self._settings
+        own_port = settings.xds_port or settings.listen_port
+        own = (settings.xds_host or request.host or "localhost", own_port)
+        listed = [_address(url, own_port) for url in (request.cp_addresses or [])[:CP_ADDRESSES_MAX]]
+        # This control plane comes first: it is alive, and the proxy has verified its name.
+        return list(dict.fromkeys([own, *listed] if own in listed or not listed else listed))
+
+    def _ca(self, request: BootstrapRequest, host: str) -> bytes:
+        if not request.ca_cert:
+            self._check_names(host)
+            return self._settings.ca_pem or self._settings.cert_pem
+        pem = request.ca_cert.encode()
+        try:
+            certificates = x509.load_pem_x509_certificates(pem)
+        except ValueError:
+            raise BootstrapError(
+                400, "caCert: is not a PEM certificate; check --ca-cert-file of the proxy"
+            ) from None
+        if not all(map(_is_ca, certificates)):
+            raise BootstrapError(400, NOT_A_CA)
+        return pem
+
+    def _check_names(self, host: str) -> None:
+        names = host_names(self._certificate)
+        if any(_matches(name, host) for name in names):
+            return
+        raise BootstrapError(
+            400,
+            f"host: the control plane's certificate is valid for {', '.join(names) or 'no host'}, not for {host!r}; "
+            "use one of these in --cp-address, or create a certificate for that host with `raftmesh generate "
+            f"tls-certificate --type=server --hostname={host}` and set general.tlsCertFile and general.tlsKeyFile of "
+            "the control plane",
+        )
+
+    # --- Envoy's admin interface ----------------------------------------------------------------
+
+    def _admin_port(self, resource: Resource) -> int:
+        admin = resource.spec.networking.admin
+        return (admin.port if admin is not None and admin.port else 0) or 0
+
+    def _admin(self, request: BootstrapRequest, configured_port: int) -> Admin | None:
+        """A Unix socket, so that many proxies can share a machine, and applications cannot stop them; otherwise a
+        port."""
+        settings = self._settings
+        log, address = settings.admin_access_log, settings.admin_address
+        path = f"{request.workdir}/{ADMIN_SOCKET}"
+        if not request.workdir or len(path) > SOCKET_PATH_MAX:
+            path = ""
+        offered = request.admin_port or 0
+        if request.cp_addresses is None or not 0 < offered <= PORT_MAX:
+            offered = 0
+        if path and request.cp_addresses is not None and not configured_port:
+            return Admin(path=path, port=offered, access_log=log)
+        port = configured_port or offered or settings.admin_port
+        if not settings.admin_socket or request.release < ADMIN_SOCKET_SINCE:
+            path = ""
+        return Admin(address, port, path, log) if port else None
+
+    def _applications(self, resource: Resource) -> Iterator[dict[str, Any]]:
+        """The applications whose metrics the runner adds to those of Envoy, by `Mesh.metrics`."""
+        mesh = self._find("Mesh", "", resource.mesh) if resource.kind == "Dataplane" else None
+        settings = prometheus_of(mesh and mesh.spec, resource.spec)
+        for each in settings.aggregate if settings is not None else ():
+            if each.enabled is not False:
+                address = each.address or resource.spec.networking.address
+                yield {"name": each.name, "address": address, "port": each.port, "path": each.path}
+
+
+async def read_body(request: web.Request) -> bytes:
+    """The whole body, limited in size and time, because any client may send it. Raises BootstrapError."""
+    body = bytearray()
+    try:
+        async with asyncio.timeout(BODY_TIMEOUT_S):
+            async for chunk in request.content.iter_any():
+                body += chunk
+                if len(body) > BODY_BYTES_MAX:
+                    raise BootstrapError(413, f"request: exceeds the limit of {BODY_BYTES_MAX} bytes")
+    except TimeoutError:
+        raise BootstrapError(408, f"request: did not arrive within {BODY_TIMEOUT_S:g} s") from None
+    return bytes(body)
+
+
+def _document(text: str) -> dict[str, Any]:
+    """The Dataplane in a request, from JSON or short YAML. Takes at most some milliseconds. Raises BootstrapError."""
+    try:
+        document = orjson.loads(text)
+    except orjson.JSONDecodeError:
+        document = _yaml_document(text)
+    if not isinstance(document, dict):
+        raise BootstrapError(422, "dataplaneResource: must be an object")
+    return document
+
+
+def _yaml_document(text: str) -> object:
+    """Parse YAML, which is limited in size: it takes a thousand times as long as JSON, and any client may send it.
+    Runners send JSON."""
+    if len(text) > YAML_INLINE_BYTES_MAX:
+        raise BootstrapError(
+            422, f"dataplaneResource: must be JSON, or YAML of at most {YAML_INLINE_BYTES_MAX} characters"
+        )
+    with _faults():
+        documents = parse_yaml_inline(text.encode())
+    return documents[0] if len(documents) == 1 else documents
+
+
+def checked_dataplane(document: dict[str, Any]) -> Resource:
+    """The Dataplane that a runner sends. Raises BootstrapError."""
+    _check_values(document)
+    return _validated(document, "Dataplane", None, None)
+
+
+def _check_values(document: dict[str, Any]) -> None:
+    with _faults():
+        check_document(document)
+
+
+@contextlib.contextmanager
+def _faults() -> Iterator[None]:
+    """Convert a Problem of the document into a BootstrapError."""
+    try:
+        yield
+    except Problem as problem:
+        raise BootstrapError(422, f"dataplaneResource: {problem.detail.removeprefix('body: ')}") from None
+
+
+def _validated(document: Mapping[str, Any], kind: str, mesh: str | None, name: str | None) -> Resource:
+    try:
+        resource = decode(document, kind=kind, mesh=mesh or None, name=name or None)
+        errors = validate(resource)
+    except Invalid as invalid:
+        errors = list(invalid.errors)
+    except BadRequest as error:
+        raise BootstrapError(422, f"dataplaneResource: {error.detail}") from None
+    if errors:
+        raise BootstrapError(422, "; ".join(f"{error.field}: {error.reason}" for error in errors))
+    return resource
+
+
+def _redirected_networking(networking: Any) -> dict[str, Any]:
+    """The part of a Dataplane's networking that dp/transparent_proxy/resolution.py reads."""
+    inbounds = [{"port": each.port, "servicePort": each.service_port} for each in networking.inbound]
+    if (proxying := networking.transparent_proxying) is None:
+        return {"inbound": inbounds}
+    section = {
+        "redirectPortInbound": proxying.redirect_port_inbound,
+        "redirectPortOutbound": proxying.redirect_port_outbound,
+        "ipFamilyMode": proxying.ip_family_mode,
+    }
+    return {"inbound": inbounds, "transparentProxying": section}
+
+
+def _service(resource: Resource, proxy_type: str) -> str:
+    if proxy_type != SIDECAR:
+        return proxy_type
+    for tags in resource.spec.tag_sets:
+        if tags.get("kuma.io/service"):
+            return str(tags["kuma.io/service"])
+    return "unknown"
+
+
+def _address(url: str, default_port: int) -> tuple[str, int]:
+    try:
+        parts = urlsplit(url if "//" in url else f"//{url}")
+        host, port = parts.hostname, parts.port
+    except ValueError:
+        host, port = None, None
+    if not host:
+        raise BootstrapError(
+            422, f"cpAddresses: {url!r} is not a valid address; use one such as https://10.0.0.1:5678"
+        )
+    return host, port or default_port
+
+
+def _host(authority: str) -> str | None:
+    """The host in a Host header, without the port; None if there is none."""
+    try:
+        return urlsplit(f"//{authority}").hostname
+    except ValueError:
+        return None
+
+
+def _is_ca(certificate: x509.Certificate) -> bool:
+    try:
+        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    except x509.ExtensionNotFound:
+        return False
+
+
+def _matches(name: str, host: str) -> bool:
+    """Whether a name in a certificate covers a host: it is equal, or has a wildcard for the first label."""
+    if name.startswith("*."):
+        return host.partition(".")[2].lower() == name[2:].lower()
+    try:
+        return ipaddress.ip_address(name) == ipaddress.ip_address(host)
+    except ValueError:
+        return name.lower() == host.lower()

@@ -1,0 +1,92 @@
+"""`POST /tokens/enrollment` on the port for proxies: a runner exchanges a join token for a token of its own.
+
+The join token, in the header `Authorization`, is verified before the body is read: `{"dataplane": …, "secret": …}`.
+The response is the token, or an error in plain text: 401 if the join token is not valid, 409 if it does not admit this
+machine, 422 for an invalid request, 503 if the request should be repeated. cp/enrollment/join_tokens.py has the rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from typing import Annotated, Any
+
+import msgspec
+from aiohttp import web
+
+from cp.auth.tokens import InvalidToken, NoSigningKey, token_in, unverified_claims
+from cp.enrollment.join_tokens import CannotEnroll, enroll, verified
+from cp.limits import INDEX_WAIT_S
+from cp.proxies.server.bootstrap import checked_dataplane, read_body
+from cp.proxies.server.bootstrap_request import BootstrapError
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from mesh.resource import Resource
+from raftstore.errors import StoreError
+from raftstore.port import Store
+
+log = logging.getLogger(__name__)
+
+ACTOR = "enrollment"
+# Less than a runner waits.
+TIMEOUT_S = 8.0
+
+
+class _Request(msgspec.Struct, frozen=True):
+    dataplane: dict[str, Any]
+    secret: Annotated[str, msgspec.Meta(min_length=32, max_length=256)]
+
+
+class Enroller:
+    """Handles the requests of one worker, one after the other, so that they do not conflict with each other."""
+
+    def __init__(self, config: Config, store: Store, live: LiveView) -> None:
+        self._config, self._store, self._live = config, store, live
+        self._writing = asyncio.Lock()
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post("/tokens/enrollment", self.handle)]
+
+    async def handle(self, request: web.Request) -> web.Response:
+        """The HTTP handler."""
+        token = token_in(request.headers)
+        mesh = str(unverified_claims(token).get("Mesh", ""))
+        try:
+            verified(self._live.view, mesh, token, self._live.clock.now())
+            if not self._config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
+                raise CannotEnroll(
+                    "this control plane does not issue dataplane tokens (enableIssuer is false)"
+                )
+            asked = msgspec.json.decode(await read_body(request), type=_Request)
+            dataplane = checked_dataplane(asked.dataplane)
+            if dataplane.mesh != mesh:
+                raise CannotEnroll(f"the join token is for mesh {mesh!r}, not {dataplane.mesh!r}")
+            async with asyncio.timeout(TIMEOUT_S), self._writing:
+                issued = await self._enroll(token, dataplane, asked.secret)
+            return web.Response(text=issued, headers={"Cache-Control": "no-store"})
+        except InvalidToken as error:
+            return web.Response(status=401, text=str(error))
+        except (CannotEnroll, NoSigningKey) as error:
+            return web.Response(status=409, text=str(error))
+        except (msgspec.DecodeError, RecursionError) as error:
+            return web.Response(status=422, text=f"request: {error}")
+        except BootstrapError as error:
+            return web.Response(status=error.status, text=error.text)
+        except (StoreError, TimeoutError) as error:
+            return web.Response(status=503, text=str(error) or "the use was not recorded in time; retry")
+
+    async def _enroll(self, token: str, dataplane: Resource, secret: str) -> str:
+        """Decide on a view with everything that is committed, so that a revocation counts; again after a conflict."""
+        index, zone = await self._store.read_index(timeout_s=INDEX_WAIT_S), self._config.multizone.zone.name
+        while await self._live.wait_for(index, INDEX_WAIT_S):
+            issued, txn = enroll(self._live.view, token, dataplane, secret, zone, int(self._live.clock.now()))
+            if txn is None:
+                return issued
+            origin = {"actor": ACTOR, "request_id": secrets.token_hex(16), "via": self._config.raft.node_id}
+            outcome = await self._store.submit(msgspec.structs.replace(txn, **origin))
+            if outcome.applied:
+                log.info("%s", txn.cause)
+                return issued
+            index = outcome.index
+        raise TimeoutError

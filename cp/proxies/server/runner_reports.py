@@ -1,0 +1,115 @@
+"""`POST /runner/report` on the port for proxies: a runner says goodbye, and learns whether its proxy gets traffic.
+
+The proxy's token is in the header `Authorization`, and the body is a `Report`. Its `secret` is the value whose SHA-256
+is the `runId` in the metadata of the runner's Envoy. So a report only counts for the Envoy of the newest stream, and
+only from its runner: not from another holder of the token, nor from the runner of an earlier Envoy.
+
+The response is `{"state": …, "refusedPorts": […]}`, once the report is in the log. Errors are plain text: 401 for the
+token, 409 if the log has no stream of that Envoy, 422 for an invalid body, 503 if another replica should be asked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Annotated
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from cp.limits import INDEX_WAIT_S
+from cp.proxies.lifecycle.node_identity import key_of
+from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced
+from cp.proxies.lifecycle.registration import request_id
+from cp.proxies.server.bootstrap import read_body
+from cp.proxies.server.bootstrap_request import BootstrapError
+from cp.runtime.view.live import LiveView
+from cp.write.provisioning import ACTOR
+from dp.reports import PATH, run_id_of
+from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.resource import ResourceKey
+from raftstore.errors import StoreError
+from raftstore.port import Store
+from raftstore.types import Txn
+from xds.config_source import Admission, NodeInfo, StreamRefused
+from xds.server.stream_admission import Bucket
+
+TIMEOUT_S = 5.0
+# Writes of errors per second and worker. A goodbye needs no limit: an Envoy has only one.
+CACHE_WRITES_PER_S = 10
+
+
+class Report(msgspec.Struct, frozen=True, rename="camel"):
+    """proxyType, mesh, name: of the proxy. cacheError: why the runner cannot write its cache; "" if it can.
+
+    redirectionError: why redirected traffic of its host fails, with the remedy.
+    """
+
+    proxy_type: Annotated[str, msgspec.Meta(max_length=16)]
+    mesh: Annotated[str, msgspec.Meta(max_length=253)]
+    name: Annotated[str, msgspec.Meta(max_length=253)]
+    secret: Annotated[str, msgspec.Meta(min_length=32, max_length=256)]
+    goodbye: bool = False
+    cache_error: Annotated[str, msgspec.Meta(max_length=200, pattern=r"\A[ -~]*\Z")] = ""
+    redirection_error: Annotated[str, msgspec.Meta(max_length=300, pattern=r"\A[ -~]*\Z")] = ""
+
+
+class RunnerReports:
+    """Handles the requests of one worker. authentication: checks the token; has no side effects."""
+
+    def __init__(self, store: Store, live: LiveView, authentication: Admission) -> None:
+        self._store = store
+        self._live = live
+        self._authentication = authentication
+        self._cache_writes = Bucket(CACHE_WRITES_PER_S, CACHE_WRITES_PER_S)
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post(PATH, self.handle)]
+
+    async def handle(self, request: web.Request) -> web.Response:
+        """The HTTP handler."""
+        try:
+            report = msgspec.json.decode(await read_body(request), type=Report)
+            node = NodeInfo(
+                f"{report.mesh}.{report.name}", metadata={"dataplane.proxyType": report.proxy_type}
+            )
+            await self._authentication.admit(
+                node, {"authorization": request.headers.get("Authorization", "")}
+            )
+            async with asyncio.timeout(TIMEOUT_S):
+                stream = await self._record(insight_key(key_of(node)), report)
+        except (msgspec.DecodeError, RecursionError) as error:
+            return web.Response(status=422, text=f"request: {error}")
+        except BootstrapError as error:
+            return web.Response(status=error.status, text=error.text)
+        except StreamRefused as refused:
+            return web.Response(status=401 if refused.code == "UNAUTHENTICATED" else 422, text=refused.detail)
+        except (StoreError, TimeoutError) as error:
+            return web.Response(status=503, text=str(error) or "the report was not recorded in time; retry")
+        return web.json_response({"state": stream.state or "", "refusedPorts": stream.refused_ports})
+
+    async def _record(self, key: ResourceKey, report: Report) -> DiscoverySubscription:
+        """Write a report to an insight, again after a conflict. Returns the stream with it."""
+        if self._live.cut_off:
+            raise BootstrapError(503, f"this replica cannot write: {self._live.cut_off}")
+        index = await self._store.read_index(timeout_s=INDEX_WAIT_S)
+        while await self._live.wait_for(index, INDEX_WAIT_S):
+            insight = self._live.view.get(*key)
+            last = newest(insight)
+            if insight is None or last is None or last.run_id != run_id_of(report.secret):
+                raise BootstrapError(
+                    409, "the proxy's newest recorded stream is not that of this runner's Envoy"
+                )
+            state = "goodbye" if report.goodbye else last.state
+            wanted = replace(
+                last, state=state, cache_error=report.cache_error, redirection_error=report.redirection_error
+            )
+            if wanted == last:
+                return last
+            if state == last.state and not self._cache_writes.take(time.monotonic()):
+                raise BootstrapError(503, "too many runners report an error; retry")
+            cause = "proxy reported on its host" if state == last.state else "proxy said goodbye"
+            write, guard = newest_replaced(insight, wanted)
+            index = (await self._store.submit(Txn((write,), (guard,), ACTOR, request_id(), cause))).index
+        raise TimeoutError

@@ -1,0 +1,185 @@
+"""Creates and runs the dp-server of one worker: bootstrap, admission, registration, xDS."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+from aiohttp import web
+
+from cp.auth.token_watch import TokenWatch
+from cp.net.listener import DpServer
+from cp.pki.certificates.server_tls import server_context, server_files, trust_anchors
+from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.health_checks import HealthChecks
+from cp.proxies.lifecycle.listening import ListeningObserver
+from cp.proxies.lifecycle.registration import Registrar, wall_time
+from cp.proxies.lifecycle.reporting import CertificateOf, Reporter
+from cp.proxies.server.balance import Balancer, send_away_while_cut_off
+from cp.proxies.server.bootstrap import Bootstrap, Settings
+from cp.proxies.server.enrollment import Enroller
+from cp.proxies.server.runner_reports import RunnerReports
+from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.proxies.server.token_renewal import TokenRenewal
+from cp.proxies.server.token_watch import ProxyTokens
+from cp.proxies.server.xds_metrics import XdsMetrics
+from cp.restore.holds import Holds
+from cp.runtime.metrics import Metrics
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.catch_up import CatchUp
+from cp.runtime.view.live import LiveView
+from mesh.resource import Resource
+from raftstore.port import Store
+from xds.envoy.proxies.mesh_sources import MeshSources
+from xds.server.ads_server import AdsServer
+from xds.server.load_reports import LoadSink
+from xds.server.stream_admission import Gate
+
+
+class Proxies:
+    """Serves the proxies of one worker."""
+
+    def __init__(
+        self,
+        config: Config,
+        store: Store,
+        live: LiveView,
+        source: MeshSources,
+        connections: Connections,
+        metrics: Metrics,
+        instance: str,
+        number: int,
+        issued: CertificateOf,
+        loads: LoadSink | None = None,
+    ) -> None:
+        self._config, self._store, self._live, self._connections = config, store, live, connections
+        self._renewal = TokenRenewal(store, live, config, live.clock.now)
+        self._admission = TokenAdmission(live, config, renews=self._renewal.renews)
+        self._tokens = ProxyTokens(TokenWatch(live, live.clock.now), self._admission.check)
+        self._registrar = Registrar(
+            config,
+            store,
+            live,
+            source,
+            connections,
+            authentication=self._admission,
+            instance=instance,
+            number=number,
+            identify=self._admission.identify,
+        )
+        self._reporter = Reporter(
+            connections,
+            self._registrar.report,
+            config.xds_server.dataplane_status_flush_interval,
+            wall_time,
+            issued,
+        )
+        streams = config.xds_server.streams
+        self._balancer = Balancer(
+            store, connections, streams, instance, config.raft.node_id, alone=config.workers == 1
+        )
+        gate = Gate(streams.admission_per_second, streams.admission_burst)
+        self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
+        self._holds = Holds(live, connections, source.certificate_names)
+        self._publish(metrics, gate)
+        self._background = metrics.background_tasks()
+        hds = config.dp_server.hds
+        self._health = HealthChecks(hds, store, live) if hds.enabled else None
+        listening = ListeningObserver(lambda: live.view, self._registrar.listens)
+        self._ads = AdsServer(
+            self._registrar,
+            self._registrar,
+            [connections, self._holds, XdsMetrics(metrics, connections), self._tokens, listening],
+            control_plane=instance,
+            gate=gate,
+            drain_rate=streams.drain_per_second,
+            freshness=self._catch_up,
+            authentication=self._admission,
+            token_id=self._admission.token_id,
+            streams_per_token=streams.per_token,
+            health=self._health,
+            loads=loads,
+            watch_token=self._tokens.watching,
+        )
+        self._server: DpServer | None = None
+
+    def _publish(self, metrics: Metrics, gate: Gate) -> None:
+        metrics.gauge("xds_streams_waiting", "Streams that wait for admission.", lambda: len(gate))
+        metrics.gauge(
+            "xds_streams_sent_away",
+            "Streams ended because other replicas serve fewer.",
+            lambda: self._balancer.sent_away,
+        )
+        metrics.gauge(
+            "xds_streams_held",
+            "Streams that wait until this replica's configuration is known to be current.",
+            lambda: len(self._catch_up),
+        )
+        metrics.gauge(
+            "xds_proxies_held",
+            "Proxies that keep their configuration after a restore, or wait for their first one.",
+            lambda: len(self._holds),
+        )
+
+    async def start(self, listening: socket.socket) -> None:
+        """Serve on a bound socket."""
+        server = self._config.dp_server
+        cert, _ = server_files(self._config, server.tls_cert_file, server.tls_key_file)
+        tls = server_context(self._config, server)
+        params = self._config.bootstrap_server.params
+        settings = Settings(
+            cert_pem=Path(cert).read_bytes(),
+            ca_pem=trust_anchors(self._config, Path(cert)),
+            listen_port=listening.getsockname()[1],
+            xds_host=params.xds_host,
+            xds_port=params.xds_port,
+            # Envoy only accepts seconds, not "250ms".
+            connect_timeout=f"{params.xds_connect_timeout:.9f}".rstrip("0").rstrip(".") + "s",
+            admin_address=params.admin_address,
+            admin_port=params.admin_port,
+            admin_socket=params.envoy_admin_unix_socket,
+            admin_access_log=params.admin_access_log_path,
+            hds=server.hds.enabled,
+            load_reports=self._config.traffic.enabled,
+            latency=self._config.traffic.latency,
+            dp_token_required=server.authn.dp_proxy.type != "none",
+            zone_token_required=server.authn.zone_proxy.type != "none",
+            reloadable_tokens=server.authn.enable_reloadable_tokens,
+            reread_token_files=server.authn.reread_token_files,
+            gateway_connections_max=self._config.proxy.gateway.global_downstream_max_connections,
+        )
+        app = web.Application()
+        app.add_routes(Bootstrap(settings, self._find, self._admission).routes())
+        app.add_routes(self._renewal.routes())
+        app.add_routes(Enroller(self._config, self._store, self._live).routes())
+        app.add_routes(RunnerReports(self._store, self._live, self._admission).routes())
+        self._server = DpServer(
+            self._ads,
+            app,
+            tls,
+            first_bytes_timeout=server.limits.head_timeout,
+            head_timeout=server.limits.head_timeout,
+            per_address=server.limits.connections_per_address or None,
+        )
+        await self._server.start(listening)
+        self._background.keep("catching up for proxies", self._catch_up.run)
+        self._background.keep("held changes", self._holds.run)
+        self._background.keep("statuses of proxies", self._reporter.run)
+        streams = self._config.xds_server.streams
+        if self._config.raft.tls_dir:  # otherwise there is no other replica
+            cut_off = (self._catch_up, self._live, self._connections, streams.drain_per_second)
+            self._background.keep("sending proxies away", lambda: send_away_while_cut_off(*cut_off))
+        if streams.balance_per_second and streams.balance_interval:
+            self._background.keep("balance", lambda: self._balancer.run(self._live))
+
+    async def stop(self) -> None:
+        """End the streams, so that proxies connect to another replica. Their Dataplanes are kept."""
+        await self._background.stop()
+        await self._registrar.stop()
+        if self._health is not None:
+            await self._health.stop()
+        if self._server is not None:
+            await self._server.stop(self._config.dp_server.graceful_shutdown_timeout)
+
+    def _find(self, kind: str, mesh: str, name: str) -> Resource | None:
+        return self._live.view.get(kind, mesh, name)

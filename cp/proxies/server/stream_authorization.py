@@ -1,0 +1,227 @@
+"""Authorizes xDS streams: the token of a proxy must cover the identity that the proxy claims.
+
+cp/auth/proxy_claims.py and proxy_binding.py check the claims of the token. They must match the Dataplane that the
+proxy sends and, if there is one, the stored Dataplane: a token cannot take over a name whose tags it does not cover.
+A resource that an operator wrote is served as it is, whatever the proxy sends.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+import orjson
+
+from cp.auth.proxy_binding import binding_of, check_new, check_own, check_stored
+from cp.auth.proxy_claims import Claims, check_names, check_origin, check_scope, check_zone, check_zone_proxy
+from cp.auth.renewal import lifetime_s
+from cp.auth.revocations import name_in
+from cp.auth.token_keys import Verifier, stream_verifier
+from cp.auth.tokens import (
+    ZONE,
+    InvalidToken,
+    Keys,
+    of_dataplanes,
+    time_for,
+    token_in,
+    unverified_claims,
+)
+from cp.limits import TOKEN_CHARS_MAX
+from cp.proxies.lifecycle.node_identity import NodeIdentity, proxy_of
+from cp.proxies.lifecycle.presence import insight_key, version_kept
+from cp.proxies.lifecycle.registration import is_stored
+from cp.proxies.lifecycle.reported_admin import is_loopback
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from mesh.documents.codec import decode, to_document
+from mesh.errors import BadRequest, Invalid
+from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
+from mesh.proxies.local_addresses import local_addresses
+from mesh.proxies.self_registration import Pair, to_register
+from mesh.resource import Resource
+from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
+
+log = logging.getLogger(__name__)
+
+
+class _Verdict(NamedTuple):
+    """An admitted proxy. claims: None if it needs no token. by_operator: the stored resource must not be replaced.
+    left_out: the labels and tags of the sent one that do not count."""
+
+    proxy: NodeIdentity
+    claims: Claims | None = None
+    binding: Binding | None = None
+    stored: Resource | None = None
+    by_operator: bool = False
+    left_out: Collection[Pair] = ()
+
+
+class TokenAdmission:
+    """Admits proxies by token, unless the settings disable it (xds.config_source.Admission).
+
+    renews: whether a node will renew this token. The constructor raises Unusable if a configured key is invalid.
+    """
+
+    def __init__(
+        self,
+        live: LiveView,
+        config: Config,
+        clock: Callable[[], float] | None = None,
+        *,
+        renews: Callable[[NodeInfo, str], bool] = lambda node, token: False,
+    ) -> None:
+        authn = config.dp_server.authn
+        self._live = live
+        self._zone = config.multizone.zone.name
+        self._dataplanes = authn.dp_proxy.type != "none"
+        self._zone_proxies = authn.zone_proxy.type != "none"
+        self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
+        self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
+        self._local_addresses = config.dp_server.local_addresses
+        self._binding = authn.dp_proxy.token_binding
+        self._config = config
+        self._clock = clock
+        self._renews = renews
+
+    async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        self.check(node, headers)
+
+    def check(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        """Raises StreamRefused. For a proxy without a stored or sent Dataplane, only mesh and name are checked."""
+        self._judge(node, headers, is_served=isinstance(headers, AdmittedHeaders))
+
+    def identify(self, node: NodeInfo, headers: Mapping[str, str]) -> NodeIdentity:
+        """The proxy, with its credential and what it may register of its resource. Raises StreamRefused."""
+        sends = bool(node.metadata.get("dataplane.resource"))
+        proxy, claims, binding, stored, by_operator, left_out = self._judge(
+            node, headers, is_served=not sends
+        )
+        if claims is None:
+            return proxy
+        view, sent = self._live.view, proxy.document
+        is_overruled = bool(
+            by_operator and sent and stored and not is_stored(sent, stored, self._config, view)
+        )
+        document = None if by_operator or sent is None else to_register(_sent(proxy), left_out)
+        # A proxy that sends nothing keeps the resource that it sent before.
+        own = document or (to_document(stored) if stored is not None and not by_operator else None)
+        credential = Credential(
+            id=str(claims.get("jti", ""))[:64],
+            expires=claims["exp"],
+            binding=binding,
+            registered_bytes=0 if own is None or claims.get("Name") else len(orjson.dumps(own)),
+            ignored=tuple(f"{key}={value}"[:100] for key, value in sorted(left_out)[:IGNORED_MAX]),
+            overruled=is_overruled,
+            renewed_for=lifetime_s(claims) if self._renews(node, token_in(headers)) else 0,
+            admits_zone="cp" in (claims.get("Scope") or ()),
+            name=name_in(claims),
+            issued=claims["iat"] if isinstance(claims.get("iat"), int | float) else None,
+        )
+        if is_overruled:
+            log.warning(
+                "proxy %s: an operator wrote its %s, so the one that it sent is ignored", node.id, proxy.kind
+            )
+        if left_out:
+            log.warning("proxy %s: ignored %r, which its token does not contain", node.id, credential.ignored)
+        return replace(proxy, document=document, credential=credential)
+
+    def _judge(self, node: NodeInfo, headers: Mapping[str, str], *, is_served: bool) -> _Verdict:
+        """is_served: the proxy gets the configuration of the stored resource, and is not about to replace it."""
+        proxy, view = proxy_of(node), self._live.view
+        stored = view.get(*proxy.key)
+        is_own = (
+            stored is not None and version_kept(view.get(*insight_key(proxy.key)), stored) == stored.version
+        )
+        verdict = _Verdict(proxy, stored=stored, by_operator=stored is not None and not is_own)
+        if self._binding == "none" and proxy.document is not None:
+            verdict = verdict._replace(by_operator=False)
+        try:
+            if proxy.kind == "Dataplane" and self._dataplanes:
+                verdict = self._check_dataplane(verdict, headers, is_served=is_served)
+            elif proxy.kind != "Dataplane" and self._zone_proxies:
+                verdict = self._check_zone_proxy(verdict, headers)
+        except InvalidToken as error:
+            raise StreamRefused("UNAUTHENTICATED", f"authentication failed: {error}") from error
+        if proxy.document is not None:
+            self._check_addresses(_sent(proxy), node.address)
+        elif stored is not None and is_own and is_served:
+            self._check_addresses(stored, node.address)
+        return verdict
+
+    def _check_addresses(self, sent: Resource, source: str) -> None:
+        """source: the IP address from which the proxy connects; "" on a Unix socket."""
+        is_here = not source or is_loopback(source)
+        if self._local_addresses == "always" or (is_here and self._local_addresses == "fromLoopback"):
+            return
+        for field, address in local_addresses(self._live.view, sent):
+            raise StreamRefused(
+                "INVALID_ARGUMENT",
+                f"{field}: {address[:253]!r} is a local address, which would lead other proxies to their own machine; "
+                f"use an address of the proxy's machine, which connects from {source} (see dpServer.localAddresses)",
+            )
+
+    def token_id(self, headers: Mapping[str, str]) -> str | None:
+        """The id of the valid token in a request, for any proxy. Without one: None, or "" if some proxies need none."""
+        token, needs_none = token_in(headers), not (self._dataplanes and self._zone_proxies)
+        claims = unverified_claims(token) if 0 < len(token) <= TOKEN_CHARS_MAX else {}
+        if needs_none or not isinstance(headers, AdmittedHeaders):  # otherwise its admission has verified it
+            mesh = claims.get("Mesh")
+            tokens, keys = (self._of_dataplanes, of_dataplanes(str(mesh))) if mesh else (self._of_zones, ZONE)
+            try:
+                self._verified(tokens, keys, headers)
+            except InvalidToken:
+                return "" if needs_none else None
+        return f"{claims.get('Mesh', '')}/{claims.get('jti') or sorted(claims.items())}"
+
+    def _check_dataplane(self, verdict: _Verdict, headers: Mapping[str, str], *, is_served: bool) -> _Verdict:
+        proxy, stored, view = verdict.proxy, verdict.stored, self._live.view
+        claims = self._verified(self._of_dataplanes, of_dataplanes(proxy.mesh), headers)
+        check_names(claims, proxy.mesh, proxy.name)
+        check_zone(claims, self._zone)
+        binding, left_out = binding_of(claims, self._binding), set[Pair]()
+        if stored is not None:
+            check_stored(claims, binding, stored, view, by_operator=verdict.by_operator)
+        if proxy.document is not None and not verdict.by_operator:
+            sent = _sent(proxy)
+            check_origin(sent)
+            left_out = check_own(claims, binding, sent, view)
+            if stored is None:
+                check_new(claims, binding, sent, left_out, view)
+        # Another token may have registered the stored one.
+        if stored and is_served and not verdict.by_operator and check_own(claims, binding, stored, view):
+            raise InvalidToken(
+                "the stored Dataplane was registered with labels or tags that this token lacks"
+            )
+        return verdict._replace(claims=claims, binding=binding, left_out=left_out)
+
+    def _check_zone_proxy(self, verdict: _Verdict, headers: Mapping[str, str]) -> _Verdict:
+        claims = self._verified(self._of_zones, ZONE, headers)
+        check_scope(claims, verdict.proxy.kind, self._zone)
+        if verdict.stored is not None:
+            check_zone_proxy(self._zone, verdict.stored)
+        if verdict.proxy.document is not None:
+            sent = _sent(verdict.proxy)
+            check_origin(sent)
+            check_zone_proxy(self._zone, sent)
+        return verdict._replace(claims=claims)
+
+    def _verified(self, tokens: Verifier, keys: Keys, headers: Mapping[str, str]) -> dict[str, Any]:
+        is_open = isinstance(headers, AdmittedHeaders)
+        token = _given(token_in(headers))
+        now_s = self._clock() if self._clock else time_for(token, self._live.clock.bounds())
+        return tokens.verify(self._live.view, keys, token, now_s, is_open=is_open)
+
+
+def _sent(proxy: NodeIdentity) -> Resource:
+    try:
+        return decode(proxy.document or {}, kind=proxy.kind, mesh=proxy.mesh or None, name=proxy.name)
+    except (BadRequest, Invalid) as error:
+        raise StreamRefused("INVALID_ARGUMENT", f"dataplane.resource: {error}") from error
+
+
+def _given(token: str) -> str:
+    if not token:
+        raise InvalidToken("the request has no token; start the proxy with --dataplane-token-file")
+    return token

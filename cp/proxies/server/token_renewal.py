@@ -1,0 +1,129 @@
+"""`POST /tokens/renewal` on the port for proxies: a runner exchanges its token for the next one (ADR 59).
+
+The token is in the header `Authorization`, `?type=&name=` name the proxy, and the body is not read. The response is
+`{"token": …, "renewIn": …, "expiresIn": …}`, in seconds from now, so that the runner's clock does not matter. Errors
+are plain text: 401 if the token is not valid, 409 if it is valid but cannot be renewed here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Mapping
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from cp.auth.renewal import NotRenewable, Renewal, obstacle, renew
+from cp.auth.token_keys import Verifier, stream_verifier
+from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
+from cp.proxies.lifecycle.presence import insight_key, registered_version
+from cp.proxies.lifecycle.registration import request_id
+from cp.runtime.settings.schema import Config
+from cp.runtime.view.live import LiveView
+from cp.write.provisioning import ACTOR
+from dp.control_plane import RENEWAL_FEATURE
+from mesh.documents.codec import encode_value
+from mesh.proxies.credential import credential_in
+from mesh.proxies.types import KIND_OF_TYPE
+from mesh.resource import CREDENTIAL, Resource, ResourceKey
+from raftstore.errors import StoreError
+from raftstore.port import Store
+from raftstore.types import Key, Put, Txn, VersionIs
+from xds.config_source import NodeInfo
+
+# How long a response waits for the record of its renewal.
+RECORD_S = 0.5
+
+
+class TokenRenewal:
+    """Renews the tokens of Dataplanes and of zone proxies. clock: Unix seconds.
+
+    The view need not be current: a token that is renewed just after its revocation is revoked, too.
+    """
+
+    def __init__(
+        self, store: Store, live: LiveView, config: Config, clock: Callable[[], float] = time.time
+    ) -> None:
+        self._authn = authn = config.dp_server.authn
+        self._of_dataplanes = stream_verifier(authn.dp_proxy.dp_token, "dpServer.authn.dpProxy.dpToken")
+        self._of_zones = stream_verifier(authn.zone_proxy.zone_token, "dpServer.authn.zoneProxy.zoneToken")
+        self._store = store
+        self._live = live
+        self._clock = clock
+
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post("/tokens/renewal", self.handle)]
+
+    async def handle(self, request: web.Request) -> web.Response:
+        """The HTTP handler."""
+        now_s = self._clock()
+        try:
+            found = self._renewed(token_in(request.headers), now_s)
+        except InvalidToken as error:
+            return web.Response(status=401, text=str(error))
+        except NotRenewable as error:
+            return web.Response(status=409, text=str(error))
+        await self._record(request.query, found)
+        return web.json_response(
+            {"token": found.token, "renewIn": found.due_s - now_s, "expiresIn": found.expires_s - now_s},
+            headers={"Cache-Control": "no-store"},
+        )
+
+    def renews(self, node: NodeInfo, token: str) -> bool:
+        """Whether the runner of an admitted proxy will renew its token."""
+        features = node.metadata.get("features")
+        return isinstance(features, list | tuple) and RENEWAL_FEATURE in features and not self.obstacle(token)
+
+    async def _record(self, query: Mapping[str, str], renewal: Renewal) -> None:
+        """Write the new expiry to the insight of the proxy, whose stream keeps the token with which it was opened.
+
+        A failure only causes a warning of `doctor` until the next renewal, so the response does not depend on it.
+        """
+        claims, kind = unverified_claims(renewal.token), KIND_OF_TYPE.get(query.get("type", ""))
+        if kind is None:
+            return
+        key = insight_key(ResourceKey(kind, str(claims.get("Mesh") or ""), query.get("name", "")))
+        with contextlib.suppress(StoreError, TimeoutError):
+            async with asyncio.timeout(RECORD_S):
+                while txn := _with_expiry(self._live.view.get(*key), str(claims["jti"]), renewal.expires_s):
+                    outcome = await self._store.submit(txn)
+                    await self._live.wait_for(outcome.index, RECORD_S)
+
+    def obstacle(self, token: str) -> str:
+        """Why the token of an admitted proxy cannot be renewed here; "" if it can."""
+        try:
+            keys, verifier, is_issuer = self._type_of(token)
+        except NotRenewable as error:
+            return str(error)
+        return obstacle(self._live.view, keys, token, unverified_claims(token), verifier, is_issuer=is_issuer)
+
+    def _renewed(self, token: str, now_s: float) -> Renewal:
+        keys, verifier, is_issuer = self._type_of(token)
+        return renew(self._live.view, keys, token, now_s, verifier, is_issuer=is_issuer)
+
+    def _type_of(self, token: str) -> tuple[Keys, Verifier, bool]:
+        """The keys of a token, their verifier, and whether such tokens are issued. Raises NotRenewable."""
+        dataplanes, zones = self._authn.dp_proxy, self._authn.zone_proxy
+        mesh = unverified_claims(token).get("Mesh")
+        if (dataplanes if mesh else zones).type == "none":
+            raise NotRenewable("this control plane does not check such tokens (dpServer.authn)")
+        if mesh:
+            return of_dataplanes(str(mesh)), self._of_dataplanes, dataplanes.dp_token.enable_issuer
+        return ZONE, self._of_zones, zones.zone_token.enable_issuer
+
+
+def _with_expiry(insight: Resource | None, token_id: str, expires_s: float) -> Txn | None:
+    """The write of a later expiry; None if the insight is of another token, or has a recent expiry."""
+    known = credential_in(insight)
+    if insight is None or known.id != token_id[:64] or not known.renewed_for:
+        return None
+    if expires_s - (known.expires or 0) < max(known.renewed_for // 2 - 1, 1):
+        return None
+    metadata = {**insight.spec.metadata, CREDENTIAL: msgspec.to_builtins(replace(known, expires=expires_s))}
+    spec = replace(insight.spec, metadata=metadata, registered_version=registered_version(insight))
+    value = encode_value(Resource(*insight.key, spec=spec))
+    key = Key(*insight.key)
+    return Txn((Put(key, value),), (VersionIs(key, insight.version),), ACTOR, request_id(), "token renewed")

@@ -1,0 +1,183 @@
+"""Prometheus metrics. They have the names of Kuma's metrics where those exist, so that dashboards keep working.
+
+Each process has one registry, which is passed to all components. There is no global one, so tests and an embedded
+replica can use several.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
+
+import orjson
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
+from prometheus_client.gc_collector import GCCollector
+from prometheus_client.metrics_core import CounterMetricFamily, Metric
+from prometheus_client.platform_collector import PlatformCollector
+from prometheus_client.process_collector import ProcessCollector
+from prometheus_client.registry import Collector
+
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.version import BASED_ON_KUMA, PRODUCT, version
+from kds.link_status import LinkStatus, count_of
+from raftstore.port import Status
+
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+# From a read from memory (below a millisecond) to a write that waits for an election.
+_SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+_LINKS = (
+    ("zone_link_connected", "Whether the link between a zone and Global is connected."),
+    ("zone_link_lag_events", "Events that the other side of a link has not acknowledged."),
+    ("zone_link_lag_seconds", "Age of the oldest of these events."),
+    ("zone_link_deletions_held", "Deletions of a link that wait for an operator."),
+    ("zone_link_changes_held", "Differences that either side holds until an operator confirms."),
+    ("zone_link_resources_not_copied", "Resources that the other side cannot use."),
+)
+_SILENCE = (
+    ("proxies_silent", "Proxies that lost their stream without a goodbye; no mesh: zone proxies."),
+    ("proxy_removals_held", "Silent proxies that are kept because they are many, or the last."),
+)
+
+
+class Metrics:
+    """The metrics of one process."""
+
+    def __init__(self, registry: CollectorRegistry | None = None) -> None:
+        self.registry = registry if registry is not None else CollectorRegistry()
+        for collector in (ProcessCollector, PlatformCollector, GCCollector):
+            collector(registry=self.registry)
+        labels = ["handler", "method", "code"]
+        self.http_duration = self._histogram(
+            "api_server_http_request_duration_seconds", "Duration of requests to the HTTP API.", labels
+        )
+        self.http_inflight = self._gauge("api_server_http_requests_inflight", "Requests in progress.")
+        self.store = self._histogram("store", "Duration of operations on the replicated log.", ["operation"])
+        self.store_conflicts = Counter(
+            "store_conflicts",
+            "Writes that were retried because of concurrent writes.",
+            registry=self.registry,
+        )
+        self.resources_count = Gauge(
+            "resources_count", "Resources in the view, by kind.", ["resource_type"], registry=self.registry
+        )
+        self._links = {name: Gauge(name, text, ["zone"], registry=self.registry) for name, text in _LINKS}
+        self.view_index = self._gauge("view_index", "Log index of this worker's view.")
+        self.leader = self._gauge("leader", "Whether this replica is the leader.")
+        self.has_quorum = self._gauge("raft_has_quorum", "Whether this replica reaches a majority.")
+        self.term = self._gauge("raft_term", "Current term of Raft.")
+        self.applied_index = self._gauge("raft_applied_index", "Log index applied by this replica's store.")
+        self.read_only = self._gauge("raft_read_only", "Whether this replica cannot write to its disk.")
+        self.member_lag = Gauge(
+            "raft_member_lag_entries",
+            "Commits that a replica lacks; on the leader.",
+            ["member"],
+            registry=self.registry,
+        )
+        self.dataplanes = Gauge("mesh_dataplanes", "Dataplanes of a mesh.", ["mesh"], registry=self.registry)
+        self.cluster_version = Gauge(
+            "cluster_version",
+            "The cluster version, which finishing an upgrade raises.",
+            registry=self.registry,
+        )
+        self.unreadable_records = Gauge(
+            "view_unreadable_records", "Records of the log that no replica can read.", registry=self.registry
+        )
+        self._silence = [Gauge(*each, ["mesh"], registry=self.registry) for each in _SILENCE]
+        self.feed_reconnects = Counter(
+            "feed_reconnects", "Reconnects of this worker to the feed of events.", registry=self.registry
+        )
+        self._background_failures = Counter(
+            "background_task_failures",
+            "Failures of background tasks, by name; permanent tasks are restarted.",
+            ["task"],
+            registry=self.registry,
+        )
+        self.watches = self._gauge("api_server_watches", "Open watch streams.")
+        self.watches_now = 0
+        info = Gauge(
+            "cp_info", "This control plane.", ["product", "version", "based_on"], registry=self.registry
+        )
+        info.labels(PRODUCT, version(), BASED_ON_KUMA).set(1)
+
+    def _histogram(self, name: str, text: str, labels: list[str]) -> Histogram:
+        return Histogram(name, text, labels, buckets=_SECONDS, registry=self.registry)
+
+    def _gauge(self, name: str, text: str) -> Gauge:
+        return Gauge(name, text, registry=self.registry)
+
+    def observe_replica(self, status: Status | None, view_index: int) -> None:
+        """Update the metrics of this replica. status: None if its store does not respond."""
+        self.view_index.set(view_index)
+        self.leader.set(status is not None and status.leader == status.id)
+        self.has_quorum.set(status is not None and status.has_quorum)
+        self.member_lag.clear()
+        if status is not None:
+            self.term.set(status.term)
+            self.applied_index.set(status.applied_index)
+            self.read_only.set(bool(status.read_only_reason))
+            for member in status.members:
+                if member.match_index is not None:
+                    self.member_lag.labels(member.id).set(max(status.commit_index - member.match_index, 0))
+
+    @contextlib.contextmanager
+    def watching(self) -> Iterator[None]:
+        """Counts one open watch."""
+        self.watches_now += 1
+        self.watches.set(self.watches_now)
+        try:
+            yield
+        finally:
+            self.watches_now -= 1
+            self.watches.set(self.watches_now)
+
+    def gauge(self, name: str, text: str, read: Callable[[], float]) -> None:
+        """Add a gauge whose value is read when the metrics are."""
+        Gauge(name, text, registry=self.registry).set_function(read)
+
+    def observe_silence(self, counts: Mapping[str, tuple[int, int]]) -> None:
+        """Update the numbers of (silent, held) proxies by mesh. Meshes without any disappear."""
+        for position, gauge in enumerate(self._silence):
+            gauge.clear()
+            for mesh, numbers in counts.items():
+                gauge.labels(mesh).set(numbers[position])
+
+    def observe_links(self, links: Iterable[LinkStatus]) -> None:
+        """Update the metrics of all links between zones and Global. Those of removed zones disappear."""
+        for gauge in self._links.values():
+            gauge.clear()
+        for link in links:
+            values = (
+                link.connected,
+                link.lag_events,
+                link.lag_s,
+                sum(each.deleted for each in link.held),
+                count_of((*link.held, *link.held_by_peer)),
+                link.withheld + link.refused,
+            )
+            for gauge, value in zip(self._links.values(), values, strict=True):
+                gauge.labels(link.zone).set(value)
+
+    def background_tasks(self) -> BackgroundTasks:
+        """A group of background tasks whose failures are counted here."""
+        return BackgroundTasks(lambda name: self._background_failures.labels(name).inc())
+
+    def expose(self) -> bytes:
+        """All metrics in the text format of Prometheus."""
+        return generate_latest(self.registry)
+
+
+class ProcessRestarts(Collector):
+    """The number of restarts of each process of this replica. path: see ChildSettings.restarts."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+
+    def collect(self) -> Iterator[Metric]:
+        restarts = CounterMetricFamily(
+            "process_restarts", "Restarts of the processes of this replica.", labels=["process"]
+        )
+        with contextlib.suppress(FileNotFoundError):
+            for role, count in orjson.loads(self._path.read_bytes()).items():
+                restarts.add_metric([role], count)
+        yield restarts

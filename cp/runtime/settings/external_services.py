@@ -1,0 +1,128 @@
+"""Checks the settings of external authorities and of encryption, and the Meshes that name an authority.
+
+Addresses, credentials and commands are only in the settings. A resource chooses among them by name, so its author can
+neither run a program on a replica nor have a replica's credentials sent anywhere (docs/adr/0042).
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import ipaddress
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from cp.runtime.settings.schema import AuthoritySettings, Config, VaultServer, VaultTransit
+from mesh.errors import FieldError
+from mesh.kinds.mesh import EXTERNAL_TYPES, CertificateAuthorityBackend
+from mesh.resource import Resource
+
+_ARN = re.compile(r"arn:[\w-]+:acm-pca:[a-z0-9-]+:\d+:certificate-authority/[\w-]+")
+
+
+def external_backends(mesh: Resource | None) -> list[CertificateAuthorityBackend]:
+    """The backends of a Mesh that are external authorities, enabled or not."""
+    mtls = mesh.spec.mtls if mesh is not None else None
+    return [each for each in mtls.backends if each.type in EXTERNAL_TYPES] if mtls is not None else []
+
+
+def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
+    """Why a mesh cannot use the authority with this type and name on this replica; "" if it can."""
+    found = next((each for each in config.external_authorities if each.name == name), None)
+    if found is None:
+        return f"{name!r} is not in the setting externalAuthorities of {config.raft.node_id}; add it on every replica"
+    if kind not in _types(found):
+        return f"{name!r} has the type {', '.join(_types(found))}, not {kind}"
+    if not {mesh, "*"} & set(found.meshes):
+        return f"mesh {mesh!r} may not use {name!r}; add it to `meshes` in the setting externalAuthorities"
+    return ""
+
+
+def unusable_authorities(mesh: Resource, config: Config) -> Iterator[FieldError]:
+    """Faults of a Mesh that names an authority which it cannot use. Global needs one only to fetch the roots."""
+    for backend in external_backends(mesh):
+        conf = backend.conf or {}
+        if not conf.get("authority") or (config.mode == "global" and conf.get("cert")):
+            continue
+        if reason := why_unusable(config, backend.type, conf["authority"], mesh.name):
+            remedy = ", or give its roots in conf.cert" if config.mode == "global" else ""
+            position = mesh.spec.mtls.backends.index(backend)
+            yield FieldError(f"mtls.backends[{position}].conf.authority", reason + remedy)
+
+
+def credential_files(config: Config) -> dict[str, str]:
+    """Setting -> path (or "") of the files with keys and credentials."""
+    servers: dict[str, VaultServer | None] = {"encryption": config.encryption.vault}
+    servers |= {f"externalAuthorities[{n}]": each.vault for n, each in enumerate(config.external_authorities)}
+    found = {"encryption.keyFile": config.encryption.key_file}
+    for path, vault in servers.items():
+        if vault is not None:
+            found |= {
+                f"{path}.vault.tokenFile": vault.token_file,
+                f"{path}.vault.secretIdFile": vault.secret_id_file,
+            }
+    return found
+
+
+def check_external_services(config: Config) -> Iterator[str]:
+    """Errors in `externalAuthorities` and `encryption`."""
+    names = [each.name for each in config.external_authorities]
+    for position, authority in enumerate(config.external_authorities):
+        path = f"externalAuthorities[{position}]"
+        if not authority.name or authority.name in names[:position]:
+            yield f"{path}.name: must be set, and differ from the names of the others"
+        yield from _check_authority(path, authority)
+    encryption = config.encryption
+    if encryption.vault != VaultTransit():
+        yield from _check_vault("encryption.vault", encryption.vault)
+        if not encryption.vault.key_name:
+            yield "encryption.vault.keyName: must name a key of the transit engine"
+    if encryption.key_file and Path(encryption.key_file).resolve().is_relative_to(
+        Path(config.raft.data_dir).resolve()
+    ):
+        yield "encryption.keyFile: must not be in raft.dataDir, beside the data that it protects"
+
+
+def _types(authority: AuthoritySettings) -> list[str]:
+    return [kind for kind in EXTERNAL_TYPES if getattr(authority, kind)]
+
+
+def _check_authority(path: str, authority: AuthoritySettings) -> Iterator[str]:
+    if len(_types(authority)) != 1:
+        yield f"{path}: exactly one of {', '.join(EXTERNAL_TYPES)} must be set"
+    if not authority.meshes:
+        yield f"{path}.meshes: must list the meshes that may use it, or '*' for all"
+    if authority.command and not Path(authority.command[0]).is_absolute():
+        yield f"{path}.command: must begin with the absolute path of a program"
+    if authority.vault is not None:
+        yield from _check_vault(f"{path}.vault", authority.vault)
+        if not authority.vault.role:
+            yield f"{path}.vault.role: must name a role of the PKI engine"
+    if authority.acmpca is not None:
+        if not _ARN.fullmatch(authority.acmpca.arn):
+            yield f"{path}.acmpca.arn: must be arn:aws:acm-pca:REGION:ACCOUNT:certificate-authority/ID"
+        if authority.acmpca.endpoint:
+            yield from _check_address(f"{path}.acmpca.endpoint", authority.acmpca.endpoint)
+        if importlib.util.find_spec("botocore") is None:
+            yield f"{path}.acmpca: needs the package botocore; install raftmesh with the extra [aws]"
+
+
+def _check_vault(path: str, vault: VaultServer) -> Iterator[str]:
+    yield from _check_address(f"{path}.address", vault.address)
+    if bool(vault.token_file) == bool(vault.role_id) or bool(vault.role_id) != bool(vault.secret_id_file):
+        yield f"{path}: either tokenFile, or roleId and secretIdFile must be set"
+
+
+def _check_address(path: str, address: str) -> Iterator[str]:
+    try:
+        url = urlsplit(address)
+        host = url.hostname or ""
+        is_safe = url.scheme == "https" or (
+            url.scheme == "http" and (host == "localhost" or ipaddress.ip_address(host).is_loopback)
+        )
+        if is_safe and host and url.port != 0 and "@" not in url.netloc:
+            return
+    except ValueError:
+        pass
+    yield f"{path}: must be https://HOST[:PORT], without a user; http:// is only allowed for localhost"

@@ -1,0 +1,61 @@
+"""Whether this control plane is a zone of a global one, and how it reaches that.
+
+A zone is federated by its settings (`multizone.zone.globalAddress`), or because it has joined a global control plane at
+runtime: `raftmesh zone join` writes a record to the log, and every replica follows it without a restart. So whether a
+zone is federated depends on the state, too, and is computed only here. The settings take precedence.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import Struct
+
+from cp.runtime.settings.schema import Config
+from mesh.reader import Reader
+
+LINK = "zone-link-global"  # Config: the GlobalLink that `raftmesh zone join` writes
+TOKEN = (
+    "zone-link-token"  # GlobalSecret: the zone token with which a zone that joined at runtime authenticates
+)
+
+
+class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """How to reach the global control plane.
+
+    addresses: URLs with the scheme grpcs or grpc, tried in turn. ca: PEM certificates of the authority that signed the
+    server's certificate; "" for those of the system. cluster: the id of the global control plane that was joined.
+    """
+
+    addresses: tuple[str, ...]
+    ca: str = ""
+    skip_verify: bool = False
+    cluster: str = ""
+
+
+def addresses_of(text: str) -> tuple[str, ...]:
+    """The URLs in `multizone.zone.globalAddress`, which are separated by commas."""
+    return tuple(filter(None, (each.strip() for each in text.split(","))))
+
+
+def joined(reader: Reader) -> GlobalLink | None:
+    """The record of a zone that joined at runtime."""
+    record = reader.get("Config", "", LINK)
+    if record is None:
+        return None
+    try:
+        return msgspec.json.decode(record.spec.config, type=GlobalLink)
+    except msgspec.MsgspecError:  # written by a newer release; the zone stays federated
+        return GlobalLink(())
+
+
+def is_federated(config: Config, reader: Reader) -> bool:
+    """Whether this is a zone under a global control plane."""
+    if config.mode != "zone":
+        return False
+    return bool(config.multizone.zone.global_address) or reader.get("Config", "", LINK) is not None
+
+
+def signs_dataplane_tokens(config: Config, reader: Reader) -> bool:
+    """Whether meshes have signing keys of this control plane. A federated zone verifies with those of Global,
+    and signs with a local one (cp/auth/tokens.py)."""
+    return config.dp_server.authn.dp_proxy.dp_token.enable_issuer and not is_federated(config, reader)

@@ -1,0 +1,88 @@
+"""The ports that a control plane opens, with their settings.
+
+Workers share ports with SO_REUSEPORT. With it, a second control plane could bind the same ports without an error, and
+would receive half of the connections. So before the start, each port is checked without this option, and one that is
+in use is reported with its setting.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+from typing import NamedTuple
+
+from cp.runtime.settings.schema import Config
+
+
+class Listener(NamedTuple):
+    host: str
+    port: int
+    setting: str
+
+
+class Unusable(Exception):
+    """The control plane cannot run with these settings; the message is one line for its operator.
+
+    may_pass: whether a later start may succeed with the same settings, e.g. once a port is free again.
+    """
+
+    def __init__(self, message: str, *, may_pass: bool = True) -> None:
+        super().__init__(message)
+        self.may_pass = may_pass
+
+
+class StoreUnusable(Unusable):
+    """The store cannot run with these settings; `raftmesh cp run` then exits with EX_CONFIG."""
+
+    def __init__(self, message: str, *, may_pass: bool = False) -> None:
+        super().__init__(message, may_pass=may_pass)
+
+
+def listeners(config: Config) -> list[Listener]:
+    """All TCP ports that these settings open; with port 0 the system chooses one."""
+    api = config.api_server
+    found = [Listener(config.diagnostics.interface, config.diagnostics.server_port, "diagnostics.serverPort")]
+    if api.http.enabled:
+        found.append(Listener(api.http.interface, api.http.port, "apiServer.http.port"))
+    if api.https.enabled:
+        found.append(Listener(api.https.interface, api.https.port, "apiServer.https.port"))
+    if config.mode == "zone":
+        found.append(Listener(config.dp_server.interface, config.dp_server.port, "dpServer.port"))
+        prometheus = config.monitoring_assignment_server
+        if prometheus.enabled:
+            found.append(Listener(prometheus.interface, prometheus.port, "monitoringAssignmentServer.port"))
+    else:
+        kds = config.multizone.global_.kds
+        found.append(Listener(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
+    if config.raft.peers:
+        host, _, port = config.raft.listen.rpartition(":")
+        found.append(Listener(host.strip("[]"), int(port), "raft.listen"))
+    return found
+
+
+def check_free(found: list[Listener]) -> None:
+    """Check that all ports can be opened. Raises Unusable with the first that cannot, and its setting."""
+    seen: dict[int, str] = {}
+    for host, port, setting in found:
+        if port == 0:
+            continue
+        if port in seen:
+            raise Unusable(f"{setting}: port {port} is also set in {seen[port]}; choose another port")
+        seen[port] = setting
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        with socket.socket(family, socket.SOCK_STREAM) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                trial.bind((host, port))
+            except OSError as error:
+                raise Unusable(
+                    f"{setting}: cannot listen on {host or '*'}:{port}: {_reason(error)}"
+                ) from error
+
+
+def _reason(error: OSError) -> str:
+    if error.errno == errno.EADDRINUSE:
+        return "the port is in use by another process; stop that process, or choose another port"
+    if error.errno == errno.EACCES:
+        return "permission denied; choose a port above 1023, or run with the privilege to bind lower ones"
+    return (error.strerror or str(error)).lower()

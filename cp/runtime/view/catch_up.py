@@ -1,0 +1,209 @@
+"""Prevents a replica from giving a proxy an older configuration than the proxy already has.
+
+A replica that was stopped, partitioned or suspended resumes with its old state, and cannot tell from its own log how
+old that is: only a quorum can. So each new stream waits until this worker's view includes everything that was committed
+before the stream opened (ReadIndex), which covers whatever the proxy received from another replica. One request
+serves all waiting streams. If the proxy has a configuration, the derived configuration must have caught up as well.
+
+The same request is made every few seconds. A worker whose requests keep failing is *cut off*: it is not ready, and
+sends its proxies to other replicas (docs/adr/0024, 0066). Those that arrive meanwhile stay longer with each visit:
+
+- a proxy with a configuration keeps it. It only gets its certificate, if this view was current at some time since the
+  worker started.
+- a proxy without one is served what this replica has, on the same condition: then nothing newer is known to exist.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Collection
+from functools import partial
+
+from cp.limits import (
+    CATCH_UP_RETRY_S,
+    CUT_OFF_S,
+    INDEX_WAIT_S,
+    LAGGING_S,
+    NEW_PROXY_WAIT_S,
+    QUORUM_CHECK_S,
+    RESUMED_PROXY_WAIT_S,
+    STAYS_S,
+    VISITORS_MAX,
+)
+from cp.runtime.view.live import LiveView
+from raftstore.errors import StoreError
+from raftstore.port import Store
+from xds.config_source import StreamRefused
+
+log = logging.getLogger(__name__)
+
+
+# Calls its first argument once the configuration of some meshes is derived from the present view.
+WhenDerived = Callable[[Callable[[], object], Collection[str]], object]
+
+
+class Visits:
+    """Counts how often each proxy was sent away since the worker is cut off. Pure.
+
+    One that returns may have no other address, or only a load balancer, or all replicas may be cut off.
+    """
+
+    def __init__(self) -> None:
+        self._counts: dict[int, int] = {}  # by hash: the ids are not authenticated, and may be long
+
+    def stay_s(self, node_id: str) -> float:
+        """For how long a proxy that arrives now is kept."""
+        unknown = 0 if len(self._counts) < VISITORS_MAX else len(STAYS_S)
+        return STAYS_S[min(self._counts.get(hash(node_id), unknown), len(STAYS_S) - 1)]
+
+    def count(self, node_id: str) -> None:
+        """Record that a proxy was sent away."""
+        key = hash(node_id)
+        if key in self._counts or len(self._counts) < VISITORS_MAX:
+            self._counts[key] = self._counts.get(key, 0) + 1
+
+
+class CatchUp:
+    """Implements xds.config_source.Freshness for one worker, and keeps `live.cut_off`, while `run` is running.
+
+    election_timeout_s: of the cluster; None: the quorum is only asked for streams.
+    """
+
+    def __init__(
+        self, store: Store, live: LiveView, when_derived: WhenDerived, election_timeout_s: float | None = None
+    ) -> None:
+        self.visits = Visits()
+        self._when_derived = when_derived
+        self._store = store
+        self._live = live
+        self._check_s = None if election_timeout_s is None else QUORUM_CHECK_S
+        self._patience_s = max(CUT_OFF_S, 3 * (election_timeout_s or 0.0))
+        self._waiting: list[asyncio.Future[None]] = []
+        self._asked = asyncio.Event()
+        self._failing_since: float | None = None
+        self._cut_off: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def __len__(self) -> int:
+        """Number of waiting streams."""
+        return sum(not each.done() for each in self._waiting)
+
+    async def wait(self, resumed: bool, node_id: str = "") -> bool:
+        """See xds.config_source.Freshness."""
+        live, began = self._live, asyncio.get_running_loop().time()
+        if not resumed:
+            if not await self._current(began + NEW_PROXY_WAIT_S) and not live.was_current:
+                raise _stale(live.stale_reason)
+            return False
+        until = began + RESUMED_PROXY_WAIT_S
+        if not await self._current(until, self._cut_off):
+            if live.cut_off and live.was_current:
+                return True
+            if not live.cut_off or not await self._current(began + self.visits.stay_s(node_id)):
+                self.visits.count(node_id)
+                raise _stale(live.stale_reason)
+        if not await self._derived(until, node_id):
+            raise _stale("changes are still being processed")
+        return False
+
+    async def catch_up(self, node_id: str = "") -> None:
+        """See xds.config_source.Freshness."""
+        await self._current(None)
+        await self._derived(None, node_id)
+
+    async def confirm(self) -> None:
+        """Return once the view is current, for a client that needs a replica that can write. Raises StreamRefused."""
+        if not await self._current(asyncio.get_running_loop().time() + NEW_PROXY_WAIT_S):
+            raise _stale(self._live.stale_reason)
+
+    async def until_cut_off(self) -> None:
+        """Return once the worker is cut off."""
+        await asyncio.shield(self._cut_off)
+
+    async def _current(self, until: float | None, *unless: asyncio.Future[None]) -> bool:
+        """Wait until the view includes what is committed now."""
+        current: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting.append(current)
+        self._asked.set()
+        return await _done(current, until, *unless)
+
+    async def _derived(self, until: float | None, node_id: str) -> bool:
+        """Wait until the configuration of a proxy's mesh is derived from the view."""
+        mesh = node_id.partition(".")[0]
+        derived: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._when_derived(partial(_settle, derived), [mesh])
+        return await _done(derived, until)
+
+    async def run(self) -> None:
+        """Request the committed index while streams wait, until the view is known to be current, and periodically."""
+        while True:
+            self._waiting = [each for each in self._waiting if not each.done()]
+            if not self._waiting and self._failing_since is None and self._live.was_current:
+                self._asked.clear()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(self._check_s):
+                        await self._asked.wait()
+            await self._ask()
+
+    async def _ask(self) -> None:
+        """One request, for the streams that wait when it is sent: later ones may have something newer."""
+        live, served, began = self._live, len(self._waiting), asyncio.get_running_loop().time()
+        is_check = not served and live.was_current and not live.cut_off
+        try:
+            committed = await self._store.read_index(timeout_s=QUORUM_CHECK_S if is_check else INDEX_WAIT_S)
+        except StoreError as error:
+            self._failed(str(error), began, self._patience_s, is_check=is_check)
+            await asyncio.sleep(CATCH_UP_RETRY_S)
+            return
+        if not await live.wait_for(committed, INDEX_WAIT_S):
+            self._failed(
+                f"the view is at index {live.index} of {committed}", began, LAGGING_S, is_check=is_check
+            )
+            return
+        if live.stale_reason:
+            log.info("the configuration is current (index %d); new proxy streams are served", live.index)
+        if live.cut_off:
+            self.visits, self._cut_off = Visits(), asyncio.get_running_loop().create_future()
+        live.was_current, live.stale_reason, live.cut_off, self._failing_since = True, "", "", None
+        for each in self._waiting[:served]:
+            _settle(each)
+
+    def _failed(self, reason: str, began: float, patience_s: float, *, is_check: bool) -> None:
+        """Record a failed request. A single one proves nothing: this process itself may have been held up."""
+        live, since = self._live, self._failing_since
+        if since is None:
+            self._failing_since = began
+        elif live.cut_off or asyncio.get_running_loop().time() >= since + patience_s:
+            if not live.cut_off and live.was_current:
+                log.warning("this replica is not ready, because its view may be stale: %s", reason)
+            live.cut_off = reason
+            _settle(self._cut_off)
+        if live.cut_off or not is_check:
+            if not live.stale_reason:
+                log.warning("new proxy streams wait because the configuration may be stale: %s", reason)
+            live.stale_reason = reason
+
+
+def _stale(reason: str) -> StreamRefused:
+    reason = reason or "the view has not caught up"
+    return StreamRefused(
+        "UNAVAILABLE", f"this replica's configuration may be stale: {reason}; connect to another replica"
+    )
+
+
+def _settle(future: asyncio.Future[None]) -> None:
+    """Complete the future unless it is done."""
+    if not future.done():
+        future.set_result(None)
+
+
+async def _done(future: asyncio.Future[None], until: float | None, *unless: asyncio.Future[None]) -> bool:
+    """Wait for the future until that time of the loop, or until another one is done. Returns whether it is done, and
+    cancels it otherwise."""
+    timeout_s = None if until is None else until - asyncio.get_running_loop().time()
+    try:
+        await asyncio.wait([future, *unless], timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        return future.done()
+    finally:
+        future.cancel()

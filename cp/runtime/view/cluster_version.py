@@ -1,0 +1,55 @@
+"""Sets the cluster version (mesh/features.py): of a new cluster, and at the end of an upgrade."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from cp.limits import CATCH_UP_RETRY_S, INDEX_WAIT_S
+from cp.runtime.view.live import LiveView
+from mesh.documents.codec import encode_value
+from mesh.features import RECORD, version_record
+from mesh.view import View
+from raftstore import build
+from raftstore.errors import StoreError
+from raftstore.port import Status, Store
+from raftstore.state.cluster_version import put_version
+from raftstore.types import Absent, Key, Put, Txn, VersionIs
+
+
+def raising(view: View, version: int, actor: str, cause: str) -> Txn:
+    """The transaction that sets the version for views and for stores, unless it has changed since `view`."""
+    key, stored = Key(*RECORD), view.get(*RECORD)
+    guard = Absent(key) if stored is None else VersionIs(key, stored.version)
+    writes = (Put(key, encode_value(version_record(version))), put_version(version))
+    return Txn(writes, (guard,), actor=actor, cause=cause)
+
+
+def target_of(status: Status) -> int:
+    """The newest cluster version that any connected member supports."""
+    return max(member.version for member in status.members)
+
+
+def obstacles(status: Status) -> list[str]:
+    """Why the cluster cannot move to `target_of`: a sentence with the remedy for each voter or observer in the way."""
+    target = target_of(status)
+    return [
+        f"{member.id} runs raftmesh {member.release}, which does not support cluster version {target}: upgrade it"
+        if member.version
+        else f"{member.id} is not connected, so its release is unknown: start it, or remove it from the cluster"
+        for member in status.members
+        if member.version < target
+    ]
+
+
+async def start_at_newest(store: Store, live: LiveView, actor: str) -> None:
+    """Give a cluster without resources the newest version. Returns once the view is not empty."""
+    while not len(live.view):
+        await live.become_current(lambda: len(live.view) > 0)
+        if len(live.view):
+            return
+        with contextlib.suppress(StoreError):
+            outcome = await store.submit(raising(live.view, build.VERSION, actor, "a new cluster"))
+            if await live.wait_for(outcome.index, INDEX_WAIT_S) and len(live.view):
+                return
+        await asyncio.sleep(CATCH_UP_RETRY_S)

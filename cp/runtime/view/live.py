@@ -1,0 +1,403 @@
+"""The live view: one worker's state, folded from the store's feed.
+
+Every worker holds all resources in memory and follows the log. A commit becomes visible
+in one step, between two iterations of the event loop: the view is replaced, its index moves, and the
+subscribers are notified of the changes. No reader ever sees half a transaction.
+
+At its start a worker requests the oldest state that the store keeps, and replays what followed
+into its history, so that time travel and the audit log survive a restart. Readers do not see these old
+states: the view appears when it has caught up.
+
+The feed may break (the store process restarts). Then it resumes after the last index. If that index is
+compacted, a snapshot comes instead, and the difference to the previous view is
+reported to the subscribers as one change, so that none has to start again.
+
+A state with records that this build cannot read becomes visible only after `before_skipping` has allowed it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import heapq
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import aclosing
+from typing import NamedTuple, cast
+
+from cp.limits import CATCH_UP_RETRY_S, FEED_RETRY_S_MAX, FEED_RETRY_S_MIN, FOLD_S_MAX, INDEX_WAIT_S
+from cp.runtime.metrics import Metrics
+from cp.runtime.view.clock import Clock
+from cp.runtime.view.history import History
+from mesh.backoff import Backoff
+from mesh.documents.codec import decode_value
+from mesh.errors import BadRequest
+from mesh.resource import ResourceKey
+from mesh.view import Change, Changes, View
+from raftstore.errors import Compacted, StoreError
+from raftstore.port import Store
+from raftstore.types import (
+    OLDEST,
+    Bookmark,
+    Commit,
+    FeedItem,
+    Op,
+    Record,
+    SnapshotChunk,
+    SnapshotEnd,
+    SnapshotStart,
+)
+
+log = logging.getLogger(__name__)
+
+UNREADABLE_LOGGED_MAX = 20
+
+# Called on the event loop after each step. The commit is None for a snapshot.
+Subscriber = Callable[[View, Changes, Commit | None], None]
+
+
+class Unreadable(NamedTuple):
+    """A record that this build cannot decode. version: the log index that wrote it."""
+
+    version: int
+    reason: str
+
+
+class _Undecided(Exception):
+    """An item of the feed must be folded again, once `before_skipping` has returned."""
+
+
+class LiveView:
+    """The view at the newest index known, and a window of the past."""
+
+    def __init__(self, store: Store, metrics: Metrics | None = None) -> None:
+        self._store = store
+        self._metrics = metrics
+        self._subscribers: dict[Subscriber, Changes] = {}  # with the changes that each failed to process
+        self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
+        self._waits = 0
+        self._moved = asyncio.Event()
+        self._snapshot: list[Record] | None = None
+        self._closed = False
+        self._following: asyncio.Timeout | None = None  # expires when the feed must restart
+        self._repaired: asyncio.Future[None] | None = None  # while a snapshot is to repair the view
+        self._distrusted: frozenset[ResourceKey] = frozenset()  # resources to replace, whatever their version
+        self._replayed: View | None = None  # while the past is replayed: the state so far
+        self._is_undecided = False  # `unreadable` has grown since `before_skipping` returned
+        self.unreadable: dict[ResourceKey, Unreadable] = {}  # the view has their previous version, or none
+        self.before_skipping: Callable[[], Awaitable[None]] | None = None  # see cp/runtime/view/unreadable.py
+        self.view = View.empty()
+        self.ready = False
+        self.informed = False  # see catch_up
+        self.stale_reason = (
+            ""  # why other replicas may have newer state, "" if not; see cp/runtime/view/catch_up.py
+        )
+        self.was_current = False  # a quorum has confirmed the view since this worker started
+        self.cut_off = ""  # why no quorum has confirmed it for some time, "" if one has
+        self.history = History(self.view)
+        self.clock = Clock()  # the time of day on which the replicas agree
+
+    @property
+    def index(self) -> int:
+        """The log index of the view."""
+        return self.view.index
+
+    # --- reading --------------------------------------------------------------------------
+
+    async def wait_for(self, index: int, timeout_s: float) -> bool:
+        """Wait until the view reflects everything up to `index`; returns False after the timeout."""
+        if self.index >= index and self.ready:
+            return True
+        reached = asyncio.get_running_loop().create_future()
+        self._waits += 1
+        heapq.heappush(self._waiting, (index, self._waits, reached))
+        with contextlib.suppress(TimeoutError):
+            # Not asyncio.wait_for: until Python 3.12 it loses a cancellation that meets the result.
+            async with asyncio.timeout(timeout_s):
+                await reached
+        return reached.done() and not reached.cancelled()
+
+    async def catch_up(self) -> None:
+        """Wait until an empty view is known to be complete.
+
+        A replica that joins, or whose log was lost, starts empty, and so does a new cluster. Only the
+        leader can tell these apart; a proxy that received an empty configuration would drop its own.
+        """
+        if self.index == 0:
+            await self.become_current(lambda: self.index > 0)
+        self.informed = True
+
+    async def become_current(self, suffices: Callable[[], bool] = lambda: False) -> None:
+        """Wait until the view includes all that was committed before this was called, which takes a quorum.
+
+        suffices: called after each failed attempt; True ends the wait.
+        """
+        reported = ""
+        while True:
+            try:
+                committed = await self._store.read_index(timeout_s=INDEX_WAIT_S)
+            except StoreError as error:
+                if str(error) != reported:
+                    reported = str(error)
+                    log.info("waiting for the cluster's log: %s", reported)
+                await asyncio.sleep(CATCH_UP_RETRY_S)
+            else:
+                if await self.wait_for(committed, INDEX_WAIT_S):
+                    return
+            if suffices():
+                return
+
+    def at(self, index: int) -> tuple[int, View]:
+        """The state at `index` within the window; the newest one for a later index.
+
+        Returns the index of that state with it. Raises Compacted.
+        """
+        if index >= self.index:
+            return self.index, self.view
+        return index, self.history.at(index)
+
+    async def commits(self, after: int) -> AsyncIterator[Commit | Bookmark]:
+        """Every commit later than `after`, until `close`; a Bookmark whenever it is up to date.
+
+        Raises Compacted, at first or later, when the reader is behind the window.
+        """
+        while not self._closed:
+            # The index now: commits that arrive while the reader processes these are for the next iteration.
+            moved, index = self._moved, self.index
+            for commit in self.history.after(after):
+                yield commit
+            after = max(after, index)
+            yield Bookmark(after)
+            await moved.wait()
+
+    def subscribe(self, subscriber: Subscriber) -> Callable[[], None]:
+        """Call `subscriber` after each change, on the event loop; returns a function that ends that.
+
+        If it raises, the same changes are reported again with the next change, or a few seconds later.
+        """
+        self._subscribers[subscriber] = Changes.none()
+
+        def unsubscribe() -> None:
+            del self._subscribers[subscriber]
+
+        return unsubscribe
+
+    def close(self) -> None:
+        """End the iterators of `commits`: the worker stops."""
+        self._closed = True
+        self._moved.set()
+
+    # --- following the feed ---------------------------------------------------------------
+
+    async def repair(self, keys: Iterable[ResourceKey] = ()) -> None:
+        """Replace a wrong view by a snapshot of the store, and restart the feed from there. Until the snapshot
+        has arrived, the view is served as it is.
+
+        keys: resources that may differ although their version is right.
+        """
+        loop = asyncio.get_running_loop()
+        repaired = self._repaired = self._repaired or loop.create_future()
+        self._distrusted |= frozenset(keys)
+        if self._following is not None:
+            self._following.reschedule(loop.time())
+        await asyncio.shield(repaired)
+
+    async def run(self) -> None:
+        """Follow the feed until cancelled, and resume it after each break."""
+        backoff = Backoff(FEED_RETRY_S_MIN, FEED_RETRY_S_MAX)
+        while True:
+            before = self.index
+            try:
+                await self._follow()
+            except Compacted as error:
+                log.warning("the feed's position is compacted: %s; taking a snapshot", error)
+                self.ready = False
+                continue
+            except (StoreError, OSError, EOFError) as error:
+                log.warning("the feed broke at index %d: %s; resuming", self.index, error)
+            if self._metrics:
+                self._metrics.feed_reconnects.inc()
+            if self.index > before:
+                backoff.succeeded()
+            await asyncio.sleep(backoff.failed())
+
+    async def _follow(self) -> None:
+        """Fold the feed until it ends; returns early when it must restart."""
+        yielded_at = 0.0
+        try:
+            async with (
+                asyncio.timeout(None) as self._following,
+                aclosing(cast("AsyncGenerator[FeedItem]", self._store.feed(self._wanted()))) as items,
+            ):
+                async for item in items:
+                    try:
+                        self.fold(item)
+                    except _Undecided:
+                        await self._decide_and_fold(item)
+                    yielded_at = await self._yield_to_others(yielded_at)
+        except TimeoutError:
+            if self._repaired is None:
+                raise
+        finally:
+            self._following = None
+
+    async def _decide_and_fold(self, item: FeedItem) -> None:
+        decide = self.before_skipping
+        assert decide is not None
+        await decide()
+        self.before_skipping = None
+        try:
+            self.fold(item)
+        finally:
+            self.before_skipping = decide
+
+    async def _yield_to_others(self, yielded_at: float) -> float:
+        """Yield to other tasks after FOLD_S_MAX. A feed with a backlog never waits by itself, and requests must be
+        answered meanwhile. yielded_at, returned: when the event loop last ran other tasks."""
+        loop = asyncio.get_running_loop()
+        if loop.time() - yielded_at < FOLD_S_MAX:
+            return yielded_at
+        await asyncio.sleep(0)
+        return loop.time()
+
+    def _wanted(self) -> int | None:
+        """Where the feed must begin. The past is requested only once: later it would turn the view back."""
+        if self._repaired is not None:
+            return None
+        if self.ready:
+            return self.index
+        is_first = self.index == 0 and self._replayed is None
+        self._replayed = self.view if is_first else None
+        return OLDEST if is_first else None
+
+    def fold(self, item: FeedItem) -> None:
+        """Process one item of the feed. No await inside: each step is visible as a whole or not at all."""
+        match item:
+            case SnapshotStart():
+                self._snapshot = []
+            case SnapshotChunk(records):
+                if self._snapshot is not None:
+                    self._snapshot += records
+            case SnapshotEnd(index):
+                self._finish_snapshot(index)
+                self._snapshot = None
+            case Commit(index):
+                if index > self.index:
+                    self._commit(item)
+            case Bookmark(index):
+                if self._replayed is not None:
+                    self._finish_replay(index)
+                elif self.ready:
+                    if index > self.index:
+                        self._move(self.view.with_changes(index, ())[0])
+                    self._notify(Changes.none(), None)
+
+    def _finish_snapshot(self, index: int) -> None:
+        records = self._snapshot or []
+        if self.unreadable:
+            kept = {(ResourceKey(*record.key), record.version) for record in records}
+            self.unreadable = {
+                key: each for key, each in self.unreadable.items() if (key, each.version) in kept
+            }
+        if self._replayed is not None:
+            changed = [change for record in records for change in self._put(record)]
+            self._replayed, _ = View.empty().with_changes(index, changed)
+            self.history = History(self._replayed)
+            return
+        changed = []
+        present = set()
+        for record in records:
+            present.add(ResourceKey(*record.key))
+            known = self.view.get(*record.key)
+            if known is None or known.version != record.version or known.key in self._distrusted:
+                changed += self._put(record)
+        changed += [(resource.key, None) for resource in self.view if resource.key not in present]
+        self._check_decided()
+        view, changes = self.view.with_changes(index, changed)
+        self.history = History(view)
+        self.ready = True
+        self._move(view)
+        self._notify(changes, None)
+        if self._repaired is not None:
+            self._repaired.set_result(None)
+            self._repaired, self._distrusted = None, frozenset()
+
+    def _finish_replay(self, index: int) -> None:
+        """The past is replayed: show the present state, as one change."""
+        assert self._replayed is not None
+        self._check_decided()
+        view, _ = self._replayed.with_changes(index, ())
+        self._replayed = None
+        self.ready = True
+        self._move(view)
+        self._notify(view.everything(), None)
+
+    def _commit(self, commit: Commit) -> None:
+        changed: list[Change] = []
+        for event in commit.events:
+            if event.op is Op.DELETE or event.value is None:
+                changed.append((ResourceKey(*event.key), None))
+                self.unreadable.pop(ResourceKey(*event.key), None)
+            else:
+                changed += self._put(
+                    Record(event.key, event.value, event.index, event.created_ms, event.time_ms)
+                )
+        if self._replayed is not None:
+            self._replayed, _ = self._replayed.with_changes(commit.index, changed)
+            self.history.append(commit, self._replayed)
+            return
+        self._check_decided()
+        view, changes = self.view.with_changes(commit.index, changed)
+        self.history.append(commit, view)
+        self._move(view)
+        self._notify(changes, commit)
+
+    def _put(self, record: Record) -> list[Change]:
+        """The change that a record makes. A record that this build cannot read changes nothing: the previous
+        state is better than a deletion that nobody requested."""
+        key = ResourceKey(*record.key)
+        try:
+            resource = decode_value(key, record.value, record.version, record.created_ms, record.modified_ms)
+        except BadRequest as error:
+            if key not in self.unreadable or self.unreadable[key].version != record.version:
+                level = logging.ERROR if len(self.unreadable) < UNREADABLE_LOGGED_MAX else logging.DEBUG
+                log.log(level, "this release cannot read the record at index %d: %s", record.version, error)
+                self.unreadable[key], self._is_undecided = Unreadable(record.version, str(error)), True
+            return []
+        if self.unreadable:
+            self.unreadable.pop(key, None)
+        return [(key, resource)]
+
+    def _check_decided(self) -> None:
+        """Raise _Undecided if the next view would skip a record without a decision."""
+        if self._is_undecided and self.unreadable and self.before_skipping is not None:
+            raise _Undecided
+        self._is_undecided = False
+
+    def _move(self, view: View) -> None:
+        """Replace the view, and wake the tasks that wait for its index."""
+        self.view = view
+        while self._waiting and self._waiting[0][0] <= view.index and self.ready:
+            reached = heapq.heappop(self._waiting)[2]
+            if not reached.done():
+                reached.set_result(None)
+        moved, self._moved = self._moved, asyncio.Event()
+        moved.set()
+
+    def _notify(self, changes: Changes, commit: Commit | None) -> None:
+        for subscriber, owed in tuple(self._subscribers.items()):
+            unreported = owed.union(changes) if owed else changes
+            if not unreported and commit is None:
+                continue
+            try:
+                subscriber(self.view, unreported, commit)
+            except Exception:  # one broken subscriber must not stop the feed
+                log.exception(
+                    "a subscriber of the view failed at index %d; the changes will be reported again",
+                    self.index,
+                )
+                owed = unreported
+            else:
+                owed = Changes.none()
+            if subscriber in self._subscribers:  # it may have unsubscribed itself
+                self._subscribers[subscriber] = owed

@@ -1,0 +1,225 @@
+"""The self-check of a worker: from time to time its view is compared with the store, by checksum at the same index.
+
+A view is folded from single events, for weeks. A lost event, whatever the cause, would be
+missing for ever: a proxy that left would remain among the endpoints. So differences are detected here, logged, counted,
+and repaired from a snapshot.
+
+    checksum of the store ──equal?──> done
+                             └─no──> a snapshot, record by record ──differs?──> LiveView.repair
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Iterable
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from typing import cast
+
+from prometheus_client import Counter
+
+from cp.runtime.metrics import Metrics
+from cp.runtime.view.live import LiveView
+from mesh.documents.codec import decode_value, encode_value
+from mesh.errors import BadRequest
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from raftstore.errors import StoreError, Unavailable
+from raftstore.port import Store
+from raftstore.state.checksum import sum_of
+from raftstore.state.digest import MODULUS
+from raftstore.state.records import record_hash
+from raftstore.types import FeedItem, Key, Record, SnapshotChunk, SnapshotEnd, SnapshotStart
+
+log = logging.getLogger(__name__)
+
+# If the view has not moved for this long, although the store has, the view is not busy: its feed is lost. The index is
+# read several times, since a process that was suspended finds that time has passed while events are still queued.
+STANDSTILL_S, STANDSTILL_LOOKS = 10.0, 5
+NAMES_LOGGED_MAX = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The result of a check. differences: resources that were missing, stale or left over; they have been repaired.
+
+    standstill: the view had stopped following the store, which has been repaired as well.
+    """
+
+    index: int
+    differences: tuple[ResourceKey, ...] = ()
+    standstill: bool = False
+
+    @property
+    def consistent(self) -> bool:
+        return not self.differences and not self.standstill
+
+
+class ViewCheck:
+    """Compares `live` with `store`; `run` does so every `interval_s` seconds."""
+
+    def __init__(self, store: Store, live: LiveView, metrics: Metrics, interval_s: float) -> None:
+        self._store = store
+        self._live = live
+        self._interval_s = interval_s
+        self._unlike: dict[ResourceKey, _Unlike] = {}
+        self._checking = asyncio.Lock()
+        self.repaired = 0  # resources since the start; a standstill counts as one
+        self._begun = 0
+        self._last: tuple[int, Report] = (0, Report(0))
+        self._checks = Counter(
+            "view_checks", "Times this worker's view was compared with the store.", registry=metrics.registry
+        )
+        self._differences = Counter(
+            "view_differences",
+            "Resources of this worker's view that were not what the store holds, and were repaired.",
+            registry=metrics.registry,
+        )
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        while True:
+            await asyncio.sleep(self._interval_s)
+            try:
+                await self.check()
+            except StoreError as error:
+                log.debug("cannot compare the view with the store: %s", error)
+
+    async def check(self) -> Report:
+        """Compare the view, as it is now or later, and repair it. One check runs at a time; callers that arrive during
+        one share the next.
+
+        Raises StoreError when the store does not answer.
+        """
+        asked = self._begun
+        async with self._checking:
+            if self._last[0] <= asked:
+                self._begun += 1
+                number = self._begun
+                self._last = number, await self._check()
+            return self._last[1]
+
+    async def _check(self) -> Report:
+        expected = await self._store.checksum()
+        try:
+            view = await self._view_at(expected.index)
+        except _Standstill:
+            log.error(
+                "the view stopped at index %d, while the store is at %d; repairing it from a snapshot",
+                self._live.index,
+                expected.index,
+            )
+            await self._repair(1, ())
+            return Report(expected.index, standstill=True)
+        self._checks.inc()
+        if await self._sum(view) == expected.sum:
+            return Report(expected.index)
+        report = await self._compared()
+        if not report.consistent:
+            log.error(
+                "the view differs from the store at index %d, which is a bug of raftmesh; repairing it from a "
+                "snapshot: %s",
+                report.index,
+                _names(report.differences),
+            )
+            await self._repair(len(report.differences), report.differences)
+        return report
+
+    async def _repair(self, count: int, keys: tuple[ResourceKey, ...]) -> None:
+        self.repaired += count
+        self._differences.inc(count)
+        await self._live.repair(keys)
+
+    async def _view_at(self, index: int) -> View:
+        """This worker's view at `index`, which the store has reached. Raises _Standstill, Compacted, Unavailable."""
+        looks = 0
+        while looks < STANDSTILL_LOOKS:
+            before = self._live.index
+            if await self._live.wait_for(index, STANDSTILL_S / STANDSTILL_LOOKS):
+                return self._live.at(index)[1]
+            if not self._live.ready:
+                raise Unavailable("the view is being read from a snapshot")
+            looks = looks + 1 if self._live.index == before else 0
+        raise _Standstill(f"the view stopped at index {before}")
+
+    async def _sum(self, view: View) -> int:
+        """What the store's checksum should be, according to this view."""
+        total = await sum_of(_record(resource) for resource in view.unordered())
+        for key, unlike in self._unlike.items():
+            if view.get(*key) is unlike.resource:
+                total += unlike.hash - (record_hash(_record(unlike.resource)) if unlike.resource else 0)
+        return total % MODULUS
+
+    async def _compared(self) -> Report:
+        """Compare the view with a snapshot, record by record."""
+        comparison = _Comparison(self._live.view)
+        async with aclosing(cast("AsyncGenerator[FeedItem]", self._store.feed(None))) as items:
+            async for item in items:
+                match item:
+                    case SnapshotStart(index):
+                        comparison = _Comparison(await self._view_at(index))
+                    case SnapshotChunk(records):
+                        comparison.take(records)
+                    case SnapshotEnd(index):
+                        self._unlike = comparison.unlike
+                        return Report(index, comparison.end())
+        raise Unavailable("the store closed its feed")
+
+
+class _Standstill(Unavailable):
+    """The view does not follow the store."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Unlike:
+    """A record whose bytes differ from what this release would write for `resource`, which the view holds.
+
+    Another release wrote it, or this one cannot read it (resource: the previous one, if any). hash: of the
+    record.
+    """
+
+    resource: Resource | None
+    hash: int
+
+
+@dataclass
+class _Comparison:
+    """Compares a view with a snapshot at the same index."""
+
+    view: View
+    differing: list[ResourceKey] = field(default_factory=list)
+    unlike: dict[ResourceKey, _Unlike] = field(default_factory=dict)
+    _seen: set[ResourceKey] = field(default_factory=set)
+
+    def take(self, records: Iterable[Record]) -> None:
+        for record in records:
+            key = ResourceKey(*record.key)
+            self._seen.add(key)
+            held = self.view.get(*key)
+            try:
+                right = decode_value(key, record.value, record.version, record.created_ms, record.modified_ms)
+            except BadRequest:
+                self.unlike[key] = _Unlike(held, record_hash(record))
+                continue
+            if held != right:
+                self.differing.append(key)
+            elif encode_value(right) != record.value:
+                self.unlike[key] = _Unlike(held, record_hash(record))
+
+    def end(self) -> tuple[ResourceKey, ...]:
+        """The keys that differ, once the snapshot is complete."""
+        surplus = (each.key for each in self.view.unordered() if each.key not in self._seen)
+        return (*self.differing, *surplus)
+
+
+def _record(resource: Resource) -> Record:
+    """The record that this release would write for a resource."""
+    value = encode_value(resource)
+    return Record(Key(*resource.key), value, resource.version, resource.created_ms, resource.modified_ms)
+
+
+def _names(keys: tuple[ResourceKey, ...]) -> str:
+    names = ", ".join("/".join(filter(None, key)) for key in keys[:NAMES_LOGGED_MAX])
+    more = len(keys) - NAMES_LOGGED_MAX
+    return f"{names} and {more} more" if more > 0 else names

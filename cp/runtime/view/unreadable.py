@@ -1,0 +1,118 @@
+"""Decides what a worker does about records that it cannot read (ADR 71).
+
+If another replica can read them, this build is too old for the log. The worker then *withdraws* before its view shows
+the state without them: it serves nothing, and its replica hands over the leadership (cp/process/locked.py).
+
+If no replica can, the records are damaged, and withdrawing would stop the whole cluster. The worker then serves the
+previous version of each, if it had one, reports them, and keeps asking.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from itertools import chain, islice
+
+import msgspec
+
+from cp.runtime.view.live import LiveView, Unreadable
+from mesh.resource import ResourceKey
+from raftstore.errors import StoreError, Unavailable
+from raftstore.port import Workers
+
+log = logging.getLogger(__name__)
+
+# How often, and how far apart, the others are asked while the view waits: they may not have applied the record yet.
+ATTEMPTS, ATTEMPT_S = 3, 0.5
+RECHECK_S = 5.0
+ASKED_MAX, NAMED_MAX = 100, 5
+
+_QUERY = b"who reads "
+# The answers: this worker's view has one of the records; all have been replaced or deleted; neither.
+_READ, _GONE, _NOT_READ = b"read", b"gone", b"not read"
+
+
+class UnreadableRecords:
+    """The decisions of one worker. workers: None if it is the only one. withdraw(reason): stops the worker."""
+
+    def __init__(self, live: LiveView, workers: Workers | None, withdraw: Callable[[str], None]) -> None:
+        self._live = live
+        self._workers = workers
+        self._withdraw = withdraw
+        self.has_withdrawn = False
+        live.before_skipping = self._decide
+
+    def answering(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
+        """The function that answers the queries of workers. other: answers those that are not about records."""
+        return lambda query: self._answer(query) if query.startswith(_QUERY) else other(query)
+
+    async def run(self) -> None:
+        """Withdraw if a replica that can read a skipped record appears later. Runs until cancelled."""
+        while True:
+            await asyncio.sleep(RECHECK_S)
+            if self._live.unreadable and (readers := _having(await self._ask(), _READ)):
+                self._stop(readers)
+
+    async def may_return(self) -> bool:
+        """After withdrawing: whether the records are gone, or all replicas have answered that they cannot read them."""
+        answers = await self._ask()
+        if not answers or _having(answers, _READ):
+            return False
+        return bool(_having(answers, _GONE)) or all(answers.values())
+
+    async def _decide(self) -> None:
+        """Return if the view may skip its unreadable records. Otherwise withdraw, and raise Unavailable."""
+        for attempt in range(ATTEMPTS if self._workers is not None else 0):
+            await asyncio.sleep(ATTEMPT_S if attempt else 0)
+            if ahead := _having(await self._ask(), _READ, _GONE):
+                raise Unavailable(self._stop(ahead))
+        log.error("no replica can read %s; %s", described(self._live.unreadable), REMEDY)
+
+    def _stop(self, readers: list[str]) -> str:
+        self.has_withdrawn = True
+        reason = (
+            f"this replica does not serve, because it cannot read {described(self._live.unreadable)}, "
+            f"unlike {', '.join(readers)}; run the same release here"
+        )
+        self._withdraw(reason)
+        return reason
+
+    async def _ask(self) -> Mapping[str, set[bytes]]:
+        """The answers of each member's workers; nothing if the store is away."""
+        if self._workers is None:
+            return {}
+        asked = [(key, each.version) for key, each in islice(self._live.unreadable.items(), ASKED_MAX)]
+        try:
+            answers = await self._workers.query_workers(_QUERY + msgspec.json.encode(asked))
+        except StoreError:
+            return {}
+        return {member: set(found) for member, found in answers.items()}
+
+    def _answer(self, query: bytes) -> bytes:
+        asked = msgspec.json.decode(query.removeprefix(_QUERY), type=list[tuple[ResourceKey, int]])
+        view = self._live.view
+        if any((held := view.get(*key)) is not None and held.version == version for key, version in asked):
+            return _READ
+        is_gone = all(version <= view.index and key not in self._live.unreadable for key, version in asked)
+        return _GONE if asked and is_gone else _NOT_READ
+
+
+REMEDY = (
+    "they have no effect, and an earlier version of each may still apply: run the release that wrote them, "
+    "or delete them with `raftmesh cluster discard-unreadable`"
+)
+
+
+def described(records: Mapping[ResourceKey, Unreadable]) -> str:
+    """The number of records, and the first names with their reasons."""
+    named = (
+        f"{'/'.join(filter(None, key))} at index {each.version}: {each.reason}"
+        for key, each in islice(records.items(), NAMED_MAX)
+    )
+    more = ["…"] if len(records) > NAMED_MAX else []
+    return f"{len(records)} of the log's records ({'; '.join(chain(named, more))})"
+
+
+def _having(answers: Mapping[str, set[bytes]], *wanted: bytes) -> list[str]:
+    return sorted(member for member, found in answers.items() if found.intersection(wanted))

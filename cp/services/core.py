@@ -1,0 +1,403 @@
+"""Which resources the generators must write now: follows the view, without I/O.
+
+    follow(view, changes)    mark what a change may affect
+    step()                   derive some of it; True while there is more
+    take(now, clock)         the due writes, each with the guard of what it relied on
+    written(key), failed()   the outcome of each; a failure is followed by a pause
+
+Each mesh has its own engine and queue, and the meshes take turns: the backlog of one does not delay another.
+
+A generated resource without proxies is kept for a grace period, marked by a label, as
+its proxies may be restarting; policies and clients that refer to it are not affected.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from cp.runtime.reconciliation.work_queue import AT_ONCE, WorkQueue
+from cp.runtime.settings.schema import Config
+from cp.services import ingresses, services, workloads
+from cp.services.addresses import Addresses
+from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
+from cp.services.serving import is_served
+from cp.services.statuses import address_of, found_of, observed, status_of
+from kds.link_status import epoch_of
+from mesh.admission.admit import complete
+from mesh.admission.labels import ControlPlane
+from mesh.documents.codec import encode_value
+from mesh.features import Feature
+from mesh.hostnames import SELECTORS
+from mesh.kinds.common import EmptySpec
+from mesh.kinds.proxies.zoneproxy import ZoneServices
+from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
+from mesh.proxies.silence import LAST_RESORT, silence_labels
+from mesh.resource import DISPLAY_NAME, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
+from mesh.view import Changes, View
+from raftstore.types import Absent, Delete, Guard, Key, Put, VersionIs, Write
+from xds.engine import DerivationFailed, Engine, Query
+from xds.engine.turns import Breakers, Turns
+
+LEAVING = "kuma.io/deletion-grace-period-started-at"
+"""Since when (Unix seconds) a generated resource has had no proxies. For users: replicas' clocks may differ by days,
+so each new leader waits for the whole grace period, by a monotonic clock."""
+
+MANAGERS = {"MeshService": services.MANAGER, "Workload": workloads.MANAGER}
+KINDS = (*SELECTORS, "Workload", "ZoneServices", *LABELLED_KINDS)
+
+
+@dataclass(slots=True)
+class _OfMesh:
+    """The derivations of one mesh, and its resources that may have to be written."""
+
+    engine: Engine
+    due: WorkQueue[ResourceKey] = field(default_factory=WorkQueue)
+
+
+class Generators:
+    """The generators of one zone, on one view.
+
+    breakers: if they share an event loop; then `take` leaves out the meshes for which `step` has work left.
+    failures: why resources are not as they should be, by key. runs: how often each derivation ran, by name.
+    """
+
+    def __init__(self, config: Config, view: View, breakers: Breakers | None = None) -> None:
+        self.failures: dict[ResourceKey, str] = {}
+        self.runs: Counter[str] = Counter()
+        self._breakers = breakers or Breakers()
+        self._is_sliced = breakers is not None
+        self._config = config
+        self._view = view
+        self._meshes: dict[str, _OfMesh] = {}
+        self._turns = Turns()
+        self._addresses = Addresses(config.ipam)
+        self._has_address: dict[ResourceKey, str] = {}
+        self._watched: dict[ResourceKey, tuple[Query, ...]] = {}
+        self._leaving: dict[ResourceKey, float] = {}  # when to delete it, by the clock of `take`
+        # When to write a change that waits for others (`_pause_s`), by the same clock.
+        self._paused_s: dict[ResourceKey, float] = {}
+        for kind in KINDS:
+            for resource in view.list(kind):
+                self._look_at(resource.key)
+        for dataplane in view.list("Dataplane"):
+            for service in dataplane.spec.services:
+                self._look_at(ResourceKey("MeshService", dataplane.mesh, service))
+            if WORKLOAD in dataplane.labels:
+                self._look_at_workload(dataplane.mesh, dataplane.labels[WORKLOAD])
+
+    def __len__(self) -> int:
+        """Number of generated resources."""
+        return len(self._watched)
+
+    def _of(self, mesh: str) -> _OfMesh:
+        if mesh not in self._meshes:
+            engine = Engine(self._view, self._breakers if self._is_sliced else None, mesh)
+            engine.runs = self.runs
+            self._meshes[mesh] = _OfMesh(engine)
+        return self._meshes[mesh]
+
+    # --- following --------------------------------------------------------------------------------
+
+    def follow(self, view: View, changes: Changes) -> None:
+        """Move to a newer view."""
+        self._view = view
+        for each in self._meshes.values():
+            each.engine.begin(view, changes if each.engine.reads_any(changes) else Changes.none())
+        self.resume()
+        for key in changes.keys:
+            if key.kind in KINDS:
+                self._look_at(key)
+            elif key.kind == "ZoneIngressInsight" and epoch_of(view.index):
+                self._look_at(key._replace(kind="ZoneIngress"))
+        for index_key in changes.index_keys:
+            match index_key:
+                case "dataplane_by_service", str(mesh), str(service):
+                    self._look_at(ResourceKey("MeshService", mesh, service))
+                case "by_label", "Dataplane", str(mesh), label, str(value) if label == WORKLOAD:
+                    self._look_at_workload(mesh, value)
+
+    def resume(self) -> None:
+        """Queue the meshes that have work; also after one was halted."""
+        for mesh, each in self._meshes.items():
+            if each.engine.pending:
+                self._turns.add(mesh)
+
+    def step(self) -> bool:
+        """Run some derivations of the mesh whose turn it is. Returns True while there are more."""
+        if not self._turns:
+            return False
+        mesh = self._turns.take()
+        each = self._of(mesh)
+        before = each.engine.ran
+        with self._breakers.running(mesh):
+            for query in each.engine.step(SLICE):
+                each.due.add(_key_of(query))
+        self._turns.charge(mesh, each.engine.ran - before)
+        if each.engine.pending and not each.engine.halted:
+            self._turns.add(mesh)
+        elif not len(each.engine) and not len(each.due):
+            del self._meshes[mesh]
+            self._turns.forget(mesh)
+        return bool(self._turns)
+
+    def next_s(self) -> float | None:
+        """When the next write is due, by the clock of `take`; None if only a change can make one due."""
+        running = [each for each in self._meshes.values() if not each.engine.halted]
+        times = (AT_ONCE if each.engine.pending else each.due.next_s() for each in running)
+        return min((each for each in times if each is not None), default=None)
+
+    def _look_at_workload(self, mesh: str, name: str) -> None:
+        """A workload, and the service of Dataplanes that only have its label."""
+        self._look_at(ResourceKey("Workload", mesh, name))
+        self._look_at(ResourceKey("MeshService", mesh, name))
+
+    def _look_at(self, key: ResourceKey) -> None:
+        self._of(key.mesh).due.add(key)
+        if key not in self._watched:
+            self._turns.add(key.mesh)
+            self._watched[key] = _queries_of(key)
+            for query in self._watched[key]:
+                self._of(key.mesh).engine.watch(query)
+
+    def _forget(self, key: ResourceKey) -> None:
+        for query in self._watched.pop(key, ()):
+            self._of(key.mesh).engine.unwatch(query)
+        self._turns.add(key.mesh)  # its next step drops the results
+        self._addresses.release(key, self._has_address.pop(key, None))
+        self._leaving.pop(key, None)
+        self._paused_s.pop(key, None)
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    def take(
+        self, now_s: int, clock_s: float, set_aside: Collection[ResourceKey] = ()
+    ) -> Iterator[tuple[ResourceKey, Write, Guard]]:
+        """The due writes; call `written` or `failed` for each afterwards.
+
+        now_s: Unix seconds. clock_s: seconds of a monotonic clock. set_aside: resources of which the view has a
+        substitute, or nothing; they are not written.
+        """
+        due: list[ResourceKey] = []
+        for each in self._meshes.values():
+            if not self._is_sliced:
+                due += each.due.take(clock_s)
+            elif not each.engine.pending and not each.engine.halted:
+                due += each.due.take(clock_s, ROUND_KEYS)
+        for key in sorted(due):
+            self.failures.pop(key, None)
+            write = None if key in set_aside else self._write(key, now_s, clock_s)
+            if write is None:
+                self._of(key.mesh).due.done(key)
+            else:
+                stored = self._view.get(*key)
+                record = Key(*key)
+                yield key, write, Absent(record) if stored is None else VersionIs(record, stored.version)
+
+    def written(self, key: ResourceKey) -> None:
+        """The write was applied."""
+        self._of(key.mesh).due.done(key)
+
+    def refused(self, key: ResourceKey, reason: str) -> None:
+        """The store will never accept the write. The resource is tried again when what it depends on changes."""
+        self.failures[key] = f"the store refuses what is generated for it: {reason}"
+        self._of(key.mesh).due.done(key)
+
+    def failed(self, key: ResourceKey, clock_s: float) -> None:
+        """The write was not applied: a guard failed, or the store was unavailable. It is retried after a pause."""
+        self._of(key.mesh).due.failed(key, clock_s)
+
+    def _write(self, key: ResourceKey, now_s: int, clock_s: float) -> Write | None:
+        stored = self._view.get(*key)
+        try:
+            wanted = self._wanted(key, stored)
+        except DerivationFailed as failed:
+            self.failures[key] = failed.summary
+            return None  # the stored resource stays; a change of what was read marks it again
+        if wanted is None and key.kind == "ZoneServices":
+            if key.name not in ingresses.PARTS or self._view.get("Mesh", "", key.mesh) is None:
+                self._forget(key)
+            return None if stored is None else Delete(Key(*key))
+        if wanted is None:
+            if stored is None:
+                if key.kind != "MeshService" or not self._has_dataplanes(*key[1:]):
+                    self._forget(key)  # else it is kept, as its mesh may generate MeshServices later
+                return None
+            if key.kind == "MeshService" and not self._of(key.mesh).engine.get(services.generates, key.mesh):
+                return Delete(Key(*key))  # the user switched them off: no proxy is about to return
+            return self._leave(stored, now_s, clock_s)
+        self._leaving.pop(key, None)
+        if stored is not None and (stored.labels, stored.spec, stored.status) == (
+            wanted.labels,
+            wanted.spec,
+            wanted.status,
+        ):
+            return None
+        pause_s = _pause_s(stored, wanted)
+        if pause_s and clock_s < self._paused_s.setdefault(key, clock_s + pause_s):
+            self._of(key.mesh).due.add(key, self._paused_s[key])
+            return None
+        self._paused_s.pop(key, None)
+        return Put(Key(*key), encode_value(wanted))
+
+    def _has_dataplanes(self, mesh: str, service: str) -> bool:
+        by_label = self._view.lookup("by_label", "Dataplane", mesh, WORKLOAD, service)
+        return bool(by_label or self._view.lookup("dataplane_by_service", mesh, service))
+
+    def _leave(self, stored: Resource, now_s: int, clock_s: float) -> Write | None:
+        """Mark a resource without proxies; delete it at the end of the grace period."""
+        since = stored.labels.get(LEAVING, "")
+        if not since.isdecimal():
+            marked = replace(stored, labels={**stored.labels, LEAVING: str(now_s)})
+            return Put(Key(*stored.key), encode_value(marked))
+        ends_s = self._leaving.setdefault(
+            stored.key, clock_s + self._config.mesh_service.deletion_grace_period
+        )
+        if ends_s <= clock_s:
+            return Delete(Key(*stored.key))
+        self._of(stored.mesh).due.add(stored.key, ends_s)
+        return None
+
+    # --- what is wanted ---------------------------------------------------------------------------
+
+    def _wanted(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
+        """The desired resource; None if it should not exist."""
+        made = stored
+        if key.kind == "ZoneServices":
+            return self._part(key, stored)
+        if key.kind in LABELLED_KINDS:
+            if stored is None or not self._is_local(stored):
+                return stored
+            made = replace(
+                stored, labels=serving_labels(stored, serving=self._of(key.mesh).engine.get(is_served, *key))
+            )
+            return self._ingress(made) if key.kind == "ZoneIngress" else made
+        if stored is None or self._is_ours(stored):
+            made = self._generated(key, stored)
+        if made is None or stored is None or key.kind not in SELECTORS:
+            return made
+        found = self._of(key.mesh).engine.get(found_of, *key)
+        address = self._addresses.claim(key, address_of(stored))
+        self._has_address[key] = address
+        is_local = self._is_local(stored)
+        if key.kind == "MeshService" and is_local and not self._is_ours(stored):
+            made = replace(made, spec=observed(made.spec, found.proxies))
+        if key.kind == "MeshService" and is_local:
+            made = replace(made, labels=silence_labels(made, LAST_RESORT if found.proxies.silent else ""))
+        return replace(made, status=status_of(stored, found, address, local=is_local))
+
+    def _ingress(self, stored: Resource) -> Resource:
+        if self._is_of_backup(stored.name):
+            return stored
+        engine = self._of(stored.mesh).engine
+        silence = engine.get(ingresses.silence_of, stored.name)
+        stored = replace(stored, labels=silence_labels(stored, silence))
+        found = engine.get(ingresses.services_behind, stored.name)
+        if found is None:
+            return stored
+        for mesh in found.apart:
+            self._look_at_parts(mesh)
+        if found.failed:
+            self.failures[stored.key] = (
+                f"the services of the mesh {found.failed[0]} cannot be derived; the former stay"
+            )
+        elif found.left_out:
+            refusal = Feature.ZONE_SERVICES.refusal(self._view)
+            self.failures[stored.key] = (
+                f"availableServices: {found.left_out} services have no room; {refusal}"
+            )
+        kept = (each for each in stored.spec.available_services if each.mesh in found.failed)
+        services = (*found.services, *kept)
+        return replace(stored, spec=msgspec.structs.replace(stored.spec, available_services=services))
+
+    def _part(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
+        """A ZoneServices; those of other zones have other names."""
+        if key.name not in ingresses.PARTS:
+            return stored
+        if stored is not None:
+            self._look_at_parts(key.mesh)
+        found = self._of(key.mesh).engine.get(ingresses.services_of_part, key.mesh, key.name)
+        labels = {ORIGIN: "zone", ZONE: self._config.multizone.zone.name}
+        return Resource(*key, labels, ZoneServices(found)) if found else None
+
+    def _look_at_parts(self, mesh: str) -> None:
+        for key in (ResourceKey("ZoneServices", mesh, name) for name in ingresses.PARTS):
+            if key not in self._watched:
+                self._look_at(key)
+
+    def _is_of_backup(self, ingress: str) -> bool:
+        """Whether nothing is known of an ingress since a restore. A write would tell other zones that it exists."""
+        insight = self._view.get("ZoneIngressInsight", "", ingress)
+        return insight is not None and epoch_of(insight.version) < epoch_of(self._view.index)
+
+    def _generated(self, key: ResourceKey, stored: Resource | None) -> Resource | None:
+        resource = stored or Resource(*key, labels={MANAGED_BY: MANAGERS.get(key.kind, "")})
+        if key.kind == "MeshService":  # policies and clients select it by this label
+            resource = replace(resource, labels={**resource.labels, DISPLAY_NAME: key.name})
+        if key.kind == "MeshService":
+            spec = self._of(key.mesh).engine.get(services.wanted_service, key.mesh, key.name)
+            if spec is None:
+                return None
+            resource = replace(resource, spec=spec)
+        elif key.kind == "Workload":
+            status = self._of(key.mesh).engine.get(workloads.wanted_workload, key.mesh, key.name)
+            if status is None:
+                return None
+            resource = replace(resource, spec=EmptySpec(), status=status)
+        else:
+            return stored
+        if stored is None:
+            return complete(resource, ControlPlane(mode="zone", zone=self._config.multizone.zone.name))
+        return replace(resource, labels={k: v for k, v in resource.labels.items() if k != LEAVING})
+
+    def _is_ours(self, stored: Resource) -> bool:
+        """Whether the generators of this zone created it."""
+        return stored.labels.get(MANAGED_BY) == MANAGERS.get(stored.kind) and self._is_local(stored)
+
+    def _is_local(self, stored: Resource) -> bool:
+        return stored.zone in ("", self._config.multizone.zone.name)
+
+
+def _pause_s(stored: Resource | None, wanted: Resource) -> float:
+    """For how long a write waits, so that further changes share it."""
+    if wanted.kind == "ZoneIngress":
+        return ingresses.PAUSE_S if stored is None or is_serving(stored) == is_serving(wanted) else 0.0
+    if wanted.kind != "MeshService" or stored is None or stored.status is None:
+        return 0.0
+    before, counts = stored.status.dataplane_proxies, wanted.status.dataplane_proxies
+    if not 0 < before.connected < counts.connected < counts.total:
+        return 0.0
+    status = msgspec.structs.replace(wanted.status, dataplane_proxies=before)
+    is_rest_equal = (before.healthy, before.total) == (counts.healthy, counts.total)
+    return CONNECTING_S if is_rest_equal and replace(wanted, status=status) == stored else 0.0
+
+
+def _queries_of(key: ResourceKey) -> tuple[Query, ...]:
+    kind, mesh, name = key
+    if kind == "ZoneIngress":
+        return ingresses.services_behind.query(name), ingresses.silence_of.query(name), is_served.query(*key)
+    if kind == "MeshZoneAddress":
+        return (is_served.query(*key),)
+    if kind == "ZoneServices":
+        return (ingresses.services_of_part.query(mesh, name),) if name in ingresses.PARTS else ()
+    if kind == "Workload":
+        return (workloads.wanted_workload.query(mesh, name),)
+    found = found_of.query(kind, mesh, name)
+    return (services.wanted_service.query(mesh, name), found) if kind == "MeshService" else (found,)
+
+
+def _key_of(query: Query) -> ResourceKey:
+    """The resource that a derivation's result belongs to."""
+    args = [str(each) for each in query.args]
+    if query.derivation is services.wanted_service:
+        return ResourceKey("MeshService", *args)
+    if query.derivation is workloads.wanted_workload:
+        return ResourceKey("Workload", *args)
+    if query.derivation is ingresses.services_of_part:
+        return ResourceKey("ZoneServices", *args)
+    if query.derivation in (ingresses.services_behind, ingresses.silence_of):
+        return ResourceKey("ZoneIngress", "", *args)
+    return ResourceKey(*args)

@@ -1,0 +1,146 @@
+"""The status of a destination: its host names, its address, its proxies."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+
+from cp.services.hostnames import names_of
+from cp.services.limits import LISTED_MEMBERS_MAX
+from cp.services.proxies import Behind, proxies_behind
+from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, Vip
+from mesh.kinds.services.meshexternalservice import MeshExternalServiceStatus
+from mesh.kinds.services.meshservice import (
+    DataplaneProxies,
+    Identity,
+    MatchedMeshService,
+    MeshMultiZoneServiceStatus,
+    MeshService,
+    MeshServiceStatus,
+    Tls,
+)
+from mesh.resource import Resource
+from xds.engine import Context, derivation
+from xds.envoy.identity.server_identities import certified_behind
+from xds.envoy.inputs.endpoints import multi_zone_members, service_selector
+from xds.envoy.inputs.facts import mesh_facts
+
+
+class Found(msgspec.Struct, frozen=True):
+    """The contents of a status, except for the address. members: of a MeshMultiZoneService. has_mtls: whether the
+    proxies of the mesh get certificates; certified: whether those of the service have them."""
+
+    addresses: tuple[Address, ...]
+    generators: tuple[HostnameGeneratorStatus, ...]
+    proxies: Behind = Behind()
+    members: tuple[MatchedMeshService, ...] = ()
+    has_mtls: bool = False
+    certified: bool = False
+
+
+@derivation
+def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
+    """The derived status of a destination."""
+    names = names_of(ctx, kind, mesh, name)
+    if kind == "MeshService":
+        selector = service_selector(ctx, mesh, name)
+        has_mtls = issues_certificates(ctx, mesh)
+        if selector is None:
+            return Found(names.addresses, names.generators, has_mtls=has_mtls, certified=has_mtls)
+        proxies = proxies_behind(ctx, mesh, selector, target_ports(ctx, mesh, name))
+        certified = has_mtls and certified_behind(ctx, mesh, selector, "")
+        return Found(names.addresses, names.generators, proxies, has_mtls=has_mtls, certified=certified)
+    if kind == "MeshMultiZoneService":
+        members = [member(ctx, mesh, each) for each in multi_zone_members(ctx, mesh, name)]
+        members.sort(key=lambda each: (each.name, each.namespace, each.zone))
+        return Found(names.addresses, names.generators, members=tuple(members))
+    return Found(names.addresses, names.generators)
+
+
+@derivation
+def target_ports(ctx: Context, mesh: str, name: str) -> tuple[int | str, ...]:
+    """The ports of its proxies that a MeshService names."""
+    service = ctx.get("MeshService", mesh, name)
+    ports = service.spec.ports if service is not None else ()
+    return tuple(port.target_port or port.port for port in ports)
+
+
+def observed(service: MeshService, proxies: Behind) -> MeshService:
+    """The spec of a MeshService that a user created, with what its proxies say: its state, and its identities."""
+    identities = (
+        *(Identity(type="SpiffeID", value=value) for value in proxies.spiffe_ids),
+        *(Identity(type="ServiceTag", value=value) for value in proxies.services),
+    )
+    state: Literal["Available", "Unavailable"] = "Available" if proxies.available else "Unavailable"
+    return msgspec.structs.replace(service, state=state, identities=identities or None)
+
+
+@derivation
+def issues_certificates(ctx: Context, mesh: str) -> bool:
+    """Whether proxies of a mesh get certificates: from its CA, or by a MeshIdentity."""
+    settings = mesh_facts(ctx, mesh)
+    return (settings is not None and bool(settings.ca)) or bool(ctx.list("MeshIdentity", mesh))
+
+
+def _tls(before: str | None, found: Found) -> Tls:
+    """Whether clients may use TLS. Once all proxies had certificates, it stays so while the mesh has mTLS: a new proxy
+    that is still waiting for its own must not make the clients of the others send plain text."""
+    ready = found.certified or (found.has_mtls and before == "Ready")
+    return Tls(status="Ready" if ready else "NotReady")
+
+
+@derivation
+def member(ctx: Context, mesh: str, name: str) -> MatchedMeshService:
+    """A MeshService as listed by a MeshMultiZoneService."""
+    service = ctx.get("MeshService", mesh, name)
+    return MatchedMeshService(
+        name=service.display_name if service is not None else name,
+        namespace=service.namespace if service is not None else "",
+        zone=service.zone if service is not None else "",
+        mesh=mesh,
+    )
+
+
+def address_of(resource: Resource) -> str | None:
+    """The virtual address in the status of a destination."""
+    status = resource.status
+    if status is None:
+        return None
+    if resource.kind == "MeshExternalService":
+        return status.vip.ip or None
+    return next((vip.ip for vip in status.vips if vip.ip), None)
+
+
+def status_of(resource: Resource, found: Found, address: str, *, local: bool) -> Any:
+    """The status to write. Fields that another zone decides are kept: whether TLS is ready, and the proxies of a
+    service that is not local."""
+    if resource.kind == "MeshExternalService":
+        return MeshExternalServiceStatus(
+            vip=Vip(ip=address), addresses=found.addresses, hostname_generators=found.generators
+        )
+    if resource.kind == "MeshMultiZoneService":
+        return MeshMultiZoneServiceStatus(
+            mesh_services=found.members[:LISTED_MEMBERS_MAX],
+            addresses=found.addresses,
+            vips=(Vip(ip=address),),
+            hostname_generators=found.generators,
+            conditions=(_matched(len(found.members)),),
+        )
+    status = resource.status or MeshServiceStatus()
+    proxies = DataplaneProxies(**found.proxies.counts._asdict()) if local else status.dataplane_proxies
+    return msgspec.structs.replace(
+        status,
+        tls=_tls(status.tls.status, found) if local else status.tls,
+        addresses=found.addresses,
+        vips=(Vip(ip=address),),
+        hostname_generators=found.generators,
+        dataplane_proxies=proxies,
+    )
+
+
+def _matched(services: int) -> Condition:
+    type_ = "MeshServicesMatched"
+    if services:
+        return Condition(type_, "True", "MatchesFound", f"Matched {services} MeshService(s)")
+    return Condition(type_, "False", "NoMatchesFound", "Selector does not match any MeshService in this zone")

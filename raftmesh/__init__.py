@@ -1,0 +1,1 @@
+"""raftmesh: a service-mesh control plane for Envoy that needs no database."""

@@ -1,0 +1,71 @@
+"""`raftmesh gui`: open the web page, signed in as the user of the command line."""
+
+from __future__ import annotations
+
+import argparse
+import html
+import os
+import shutil
+import subprocess
+import sys
+
+from mesh.formats.durations import format_s
+from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from raftmesh.cli.contexts import default_path
+from raftmesh.cli.errors import CommandError
+from raftstore.private_files import write_private
+
+
+def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    parser = commands.add_parser("gui", help="open the web page in a browser, signed in")
+    parser.add_argument("--no-browser", action="store_true", help="only print the sign-in link")
+    add_connection_flags(parser)
+    parser.set_defaults(handler=guarded(handle))
+
+
+def handle(args: argparse.Namespace) -> int:
+    """Print a link that works once, and pass it to the browser if there is one."""
+    client = client_of(args)
+    client.call("GET", "/who-am-i")  # finds a replica that answers, and the credential for it
+    if not client.has_token:  # the browser needs no token either, or has its own client certificate
+        link = f"{client.last_url}/gui"
+    else:
+        match client.call("POST", "/login/links").body:
+            case {"path": str(path), "expiresInSeconds": int(valid_s)} if _is_path(path):
+                link = client.last_url + path
+                print(f"This link signs you in once, within {format_s(valid_s)}:", file=sys.stderr)
+            case _:
+                raise CommandError("the response is not a sign-in link")
+    print(link, flush=True)
+    if not args.no_browser:
+        _open(link)
+    return 0
+
+
+def _is_path(text: str) -> bool:
+    return text.startswith("/") and text.isprintable()
+
+
+def _open(link: str) -> None:
+    """Start $BROWSER or the desktop's browser. Text browsers, which `webbrowser` tries, cannot show the page."""
+    has_desktop = os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
+    default = "open" if sys.platform == "darwin" else "xdg-open" if has_desktop else ""
+    if program := shutil.which(os.environ.get("BROWSER") or default):
+        null = subprocess.DEVNULL
+        page = _redirecting_page(link)
+        subprocess.Popen([program, page], stdin=null, stdout=null, stderr=null, start_new_session=True)
+
+
+def _redirecting_page(link: str) -> str:
+    """The URL of a private file that leads to the link; other users could read an argument, and use the link first.
+
+    Raises CommandError.
+    """
+    path = default_path().with_name("sign-in.html")
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        page = f'<!doctype html><meta http-equiv="refresh" content="0;url={html.escape(link)}">\n'
+        write_private(path, page.encode(), durable=False)
+    except OSError as error:
+        raise CommandError(f"cannot write {path}: {error.strerror}; open the link yourself") from None
+    return path.as_uri()

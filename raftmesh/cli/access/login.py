@@ -1,0 +1,150 @@
+"""`raftmesh login` and `raftmesh logout`: a short-lived token of one's own, kept in the current context."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from dataclasses import replace
+from typing import Any, TypeVar
+
+import msgspec
+
+from cp.auth.tokens import LOGIN, unverified_claims
+from mesh.formats.durations import format_s
+from mesh.formats.urls import is_confidential
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import add_connection_flags, client_of, context_file_of, control_plane_of, guarded
+from raftmesh.cli.contexts import ControlPlane
+from raftmesh.cli.errors import CommandError, Unreachable
+
+T = TypeVar("T")
+
+SLOW_DOWN_S = 5  # RFC 8628, 3.5
+FAILURES_MAX = 3  # in a row: a replica or the provider may restart while a person logs in
+
+
+class _Begun(msgspec.Struct, frozen=True, rename="camel"):
+    device_code: str
+    user_code: str
+    verification_uri: str
+    expires_in_seconds: int
+    interval_seconds: int
+
+
+class _Granted(msgspec.Struct, frozen=True, rename="camel"):
+    token: str
+    name: str
+    groups: list[str]
+    expires_in_seconds: int
+
+
+def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    parser = commands.add_parser("login", help="get a short-lived token by logging in with a browser")
+    parser.add_argument("--print-token", action="store_true", help="print the token instead of saving it")
+    parser.add_argument(
+        "--overwrite", action="store_true", help="replace a saved token that is not of a login"
+    )
+    parser.add_argument("--allow-http", action="store_true", help="also without TLS to the control plane")
+    add_connection_flags(parser)
+    parser.set_defaults(handler=guarded(login))
+    parser = commands.add_parser("logout", help="revoke the token of the last login, and forget it")
+    add_connection_flags(parser)
+    parser.set_defaults(handler=guarded(logout))
+
+
+def login(args: argparse.Namespace) -> int:
+    control_plane = control_plane_of(args)
+    _check(args, control_plane)
+    client = client_of(args, control_plane=replace(control_plane, token=""))
+    begun = _read(client.call("POST", "/login/device").body, _Begun)
+    if not (begun.verification_uri + begun.user_code).isprintable():
+        raise CommandError("the provider's address or code contains control characters")
+    print(
+        f"Open {begun.verification_uri}\nand confirm the code {begun.user_code}", file=sys.stderr, flush=True
+    )
+    granted = _wait_for_token(client, begun)
+    if args.print_token:
+        sys.stdout.write(granted.token)
+    else:
+        _save(args, control_plane.name, granted.token)
+    groups, valid = ", ".join(granted.groups) or "none", format_s(granted.expires_in_seconds)
+    print(f"logged in as {granted.name} (groups: {groups}) for {valid}", file=sys.stderr)
+    return 0
+
+
+def logout(args: argparse.Namespace) -> int:
+    """The token is kept if it could not be revoked, so that the command can be repeated."""
+    control_plane = control_plane_of(args)
+    if not _is_of_login(control_plane.token):
+        raise CommandError(
+            "not logged in: there is no token of `raftmesh login`; for others see `raftmesh revoke`"
+        )
+    try:
+        client_of(args).call("POST", "/logout")
+    except CommandError as error:
+        if error.status != 401:  # it has expired, or was revoked
+            raise
+    _save(args, control_plane.name, "")
+    print("logged out")
+    return 0
+
+
+def _check(args: argparse.Namespace, control_plane: ControlPlane) -> None:
+    """Raise CommandError for what would go wrong after the person has logged in."""
+    for address in control_plane.addresses:
+        if not is_confidential(address) and not args.allow_http:
+            raise CommandError(
+                f"{address}: the network could read the token; use https (port 5682), or --allow-http"
+            )
+    if args.print_token:
+        return
+    file = context_file_of(args)
+    if file is None or file.current(args.context) not in file.control_planes():
+        raise CommandError(
+            "there is no context to save the token in; add one with `raftmesh config control-planes add`, "
+            "or use --print-token and set RAFTMESH_CP_TOKEN"
+        )
+    if control_plane.token and not _is_of_login(control_plane.token) and not args.overwrite:
+        raise CommandError(
+            f"control plane {control_plane.name!r} has a token that would be lost; use --overwrite"
+        )
+
+
+def _wait_for_token(client: Client, begun: _Begun) -> _Granted:
+    deadline = time.monotonic() + begun.expires_in_seconds
+    pause_s, failures = max(begun.interval_seconds, 1), 0
+    while time.monotonic() + pause_s < deadline:
+        time.sleep(pause_s)
+        try:
+            answer = client.call("POST", "/login/token", body={"deviceCode": begun.device_code})
+        except CommandError as error:
+            failures += error.status != 429
+            may_pass = isinstance(error, Unreachable) or error.status == 429 or error.status >= 500
+            if not may_pass or failures >= FAILURES_MAX:
+                raise
+            pause_s += SLOW_DOWN_S
+            continue
+        if answer.status == 200:
+            return _read(answer.body, _Granted)
+        failures = 0
+        pause_s += SLOW_DOWN_S if _read(answer.body, dict[str, Any]).get("slowDown") else 0
+    raise CommandError("the code was not confirmed in time; run `raftmesh login` again")
+
+
+def _read(body: Any, form: type[T]) -> T:
+    try:
+        return msgspec.convert(body, form)
+    except msgspec.ValidationError as error:
+        raise CommandError(f"the response is not that of a login: {error}") from None
+
+
+def _is_of_login(token: str) -> bool:
+    return unverified_claims(token).get("iss") == LOGIN
+
+
+def _save(args: argparse.Namespace, name: str, token: str) -> None:
+    """The file is read again: while a person logs in, another command may change it, or switch the context."""
+    if file := context_file_of(args):
+        file.set_token(name, token)
+        file.write()

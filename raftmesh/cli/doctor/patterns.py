@@ -1,0 +1,37 @@
+"""Finds stored policies with regular expressions that Envoy cannot use (ADR 78)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from urllib.parse import quote
+
+from mesh.admission import patterns
+from mesh.documents.codec import decode
+from mesh.errors import BadRequest, Invalid
+from mesh.registry import KINDS
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, path_of
+from raftmesh.cli.doctor.findings import Finding
+from raftmesh.cli.errors import CommandError
+
+
+def of_policies(client: Client, mesh: str) -> Iterator[Finding]:
+    """Yield a warning for each invalid pattern in the policies that the caller may read.
+
+    mesh: "" for all. Raises CommandError.
+    """
+    for kind in (KINDS[name] for name in patterns.KINDS):
+        try:
+            documents = all_items(client, path_of(kind, quote(mesh, safe="")) if mesh else f"/{kind.path}")
+        except CommandError as error:
+            if error.status != 403:
+                raise
+            continue
+        for document in documents:
+            try:
+                policy = decode(document)
+            except (Invalid, BadRequest):  # from a newer release
+                continue
+            for warning in patterns.warnings(policy):
+                where = f"{policy.mesh}/{policy.name}"
+                yield Finding(where, "invalid-regex", "warning", f"{kind.name} {policy.name}: {warning}")

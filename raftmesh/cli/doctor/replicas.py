@@ -1,0 +1,121 @@
+"""Checks of replicas: those that each makes of itself, and those that compare them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from raftmesh.cli.client import Client
+from raftmesh.cli.doctor.findings import Finding
+from raftmesh.cli.errors import CommandError
+
+CLOCK_DIFFERENCE_MAX_S = 2.0
+CLUSTER = "cluster"
+
+
+class Replica(NamedTuple):
+    """What a replica answered. status: of `GET /cluster`. settings: those that all replicas must share, by path;
+    None if it does not tell."""
+
+    id: str
+    version: str
+    status: Mapping[str, Any]
+    settings: Mapping[str, Any] | None
+    findings: Sequence[Finding] = ()
+
+
+def examine(client: Client) -> Replica:
+    """Ask the one replica of a client. Raises CommandError."""
+    status = client.call("GET", "/cluster").body
+    before_s = time.time()
+    try:
+        answer = client.call("GET", "/cluster/checks").body
+    except CommandError as error:
+        if error.status != 404:
+            raise
+        return _without_checks(client, status)
+    where = str(answer["id"])
+    found = [Finding(where, each["name"], each["status"], each["message"]) for each in answer["checks"]]
+    found.append(clock_check(answer, before_s, time.time()))
+    if status["hasQuorum"]:
+        found.append(_log_check(client, where))
+    return Replica(where, answer.get("version", "unknown"), status, answer.get("settings", {}), found)
+
+
+def _without_checks(client: Client, status: Mapping[str, Any]) -> Replica:
+    """What can be found out about a replica whose release has no checks of its own."""
+    where = str(status["id"])
+    found = [Finding(where, "replicas", "warning", "its release is too old for most checks; upgrade it")]
+    if status["hasQuorum"]:
+        found.append(_log_check(client, where))
+    else:
+        found.append(Finding(where, "replicas", "error", "there is no quorum; start more voters"))
+    return Replica(where, "an older release", status, None, found)
+
+
+def _log_check(client: Client, where: str) -> Finding:
+    """A linearizable read is answered only when the replica has applied all that the leader has committed."""
+    try:
+        client.call("GET", "/meshes", params={"consistency": "linearizable", "size": "1"})
+    except CommandError as error:
+        remedy = "give it time to catch up; if this lasts, check its disk and its network"
+        return Finding(where, "log", "error", f"cannot read the newest writes: {error}; {remedy}")
+    return Finding(where, "log", "ok", "has applied all committed writes")
+
+
+def clock_check(answer: Mapping[str, Any], before_s: float, after_s: float) -> Finding:
+    """Whether the replica's clock agrees with this machine's. before_s, after_s: when it was asked, and answered."""
+    where, then_s = answer["id"], datetime.fromisoformat(answer["time"]).timestamp()
+    difference_s = max(before_s - then_s, then_s - after_s, 0.0)
+    if difference_s <= CLOCK_DIFFERENCE_MAX_S:
+        return Finding(where, "clock", "ok", "agrees with this machine's")
+    remedy = "synchronise both, or certificates and tokens may be refused"
+    return Finding(
+        where, "clock", "warning", f"differs from this machine's by {difference_s:.0f} s; {remedy}"
+    )
+
+
+def compare(replicas: Sequence[Replica]) -> Iterator[Finding]:
+    """What no replica can find alone. Needs at least one. Pure."""
+    if clusters := _differences([(each.id, each.status["clusterId"]) for each in replicas]):
+        remedy = "correct the addresses of the context; after a restore, stop the replicas of the old cluster"
+        yield Finding(CLUSTER, "members", "error", f"these are different clusters: {clusters}; {remedy}")
+        return
+    if versions := _differences([(each.id, each.version) for each in replicas]):
+        yield Finding(
+            CLUSTER, "versions", "warning", f"{versions}; finish the upgrade: docs/howto/upgrade.md"
+        )
+    else:
+        yield Finding(CLUSTER, "versions", "ok", f"raftmesh {replicas[0].version}")
+    told = [(each.id, each.settings) for each in replicas if each.settings is not None]
+    for path in sorted({path for _, settings in told for path in settings}):
+        if values := _differences([(name, settings.get(path, "the default")) for name, settings in told]):
+            remedy = "give all replicas the same value, and restart those that change"
+            yield Finding(CLUSTER, "settings", "warning", f"{path} differs: {values}; {remedy}")
+    newest = max(replicas, key=lambda each: each.status["appliedIndex"])
+    yield from _members(newest.status["members"], {each.status["id"] for each in replicas})
+
+
+def _differences(values: Sequence[tuple[str, object]]) -> str:
+    """The value of each replica as text; "" if all are equal."""
+    if len({str(value) for _, value in values}) == 1:
+        return ""
+    return ", ".join(f"{replica} has {value}" for replica, value in values)
+
+
+def _members(members: Sequence[Mapping[str, Any]], asked: set[str]) -> Iterator[Finding]:
+    voters = sum(each["role"] not in ("observer", "removed") for each in members)
+    pending = [each["id"] for each in members if each["wanted"] in ("voter", "removed")]
+    if pending:
+        remedy = "start the new replica, or give it up with `raftmesh cluster remove`"
+        yield Finding(CLUSTER, "members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}")
+    elif voters and voters % 2 == 0:
+        message = f"{voters} voters tolerate no more failures than {voters - 1}"
+        yield Finding(
+            CLUSTER, "members", "warning", f"{message}; add one with `raftmesh cluster token --voter`"
+        )
+    if others := [each["id"] for each in members if each["connected"] and each["id"] not in asked]:
+        remedy = "name their APIs in the context, or with --cp-address"
+        yield Finding(CLUSTER, "members", "warning", f"not checked: {', '.join(others)}; {remedy}")

@@ -1,0 +1,153 @@
+"""Carries a transition out through the API: reads the mesh, waits, writes the next step.
+
+All state is in the record, and each step is written on condition of its version. So the command may end at any time,
+anybody may continue it, and of two that run at once one fails.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import secrets
+import time
+from collections.abc import Collection, Iterable
+
+from msgspec.structs import replace
+
+from cp.net.headers import REASON_HEADER
+from mesh.documents.codec import decode
+from mesh.kinds.security.transition import RECORD, Transition, transition_of
+from mesh.registry import KINDS
+from mesh.view import View
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, path_of
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.identity.obstacles import KINDS_BY_CLIENT, obstacles
+from raftmesh.cli.identity.steps import MeshState, following, operations, undone, wanted
+from raftmesh.cli.identity.waiting import Ignored, awaited
+from raftmesh.cli.resources.preconditions import version_of
+
+POLL_S = 0.3
+# Seconds between two lines that say what is awaited.
+REPORT_S = 5.0
+TITLES = {
+    "prepare": "create the new authority, and announce the new identities",
+    "trust": "all proxies trust both authorities",
+    "issue": "all proxies get certificates of the new authority",
+    "drop": "remove the old authority",
+    "verify": "no proxy trusts the old authority",
+}
+_OF_PROGRESS = (
+    "Secret",
+    "MeshIdentity",
+    "MeshTrust",
+    "MeshService",
+    "Dataplane",
+    "DataplaneInsight",
+    "ZoneEgressInsight",
+)
+_OF_OBSTACLES = ("MeshExternalService", "MeshGateway", "MeshTLS", *KINDS_BY_CLIENT)
+
+
+class Driver:
+    """One mesh at one control plane. All methods raise CommandError."""
+
+    def __init__(self, client: Client, mesh: str, without_zones: Collection[str] = ()) -> None:
+        """without_zones: on Global, the zones whose proxies are not awaited."""
+        self.client = client
+        self._without_zones = without_zones
+        self._mesh = mesh
+        config = client.call("GET", "/config").body
+        self._zone = "" if config["mode"] == "global" else str(config["multizone"]["zone"]["name"])
+
+    def is_federated(self) -> bool:
+        """Whether the control plane is a zone of a Global."""
+        return bool(self._zone and self.client.call("GET", "/global-link").body["by"])
+
+    def read(self, more: Iterable[str] = _OF_OBSTACLES) -> MeshState:
+        """The present state. more: kinds beside those that show the progress."""
+        mesh, found = self._mesh, {}
+        for path in (f"/meshes/{mesh}", f"/meshes/{mesh}/secrets/{RECORD}"):
+            answer = self.client.call("GET", path, missing_ok=True)
+            if answer.status != 404:
+                versioned = dataclasses.replace(
+                    decode(answer.body), version=version_of(answer.headers["ETag"], path)
+                )
+                found[versioned.key] = versioned
+        if not found:
+            raise CommandError(f"mesh {mesh!r} does not exist; see `raftmesh get meshes`")
+        transition = transition_of(View.of(found.values()), mesh)
+        everywhere = (
+            ("MeshGateway", "DataplaneInsight") if transition and transition.cross_mesh else ("MeshGateway",)
+        )
+        for kind in (KINDS[name] for name in (*_OF_PROGRESS, *more)):
+            path = f"/{kind.path}" if kind.name in everywhere else path_of(kind, mesh)
+            listed = (
+                each
+                for each in map(decode, all_items(self.client, path))
+                if each.zone not in self._without_zones
+            )
+            found |= {each.key: each for each in listed if (each.kind, each.name) != ("Secret", RECORD)}
+        return MeshState(View.of(found.values()), mesh, self._zone)
+
+    def write(
+        self, state: MeshState, transition: Transition | None, *, dry_run: bool = False
+    ) -> Transition | None:
+        """Write a step, or for None the end. Returns the step with its token."""
+        written = transition and replace(transition, token=secrets.token_hex(8))
+        reason = f"raftmesh mesh {written.command}: {written.step}" if written else "raftmesh mesh: done"
+        self.client.call(
+            "POST",
+            "/transactions",
+            body={"operations": operations(state, wanted(state, written))},
+            params={"dryRun": "true", "proxies": "false"} if dry_run else {},
+            headers={REASON_HEADER: reason},
+        )
+        return written
+
+    def wait(self, transition: Transition, timeout_s: float, ignored: Ignored) -> MeshState:
+        """Wait until all proxies have applied a written step. Returns the state in which they have."""
+        began = reported = time.monotonic()
+        while True:
+            asked = time.monotonic()
+            state, now = self.read(()), time.monotonic()
+            if transition_of(state.view, state.mesh) != transition:
+                raise CommandError("another command has continued the transition; see `raftmesh mesh status`")
+            if changed := undone(state, transition):
+                raise CommandError(
+                    f"{', '.join(changed)}: changed meanwhile; run the command again to repeat the step"
+                )
+            if not (reasons := awaited(state, transition, ignored)):
+                return state
+            if now >= began + timeout_s:
+                title = (
+                    f"the step is not complete after {timeout_s:g} s; run the command again, or with --abort"
+                )
+                raise CommandError("\n* ".join([title, *reasons]))
+            if now >= reported + REPORT_S:
+                reported = now
+                print(*(f"    waiting: {each}" for each in reasons), sep="\n", flush=True)
+            time.sleep(max(POLL_S, now - asked))  # a large mesh is read less often
+
+    def write_next(self, state: MeshState, transition: Transition) -> Transition | None:
+        """Write the step after an applied one. The mesh may have changed since the transition began."""
+        later = following(transition)
+        if later is not None and later.step == "issue":
+            refuse_obstacles(self.read(), transition)
+        return self.write(state, later)
+
+
+def refuse_obstacles(state: MeshState, transition: Transition) -> None:
+    """Raise CommandError with all that the transition would break."""
+    if found := list(obstacles(state, transition)):
+        raise CommandError(
+            "\n* ".join(["requests would fail, or be judged differently; change this first:", *found])
+        )
+
+
+def title_of(transition: Transition) -> str:
+    """The line that names a step."""
+    place = f"step {transition.steps.index(transition.step) + 1} of {len(transition.steps)}"
+    title = TITLES[transition.step]
+    if transition.aborted:
+        return f"aborting: {title.replace('old', 'abandoned').replace('new', 'former')}"
+    return f"{place} ({transition.step}): {title}"

@@ -1,0 +1,175 @@
+"""What a transition would break, each with its remedy. Pure.
+
+Looked for before the first step, and again before proxies change their certificates. Policies are never rewritten:
+their owner would apply the old ones again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from cp.pki.certificates.x509 import has_root
+from cp.pki.controllers.identity_status import unbridgeable
+from cp.proxies.lifecycle.presence import newest, slot_of
+from cp.write.lost_identities import some_of
+from mesh.admission.labels import ZONE_EGRESS_LISTENER
+from mesh.documents.codec import decode
+from mesh.formats.pem import certificates_in
+from mesh.kinds.security.meshidentity import creates_trust
+from mesh.kinds.security.transition import Transition
+from mesh.naming import service_id
+from mesh.proxies.coverage import allows_plain_text, gap_of, has_mesh_ca, intended_identity, needs_identity
+from mesh.proxies.identity import services_of, valid_id
+from mesh.resource import Resource
+from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
+from raftmesh.cli.identity.steps import MeshState, document_of
+from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
+
+PERMISSION = "MeshTrafficPermission"
+KINDS_BY_CLIENT = (PERMISSION, "MeshAccessLog", "MeshFaultInjection", "MeshRateLimit", "MeshTimeout")
+"""Policies whose rules may name clients by their SPIFFE IDs."""
+
+
+class Renaming(NamedTuple):
+    """The IDs in the certificate of a proxy, before and after. of_mesh_ca: one of the two is of `Mesh.mtls`."""
+
+    old: tuple[str, ...]
+    new: tuple[str, ...]
+    of_mesh_ca: bool
+
+
+def obstacles(state: MeshState, transition: Transition) -> Iterator[str]:
+    """One sentence for each."""
+    before, after = state.at(transition, "trust"), state.at(transition, "drop")
+    renamed = renamings(state, transition)
+    yield from _of_kuma(state)
+    yield from _gaps(before, after)
+    yield from _unverifiable(transition, before, after)
+    yield from _rules_by_client(state, renamed)
+    if renamed and state.on_global and state.resource.spec.mesh_services_mode == "Disabled":
+        yield "zones learn SPIFFE IDs from MeshServices; set meshServices.mode of the Mesh to Everywhere"
+    if any(each.of_mesh_ca for each in renamed):
+        yield from _tied_to_certificates(state)
+    if has_mesh_ca(before.view, state.mesh) and not has_mesh_ca(after.view, state.mesh):
+        yield from _tied_to_mesh_ca(state)
+
+
+def renamings(state: MeshState, transition: Transition) -> list[Renaming]:
+    """How the IDs of proxies change; sorted, each once."""
+    before, after = state.at(transition, "trust"), state.at(transition, "drop")
+    found = set()
+    for proxy in filter(needs_identity, state.all("Dataplane")):
+        (old, was_of_ca), (new, is_of_ca) = _ids(before, proxy), _ids(after, proxy)
+        if old != new and all((*old, *new)):
+            found.add(Renaming(old, new, was_of_ca != is_of_ca))
+    return sorted(found)
+
+
+def _ids(state: MeshState, proxy: Resource) -> tuple[tuple[str, ...], bool]:
+    identity = intended_identity(state.view, proxy, on_global=state.on_global)
+    if identity is None:
+        return tuple(service_id(state.mesh, each) for each in services_of(proxy)), True
+    return (valid_id(identity, proxy, state.zone_of(proxy)),), False
+
+
+def _of_kuma(state: MeshState) -> Iterator[str]:
+    streams = ((each.zone, newest(each)) for each in state.all("DataplaneInsight") if state.on_global)
+    for zone in sorted({zone for zone, stream in streams if stream and slot_of(stream) == ("", 0)}):
+        yield f"zone {zone} runs Kuma, which does not report what its proxies have applied; see docs/identity.md"
+
+
+def _gaps(before: MeshState, after: MeshState) -> Iterator[str]:
+    found: dict[str, list[str]] = {}
+    for proxy in before.all("Dataplane"):
+        old, new = (gap_of(each.view, proxy, on_global=each.on_global) for each in (before, after))
+        if new is not None and old is None:
+            found.setdefault(new.reason, []).append(proxy.display_name)
+    yield from (f"{some_of(names)} would be without identity: {reason}" for reason, names in found.items())
+
+
+def _unverifiable(transition: Transition, before: MeshState, after: MeshState) -> Iterator[str]:
+    """Authorities that cannot be in the trust bundle."""
+    for identity in map(decode, transition.new.identities):
+        if not creates_trust(identity):
+            yield (
+                f'MeshIdentity "{identity.name}" needs the provider Bundled with meshTrustCreation: otherwise it is '
+                "unknown whether proxies get certificates that others trust; see docs/identity.md"
+            )
+    if not before.all("MeshIdentity") and not before.all("MeshTrust"):
+        return
+    if not transition.roots and (reason := unbridgeable(before.view, before.mesh)):
+        yield reason
+    judged = after if transition.roots else before
+    chain = b"".join(certificates_in(enabled_roots(judged.view, judged.mesh)))
+    if chain and not has_root(chain):
+        yield "the certificate of the Mesh's authority lacks its root, which a trust bundle needs; append it"
+
+
+def _rules_by_client(state: MeshState, renamed: list[Renaming]) -> Iterator[str]:
+    """Lists of clients that have only one of a proxy's two names. Policies for the same target count together."""
+    lists: dict[tuple[str, str, str], dict[str, list[Any]]] = {}
+    for policy in (each for kind in KINDS_BY_CLIENT for each in state.all(kind)):
+        spec = document_of(policy)["spec"]
+        target = json.dumps(
+            [policy.zone, policy.labels.get("kuma.io/effect"), spec.get("targetRef", {"kind": "Mesh"})]
+        )
+        for rule in spec.get("rules") or ():
+            fields = (
+                rule.get("default", {}) if policy.kind == PERMISSION else {"matches": rule.get("matches")}
+            )
+            for field, matches in fields.items():
+                of_policies = lists.setdefault((policy.kind, target, field), {})
+                ids = [each["spiffeID"] for each in matches or () if "spiffeID" in each]
+                of_policies.setdefault(policy.display_name, []).extend(ids)
+    for (kind, _, field), of_policies in lists.items():
+        for each in renamed:
+            old, new = ([name for name, ids in of_policies.items() if _matches(ids, own)] for own in each[:2])
+            if bool(old) != bool(new):
+                has, lacks = (each.old, each.new) if old else (each.new, each.old)
+                yield f'{kind} "{(old or new)[0]}": {field} matches {" or ".join(has)}; add {" or ".join(lacks)}'
+
+
+def _matches(matchers: list[Any], ids: tuple[str, ...]) -> bool:
+    return any(
+        own.startswith(each["value"]) if each["type"] == "Prefix" else own == each["value"]
+        for each in matchers
+        for own in ids
+    )
+
+
+def _tied_to_certificates(state: MeshState) -> Iterator[str]:
+    """What works with only one of the two sorts of certificates."""
+    for policy in state.all(PERMISSION):
+        if any(each.target_ref.kind != "Mesh" for each in policy.spec.from_ or ()):
+            yield (
+                f'{PERMISSION} "{policy.display_name}": from selects clients by tags, which certificates of a '
+                "MeshIdentity do not have; use rules with the old and the new IDs"
+            )
+    if has_cross_mesh_gateway(state) and has_mesh_ca(state.view, state.mesh):
+        yield "a MeshGateway has a listener with crossMesh, which proxies with a MeshIdentity cannot use; remove it"
+    if state.all("MeshExternalService") and _has_egress(state):
+        yield "an egress with `listeners` only serves proxies with a MeshIdentity; stop it while the Mesh has mtls"
+
+
+def _tied_to_mesh_ca(state: MeshState) -> Iterator[str]:
+    """What needs `Mesh.mtls`, even if no sidecar has a certificate of it."""
+    mesh = state.resource.spec
+    if mesh.zone_egress:
+        yield "routing.zoneEgress of the Mesh needs mtls; remove it, or use --keep-mtls"
+    if state.all("MeshExternalService") and not _has_egress(state):
+        yield (
+            "without mtls, MeshExternalServices are only reached through an egress with `listeners`; "
+            "use --keep-mtls, start one in each zone, then repeat without the flag"
+        )
+    if (
+        mesh.enabled_ca
+        and mesh.enabled_ca.mode == "PERMISSIVE"
+        and not allows_plain_text(state.view, state.mesh)
+    ):
+        yield "the mode PERMISSIVE ends with mtls; apply a MeshTLS with the mode Permissive, or change to STRICT"
+
+
+def _has_egress(state: MeshState) -> bool:
+    return any(ZONE_EGRESS_LISTENER in each.labels for each in state.all("Dataplane"))

@@ -1,0 +1,137 @@
+"""What a step of a transition waits for. Pure; no step ends because time has passed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+from cp.proxies.lifecycle.presence import is_open, newest
+from cp.restore.witnesses import DIFFERS
+from cp.services.proxies import one_behind
+from cp.write.lost_identities import some_of
+from mesh.kinds.security.meshidentity import origin_name, origin_of
+from mesh.kinds.security.transition import Transition
+from mesh.naming import domain_prefix, kri_of
+from mesh.proxies.coverage import intended_identity, needs_identity
+from mesh.proxies.identity import valid_id
+from mesh.proxies.serving import said_goodbye
+from mesh.resource import Resource
+from raftmesh.cli.identity.steps import MeshState, zone_trusts
+from xds.engine import Engine
+from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
+from xds.envoy.inputs.endpoints import candidates, service_selector
+
+Ignored = Literal["none", "offline", "all"]
+"""The proxies that are not waited for."""
+OFFLINE = "not connected, but perhaps still serving (--ignore-offline goes on without them)"
+HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in their zone"
+
+
+def awaited(state: MeshState, transition: Transition, ignored: Ignored = "none") -> list[str]:
+    """Why the next step must not be written yet, as phrases; none if it may."""
+    found: list[str] = []
+    if transition.step == "prepare":
+        found += [*_authorities(state, transition), *_services(state, transition)]
+    elif transition.step == "drop":
+        found += _left_trusts(state, transition)
+    late: dict[str, list[str]] = {}
+    for insight in _insights(state, transition) if ignored != "all" else ():
+        reason = _lateness(state, transition, insight)
+        if reason and not (ignored == "offline" and reason == OFFLINE):
+            where = f" of zone {insight.zone}" if state.on_global else ""
+            late.setdefault(reason, []).append(insight.display_name + where)
+    return found + [f"{some_of(names)}: {reason}" for reason, names in late.items()]
+
+
+def held(state: MeshState, transition: Transition) -> list[str]:
+    """The connected proxies that keep a newer configuration after a restore. Repeating a transition does not release
+    them, because it creates another CA than they have."""
+    streams = ((each.display_name, newest(each)) for each in _insights(state, transition))
+    holds = ((name, each.status.held) for name, each in streams if each and is_open(each) and each.status)
+    return [name for name, hold in holds if hold is not None and hold.reason == DIFFERS]
+
+
+def fault_of(identity: Resource) -> str:
+    """The message of the first condition that is false; "" without one."""
+    conditions = identity.status.conditions if identity.status else ()
+    return next((each.message for each in conditions if each.status == "False"), "")
+
+
+def _insights(state: MeshState, transition: Transition) -> Iterator[Resource]:
+    yield from state.view.list("DataplaneInsight", None if transition.cross_mesh else state.mesh)
+    yield from state.view.list("ZoneEgressInsight")
+
+
+def _lateness(state: MeshState, transition: Transition, insight: Resource) -> str:
+    stream = newest(insight)
+    if stream is None or (said_goodbye(insight) and not is_open(stream)):
+        return ""
+    status = stream.status
+    if status is None or transition.token not in status.applied_steps:
+        if not is_open(stream):
+            return OFFLINE
+        if status is not None and status.held is not None:
+            return HELD
+        if status is not None and status.rejections:
+            return "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
+        return "not applied yet"
+    proxy = state.view.get("Dataplane", state.mesh, insight.name) if insight.mesh == state.mesh else None
+    if transition.step == "issue" and proxy is not None and needs_identity(proxy):
+        identity = intended_identity(state.view, proxy, on_global=state.on_global)
+        issuer = insight.spec.mtls.issued_backend if insight.spec.mtls else ""
+        if identity is not None and issuer != kri_of(identity):
+            return f'no certificate of MeshIdentity "{identity.display_name}" yet'
+    return ""
+
+
+def _authorities(state: MeshState, transition: Transition) -> Iterator[str]:
+    if transition.new.backend and not enabled_roots(state.view, state.mesh):
+        yield "the authority of the Mesh is not created yet"
+    zones = {state.zone} if state.zone else {each.zone for each in state.all("Dataplane")}
+    for name in (each["name"] for each in transition.new.identities):
+        identity = state.view.get("MeshIdentity", state.mesh, name)
+        if identity is None:
+            yield f'MeshIdentity "{name}" was deleted; use --abort'
+            continue
+        for zone in sorted(zones - {state.zone_of(each) for each in zone_trusts(state, identity)}):
+            yield f'MeshIdentity "{name}" is not ready in zone {zone}: {fault_of(identity) or "see its status there"}'
+    domains = tuple(domain_prefix(each.spec.trust_domain) for each in state.all("MeshTrust"))
+    leaving = {each["name"] for each in transition.old.identities}
+    for proxy in filter(needs_identity, state.all("Dataplane")) if leaving else ():
+        own = _spiffe_id(state, proxy)
+        if own and not own.startswith(domains):  # e.g. of SPIRE
+            yield f"no MeshTrust has the trust domain of {own}; apply one"
+            return
+
+
+def _services(state: MeshState, transition: Transition) -> Iterator[str]:
+    """The MeshServices that do not list the coming identities of their proxies."""
+    engine, after, late = Engine(state.view), state.at(transition, "drop"), {}
+    for service in state.all("MeshService"):
+        selector = engine.get(service_selector, state.mesh, service.name)
+        listed = service.spec.identities or ()
+        if selector is None or not listed:
+            continue
+        for name in candidates(state.view, state.mesh, selector):
+            proxy = state.view.get("Dataplane", state.mesh, name)
+            if proxy is None or proxy.zone != service.zone or proxy.spec.networking.gateway:
+                continue
+            own = _spiffe_id(after, proxy)
+            is_listed = any(each.value == own if own else each.type == "ServiceTag" for each in listed)
+            if not is_listed and engine.get(one_behind, state.mesh, name, selector, ()):
+                late[service.display_name] = True
+    if late:
+        yield f"MeshService {some_of(list(late))}: the new identities are not listed yet"
+
+
+def _spiffe_id(state: MeshState, proxy: Resource) -> str:
+    identity = intended_identity(state.view, proxy, on_global=state.on_global)
+    return valid_id(identity, proxy, state.zone_of(proxy)) if identity is not None else ""
+
+
+def _left_trusts(state: MeshState, transition: Transition) -> Iterator[str]:
+    gone = {each["name"] for each in transition.old.identities}
+    alive = {kri_of(each) for each in state.all("MeshIdentity")}
+    for trust in state.all("MeshTrust"):
+        if (origin := origin_of(trust)) and origin not in alive and origin_name(trust) in gone:
+            yield f"zone {state.zone_of(trust)} has not deleted the old MeshTrust yet"

@@ -1,0 +1,105 @@
+"""`raftmesh top`: who calls whom, as a table that a terminal refreshes. A pipe gets it once."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shutil
+import sys
+import time
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.tables import age, table
+from raftmesh.cli.terminal import is_terminal, printable, write_raw
+
+Json = Mapping[str, Any]
+REFRESH_S = 2.0
+# Long tables are refreshed less often: a thousand edges cost the control plane a tenth of a second.
+ROWS_PER_S = 1_000
+COLUMNS = ("MESH", "SOURCE", "DESTINATION", "ZONE", "RATE", "ERRORS", "LATENCY", "OPEN", "SEEN")
+_OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
+
+
+def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    parser = commands.add_parser("top", help="show live traffic between services, errors first")
+    add = parser.add_argument
+    add("service", nargs="?", default="", metavar="SERVICE", help="only calls from and to this service")
+    add("-m", "--mesh", default="", help="only this mesh (default: all)")
+    add("--window", default="0s", help="show means over this time, 1m to 1h (default: the newest reports)")
+    add("--once", action="store_true", help="print the table once, also on a terminal")
+    add("-o", "--output", choices=("table", "json"), default="table", help="json: the API's answer, once")
+    add_connection_flags(parser)
+    parser.set_defaults(handler=guarded(handle))
+
+
+def handle(args: argparse.Namespace) -> int:
+    client = client_of(args)
+    is_live = is_terminal(sys.stdout) and not args.once and args.output == "table"
+    params = {"mesh": args.mesh, "service": args.service, "window": args.window, "live": json.dumps(is_live)}
+    answer = client.call("GET", "/traffic", params=params).body
+    if not is_live:
+        print(json.dumps(answer, indent=2) if args.output == "json" else "\n".join(lines_of(answer)))
+        return 0
+    lines = lines_of(answer)
+    write_raw(_OWN_SCREEN)
+    try:
+        while True:
+            write_raw(_CLEAR + printable(screen(lines, *shutil.get_terminal_size()), multiline=True))
+            time.sleep(max(REFRESH_S, len(lines) / ROWS_PER_S))
+            try:
+                lines = lines_of(client.call("GET", "/traffic", params=params).body)
+            except CommandError as error:
+                lines = f"Error: {error}\nRetrying.".splitlines()
+    except KeyboardInterrupt:
+        return 0
+    finally:
+        write_raw(_FORMER_SCREEN)
+
+
+def screen(lines: list[str], width: int, height: int) -> str:
+    """As much of the lines as fits a terminal, and a last line that says how much does not."""
+    shown = lines[: max(height - 1, 1)]
+    more = (
+        f"{len(lines) - len(shown)} more: name a service, or use --once. " if len(shown) < len(lines) else ""
+    )
+    return "\n".join(line[:width] for line in [*shown, f"{more}Ctrl-C quits."])
+
+
+def lines_of(answer: Json) -> list[str]:
+    """A heading, the warnings and the table, for an answer of `GET /traffic`. Columns that say nothing are left out."""
+    edges, window_s = answer["edges"], answer["windowSeconds"]
+    window = f"means over {window_s:g}s" if window_s else "newest reports"
+    lines = [f"{answer['time']}, {window}, reporting proxies: {answer['proxies']}"]
+    lines += [f"Warning: {each}" for each in answer["warnings"]]
+    if not edges:
+        return [*lines, "No calls were reported in the last hour."]
+    needed = {
+        "MESH": len({each["mesh"] for each in edges}) > 1,
+        "ZONE": any(each["destination"]["zone"] != each["source"]["zone"] for each in edges),
+        "LATENCY": answer["latency"],
+    }
+    columns = [name for name in COLUMNS if needed.get(name, True)]
+    now = datetime.fromisoformat(answer["time"])
+    rows = (_cells(each, now) for each in edges)
+    return lines + table(columns, ([row[name] for name in columns] for row in rows)).splitlines()
+
+
+def _cells(edge: Json, now: datetime) -> dict[str, str]:
+    to, rate, is_http = edge["destination"], edge["rate"], edge["protocol"] == "http"
+    errors = f"{edge['errorRate'] / rate:.1%}" if rate and is_http else "-"
+    return {
+        "MESH": edge["mesh"],
+        "SOURCE": edge["source"]["name"],
+        "DESTINATION": ".".join(filter(None, (to["name"], to["namespace"])))
+        + (f":{to['port']}" if to["port"] else ""),
+        "ZONE": to["zone"],
+        "RATE": f"{rate:.{2 if 0 < rate < 1 else 1}f} {'req' if is_http else 'conn'}/s",
+        "ERRORS": errors + (f" for {age(edge['errorsSince'], now)}" if edge["errorsSince"] else ""),
+        "LATENCY": "-" if edge["latencyMs"] is None else f"{edge['latencyMs']:.1f} ms",
+        "OPEN": str(edge["active"]),
+        "SEEN": f"{age(edge['lastSeen'], now)} ago",
+    }

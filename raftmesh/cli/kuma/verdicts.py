@@ -1,0 +1,170 @@
+"""What raftmesh does with the commands, flags and variables of kumactl and kuma-dp.
+
+Whatever is recorded and not listed here works under its own name. tests/cp/cli/kuma/test_verdicts.py proves that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal, NamedTuple
+
+from raftmesh.cli.kuma.recorded import ancestry
+
+
+class Verdict(NamedTuple):
+    """text: for "renamed" the flag of raftmesh, otherwise the reason, with a remedy if there is one."""
+
+    outcome: Literal["works", "renamed", "no effect", "refused"]
+    text: str = ""
+
+
+WORKS = Verdict("works")
+
+
+def _no_effect(reason: str, *names: str) -> dict[str, Verdict]:
+    return dict.fromkeys(names, Verdict("no effect", reason))
+
+
+def _refused(reason: str, *names: str) -> dict[str, Verdict]:
+    return dict.fromkeys(names, Verdict("refused", reason))
+
+
+_KUBERNETES = "it is for Kubernetes, where raftmesh does not run; use kumactl for a Kubernetes zone of Kuma"
+COMMANDS: Mapping[str, Verdict] = {
+    **_refused(
+        _KUBERNETES,
+        "kumactl install control-plane",
+        "kumactl install crds",
+        "kumactl install transparent-proxy-validator",
+        "kumactl uninstall ebpf",
+    ),
+    **_refused("it is for Kubernetes; run `raftmesh up` for a demo", "kumactl install demo"),
+    **_refused("use `raftmesh completion`, which covers `raftmesh dp` too", "kuma-dp completion"),
+}
+"""The verdicts on commands. They hold for subcommands, too."""
+
+_OFFLINE = _no_effect(
+    "this command does not call a control plane",
+    *("--api-timeout", "--config-file", "--context", "--log-level", "--no-config"),
+)
+_LOG_FILE = ("--log-max-age", "--log-max-retained-files", "--log-max-size", "--log-output-path")
+_NO_LOG = _no_effect("this command writes no log", "--log-level", *_LOG_FILE)
+_REDIRECTION = "KUMA_TRANSPARENT_PROXY_"
+_RUNTIME = "KUMA_DATAPLANE_RUNTIME_"
+
+ENTRIES: Mapping[str, Mapping[str, Verdict]] = {
+    "kuma-dp run": {
+        "--dns-coredns-port": Verdict("renamed", "--dns-port"),
+        **_no_effect(
+            "the runner answers DNS queries itself, without CoreDNS, and forwards others to the servers of resolv.conf",
+            *("--dns-coredns-config-template-path", "--dns-coredns-path", "--dns-server-config-dir"),
+            *(
+                "KUMA_DNS_CORE_DNS_CONFIG_TEMPLATE_PATH",
+                "KUMA_DNS_CORE_DNS_BINARY_PATH",
+                "KUMA_DNS_CONFIG_DIR",
+            ),
+        ),
+        **_no_effect(
+            "the runner answers DNS queries itself, not Envoy", "--dns-envoy-port", "KUMA_DNS_ENVOY_DNS_PORT"
+        ),
+        **_no_effect(
+            "DNS queries are counted, not logged", "--dns-enable-logging", "KUMA_DNS_ENABLE_LOGGING"
+        ),
+        **_no_effect(
+            "the metrics of DNS are among those of the proxy; see MeshMetric",
+            *("--dns-prometheus-port", "KUMA_DNS_PROMETHEUS_PORT"),
+        ),
+        **_no_effect(
+            "old log files are deleted by their number; set --log-max-retained-files", "--log-max-age"
+        ),
+        **_no_effect(
+            "the runner has its own intervals",
+            "KUMA_DATAPLANE_RESILIENT_COMPONENT_BASE_BACKOFF",
+            "KUMA_DATAPLANE_RESILIENT_COMPONENT_MAX_BACKOFF",
+            f"{_RUNTIME}DYNAMIC_CONFIGURATION",
+            f"{_RUNTIME}DYNAMIC_CONFIGURATION_REFRESH_INTERVAL",
+        ),
+        **_no_effect("Envoy always uses delta xDS", f"{_RUNTIME}ENVOY_XDS_TRANSPORT_PROTOCOL_VARIANT"),
+        **_no_effect("sockets are in the work directory; set --work-dir", f"{_RUNTIME}SOCKET_DIR"),
+        **_no_effect("use --transparent-proxy or --transparent-proxy-config", f"{_RUNTIME}TRANSPARENT_PROXY"),
+    },
+    "kuma-dp version": _NO_LOG,
+    "kuma-dp wait": _NO_LOG,
+    "kumactl completion": _OFFLINE,
+    "kumactl config": _no_effect(
+        "this command only reads and writes the file of contexts; see --config-file",
+        *("--api-timeout", "--context", "--log-level", "--no-config"),
+    ),
+    "kumactl generate dataplane-token": {"--type": Verdict("renamed", "--proxy-type")},
+    "kumactl generate public-key": _OFFLINE,
+    "kumactl generate signing-key": _OFFLINE,
+    "kumactl generate tls-certificate": _OFFLINE,
+    "kumactl inspect": {"--config-dump": Verdict("renamed", "--type=config-dump")},
+    "kumactl install": _OFFLINE,
+    "kumactl install observability": {
+        "--prometheus-address": Verdict("renamed", "--prometheus-url"),
+        **_refused(
+            "this command writes files for Prometheus and Grafana, not manifests for Kubernetes; see its --help",
+            *("--components", "--jaeger-address", "--kuma-cp-address", "--loki-address", "--namespace"),
+        ),
+    },
+    "kumactl install transparent-proxy": {
+        "--config-file": Verdict("renamed", "--config"),
+        "--kuma-dp-uid": Verdict("renamed", "--kuma-dp-user"),
+        **_no_effect(
+            "traffic is redirected with iptables, not with eBPF",
+            *("--ebpf-bpffs-path", "--ebpf-cgroup-path", "--ebpf-enabled", "--ebpf-instance-ip"),
+            *("--ebpf-programs-source-path", "--ebpf-tc-attach-iface"),
+            *(
+                f"{_REDIRECTION}EBPF_{name}"
+                for name in ("BPFFS_PATH", "CGROUP_PATH", "ENABLED", "INSTANCE_IP")
+            ),
+            f"{_REDIRECTION}EBPF_INSTANCE_IP_ENV_VAR_NAME",
+            f"{_REDIRECTION}EBPF_PROGRAMS_SOURCE_PATH",
+            f"{_REDIRECTION}EBPF_TC_ATTACH_IFACE",
+        ),
+        **_refused("it is for Kuma's CNI plugin on Kubernetes; unset it", f"{_REDIRECTION}CNI_MODE"),
+        **_refused(
+            "the names of the chains are fixed, so other rules could not rely on this one; unset it",
+            *(
+                f"{_REDIRECTION}REDIRECT_{side}_{name}"
+                for side in ("INBOUND", "OUTBOUND")
+                for name in ("CHAIN_NAME", "REDIRECT_CHAIN_NAME")
+            ),
+        ),
+    },
+    "kumactl uninstall": _OFFLINE,
+    "kumactl uninstall transparent-proxy": {
+        **_refused(
+            "the eBPF programs would stay; remove them with the kumactl that installed them", "--ebpf-enabled"
+        ),
+        **_no_effect("raftmesh installs no eBPF programs", "--ebpf-bpffs-path"),
+    },
+}
+"""The verdicts on flags and variables, by command. They hold for subcommands, too."""
+
+SWITCHES_WITH_VALUES = frozenset(
+    {
+        "kumactl install transparent-proxy",
+        "kumactl uninstall transparent-proxy",
+        "--bind-outbounds",
+        "--dns-enabled",
+        "--skip-verify",
+    }
+)
+"""The switches of kuma-dp, and commands of kumactl with switches, that raftmesh takes as `--flag=false`, because a
+default, a file or a variable may turn them on."""
+
+FILE_LISTS = frozenset({"--config", "--transparent-proxy-config"})
+"""The flags whose value is a comma-separated list of files."""
+
+
+def of_command(command: str) -> Verdict:
+    """Return the verdict on a command, such as `kumactl install demo`."""
+    return next((COMMANDS[name] for name in ancestry(command) if name in COMMANDS), WORKS)
+
+
+def of_entry(command: str, name: str) -> Verdict:
+    """Return the verdict on a flag or a variable of a command."""
+    listed = (ENTRIES[each][name] for each in ancestry(command) if name in ENTRIES.get(each, ()))
+    return next(listed, WORKS)

@@ -1,0 +1,163 @@
+"""A running Kuma global: its own resources, and by zone those that the zones have sent to it.
+
+A global control plane on Kubernetes names its resources `<name>.<namespace>` in its API. The zones know them without
+the namespace of the system, and compute the names of their copies from the labels. So the names are changed to what
+the zones know, and the labels stay, `k8s.kuma.io/namespace` included.
+
+A zone that runs alone is its own Global: its meshes, secrets and keys are taken over in the same way.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from cp.auth.tokens import KNOWN_TO_ZONE
+from cp.auth.tokens import ZONE as ZONE_TOKENS
+from cp.zones.joining import KINDS_TO_COPY
+from kds.rules.outgoing import CLUSTER_ID
+from mesh.documents.kubernetes import SYSTEM_NAMESPACE
+from mesh.kinds.base import Kds
+from mesh.registry import KINDS
+from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration.kuma import Document, Inventory, at, take_inventory
+from raftmesh.cli.migration.selection import key_of
+
+
+class ZoneThere(NamedTuple):
+    """A zone as its global control plane knows it. since: of the newest connection, "" if there was none."""
+
+    name: str
+    connected: bool = False
+    since: str = ""
+    version: str = ""
+    is_kuma: bool = True
+
+
+@dataclass
+class GlobalInventory:
+    """own: what is written on Global. copies: what each zone has sent. cluster_id: shared with the zones, "" if
+    unknown. requires_tokens: only zones with a token may connect. namespace: of the system on Kubernetes, where the
+    API is read-only; "" elsewhere. is_alone: the source is a zone without a Global; `own` is what it needs.
+    own_secrets: those that such a zone keeps (kds/permissions.py)."""
+
+    own: Inventory
+    cluster_id: str = ""
+    copies: dict[str, list[Document]] = field(default_factory=dict)
+    zones: dict[str, ZoneThere] = field(default_factory=dict)
+    namespace: str = ""
+    is_alone: bool = False
+    own_secrets: tuple[str, ...] = ()
+
+    @property
+    def requires_tokens(self) -> bool:
+        auth = at(self.own.config, "multizone", "global", "kds", "auth")
+        return auth.get("type", "none") not in ("", "none") and not self.is_alone
+
+    def add(self, document: Document) -> None:
+        """Add a resource of Global or of a zone."""
+        labels = document.get("labels") or {}
+        if labels.get(ORIGIN) == "zone" and document["type"] != "Zone":
+            self.copies.setdefault(str(labels.get(ZONE, "")), []).append(document)
+        else:
+            self.own.documents.append(document)
+
+
+def read_global(
+    client: Client, report: Callable[[str], None], *, translates: bool = False
+) -> GlobalInventory:
+    """Read everything by the API. Raises CommandError if it is a zone that has a Global.
+
+    translates: add what replaces policies of removed kinds. The zones get it, and it takes precedence there.
+    """
+    own = take_inventory(client, report, also=_sent_by_zones, translates=translates)
+    is_alone = bool(own.config) and own.mode != "global"
+    # A zone that was given the address of this Global too early is refused, and still has nothing of any Global.
+    if (
+        is_alone
+        and own.federated
+        and any(at(each, "labels").get(ORIGIN) == "global" for each in own.documents)
+    ):
+        raise CommandError(
+            "--address: the source is a zone that has a Global; give the address of that Global"
+        )
+    own.mode, own.is_taken_over = "global", True  # an administrator says so if the configuration is denied
+    namespace = _system_namespace(own)
+    if namespace:
+        own.documents = [_as_zones_know_it(document, namespace) for document in own.documents]
+    if is_alone:
+        secrets = [key_of(each) for each in own.documents if each["type"] in ("Secret", "GlobalSecret")]
+        # Of a key for zone tokens, Global sends the public part under another name, and the zone needs that.
+        kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKENS.prefix))
+        kept += (f"Config//{CLUSTER_ID}",)
+        own.documents = [_of_global(each, own.zone) for each in own.documents if _is_needed(each)]
+        own.translated, own.differences = Counter(), []  # its policies stay its own
+        own.documents.append({"type": "Zone", "name": own.zone, "enabled": True})
+        zones = {
+            own.zone: ZoneThere(
+                own.zone, version=own.version, is_kuma=at(own.config, "store").get("type") != "raft"
+            )
+        }
+        return GlobalInventory(own, zones=zones, namespace=namespace, is_alone=True, own_secrets=kept)
+    found = GlobalInventory(own, own.cluster_id, namespace=namespace)
+    documents, own.documents = own.documents, []
+    for document in documents:
+        found.add(document)
+    found.zones = {zone.name: zone for zone in _zones(client)}
+    return found
+
+
+def _is_needed(document: Document) -> bool:
+    """Whether Global must have a resource of a zone that ran alone. Its policies, services and proxies stay its own."""
+    if document["type"] == "GlobalSecret":
+        return str(document["name"]).startswith(("zone-token-", "dataplane-token-"))
+    return document["type"] in KINDS_TO_COPY
+
+
+def _of_global(document: Document, zone: str) -> Document:
+    labels = document.get("labels") or {}
+    if document["type"] == "GlobalSecret" and document["name"].startswith(ZONE_TOKENS.prefix):
+        labels = labels | {KNOWN_TO_ZONE: zone}
+    return document | {"labels": {name: labels[name] for name in labels if name not in (ORIGIN, ZONE, ENV)}}
+
+
+def _sent_by_zones(kind: str) -> bool:
+    """Whether zones send resources of a kind, also if only control planes write it."""
+    return kind in KINDS and Kds.ZONE_TO_GLOBAL in KINDS[kind].kds
+
+
+def _system_namespace(own: Inventory) -> str:
+    """The namespace that names end with; "" on virtual machines."""
+    store = at(own.config, "store")
+    namespace = str(at(store, "kubernetes").get("systemNamespace") or SYSTEM_NAMESPACE)
+    if store:
+        return namespace if store.get("type") == "kubernetes" else ""
+    # The configuration was denied. On Kubernetes, every resource has its display name as a label.
+    is_suffixed = any(_display_name(each) + f".{namespace}" == each["name"] for each in own.documents)
+    return namespace if is_suffixed else ""
+
+
+def _display_name(document: Mapping[str, Any]) -> str:
+    return str((document.get("labels") or {}).get(DISPLAY_NAME, ""))
+
+
+def _as_zones_know_it(document: Document, namespace: str) -> Document:
+    return document | {"name": document["name"].removesuffix(f".{namespace}")}
+
+
+def _zones(client: Client) -> Iterator[ZoneThere]:
+    for overview in all_items(client, "/zones/_overview"):
+        subscriptions = at(overview, "zoneInsight").get("subscriptions") or []
+        newest: Document = max(subscriptions, key=lambda each: str(each.get("connectTime", "")), default={})
+        yield ZoneThere(
+            str(overview.get("name", "")),
+            any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions),
+            str(newest.get("connectTime", "")),
+            str(at(newest, "version", "kumaCp").get("version", "")),
+            is_kuma='"type": "raft"' not in str(newest.get("config", "")),  # the store of raftmesh
+        )

@@ -1,0 +1,60 @@
+"""Finds what this control plane created at its first start, and the one that it takes over does not have.
+
+Otherwise the zones would get it: a hostname generator or a default policy that somebody has deleted there on purpose.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from cp.auth.tokens import of_dataplanes
+from mesh.admission.defaults import default_mesh, default_policies, hostname_generators
+from mesh.documents.codec import decode
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, path_of
+from raftmesh.cli.migration.kuma import Inventory
+from raftmesh.cli.migration.selection import key_of
+
+
+def superfluous(target: Client, source: Inventory) -> Iterator[ResourceKey]:
+    """Unchanged initial resources of the target that the source lacks. A mesh is deleted with everything in it."""
+    there = {key_of(document) for document in source.documents}
+    initial = [*hostname_generators("global"), *default_policies(default_mesh())]
+    for resource in initial:
+        if resource.key not in there and resource.kind not in source.denied and _is_stored(target, resource):
+            yield resource.key
+    mesh = default_mesh()
+    if mesh.key not in there and _is_stored(target, mesh) and _is_untouched(target, mesh, initial):
+        yield mesh.key
+
+
+def _is_stored(target: Client, resource: Resource) -> bool:
+    """Whether the target has this resource, unchanged."""
+    path = path_of(KINDS[resource.kind], resource.mesh, resource.name)
+    answer = target.call("GET", path, missing_ok=True)
+    return answer.status != 404 and _spec(decode(answer.body)) == _spec(resource)
+
+
+def _spec(resource: Resource) -> Any:
+    """The spec, without what a control plane adds when it creates a mesh."""
+    if resource.kind == "Mesh":
+        return msgspec.structs.replace(resource.spec, compatibility=None)
+    return resource.spec
+
+
+def _is_untouched(target: Client, mesh: Resource, initial: list[Resource]) -> bool:
+    """Whether a mesh has nothing but its initial policies and a signing key."""
+    known = {resource.key for resource in initial}
+    documents = [
+        document
+        for kind in KINDS.values()
+        if kind.path and kind.scope == "mesh" and not kind.read_only
+        for document in all_items(target, path_of(kind, mesh.name))
+    ]
+    keys = of_dataplanes(mesh.name).prefix
+    return all(key_of(each) in known or each["name"].startswith(keys) for each in documents)

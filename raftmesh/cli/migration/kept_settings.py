@@ -1,0 +1,61 @@
+"""The settings of a Kuma, as settings of a control plane here, so that its clients and proxies keep working.
+
+Settings that have the same value here by default are omitted, and so are those that have no effect here. Kuma's API
+accepts clients without a token, and so does its diagnostics port; here, both are settings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from cp.auth.open_access import grants, summary
+from cp.runtime.settings.loader import LEAVES, convert_setting, load_tree
+from cp.runtime.settings.shared import flat, tree_of
+from mesh.view import View
+
+# What Kuma always does, whatever its settings.
+ALWAYS = {
+    "apiServer.authn.openToNetwork": True,
+    "diagnostics.interface": "0.0.0.0",
+    "dpServer.authn.dpProxy.tokenBinding": "none",
+    "dpServer.localAddresses": "always",
+    "dpServer.limits.proxiesPerToken": 0,
+    "defaults.accessLogDirs": ["/"],
+}
+# Settings that describe the machine, or that the API of Kuma hides.
+_NOT_KEPT = ("environment", "general.workDir")
+_HIDDEN = "*****"
+
+
+def kept_settings(config: Mapping[str, Any], version: str) -> dict[str, Any]:
+    """The settings of a file, as a tree. config: Kuma's `/config`, {} if it was denied. version: Kuma's."""
+    found = {
+        path: value for path, value in flat(config).items() if path not in _NOT_KEPT and _differs(path, value)
+    }
+    if version.startswith("3."):
+        found["defaults.compatibility"] = "3.0"
+    # Kuma's own certificate for all servers, which it creates by itself. Its proxies trust it.
+    for end in ("tlsCertFile", "tlsKeyFile"):
+        for section in ("apiServer.https", "dpServer", "multizone.global.kds"):
+            if found.get(f"{section}.{end}") == found.get(f"general.{end}"):
+                found.pop(f"{section}.{end}", None)
+    return tree_of(found | ALWAYS)
+
+
+def what_they_allow(tree: Mapping[str, Any]) -> str:
+    """One line about what is open to whom with these settings; roles are not considered."""
+    return summary(grants(load_tree(tree), View.empty()))
+
+
+def _differs(path: str, value: Any) -> bool:
+    """Whether a setting is valid here, and is not the default."""
+    if value is None or _HIDDEN in str(value):
+        return False
+    try:
+        converted = convert_setting(LEAVES[path], value)
+    except ValueError:
+        return False
+    return bool(msgspec.to_builtins(converted) != msgspec.to_builtins(LEAVES[path].default))

@@ -1,0 +1,171 @@
+"""Read all resources of a running Kuma through its HTTP API, and record what cannot be read.
+
+An older Kuma does not serve every path, a proxy in front of it may respond with HTML, a token may lack the
+right to read secrets. What is missing is recorded with its reason, for the plan to show; what would make the
+rest useless raises CommandError.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from mesh.kinds.removed import REMOVED
+from mesh.registry import KINDS
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, served_kinds
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration.older.mesh import Difference
+from raftmesh.cli.migration.older.translation import translate
+
+Document = dict[str, Any]
+UNKNOWN = "this control plane does not have the kind"
+COMPUTED = "computed by the control plane itself"
+_DENIED = (401, 403)
+
+
+@dataclass
+class Inventory:
+    """The source's resources. left: kind -> (count, why they are not copied); denied: kind -> why access was denied.
+
+    is_taken_over: its zones will follow, so they must not notice a difference: labels are copied as they are.
+    config: its settings, {} if it does not show them. kinds: those that it serves.
+    translated: the number of policies of each removed kind that `documents` has in their new form.
+    differences: how requests fare differently with those.
+    """
+
+    product: str
+    mode: str
+    zone: str
+    federated: bool
+    version: str = ""
+    cluster_id: str = ""
+    is_taken_over: bool = False
+    config: Mapping[str, Any] = field(default_factory=dict)
+    kinds: set[str] = field(default_factory=set)
+    documents: list[Document] = field(default_factory=list)
+    left: dict[str, tuple[int, str]] = field(default_factory=dict)
+    denied: dict[str, str] = field(default_factory=dict)
+    translated: Counter[str] = field(default_factory=Counter)
+    differences: list[Difference] = field(default_factory=list)
+
+
+def take_inventory(
+    client: Client,
+    report: Callable[[str], None],
+    also: Callable[[str], bool] = lambda kind: False,
+    *,
+    translates: bool = True,
+) -> Inventory:
+    """Read everything; `report` gets the progress. Raises CommandError if the address is not a control plane's.
+
+    also: whether a kind is wanted that users cannot write. translates: add what replaces policies of removed kinds.
+    """
+    found = _identified(client)
+    older: list[Document] = []
+    for name, path, read_only in _served(client):
+        found.kinds.add(name)
+        report(f"reading {path} ({len(found.documents)} resources so far)")
+        if (read_only and not also(name)) or name not in KINDS.keys() | REMOVED.keys():
+            found.left[name] = (_count(client, path), COMPUTED if read_only else UNKNOWN)
+            continue
+        try:
+            items = all_items(client, f"/{path}")
+        except CommandError as error:
+            if error.status in _DENIED:
+                found.denied[name] = "access denied; use the --token of an administrator"
+            elif error.status == 404:
+                continue  # an older one that does not serve it has none
+            else:
+                raise CommandError(f"--address: cannot read the source: {error}") from None
+            continue
+        (found.documents if name in KINDS else older).extend(dict(item) for item in items)
+    if translates:
+        found.documents, found.translated, found.differences = translate(found.documents, older)
+        if found.mode == "global":
+            found.differences += [
+                _in_zones_of_kuma(each) for each in older if each["type"] == "ExternalService"
+            ]
+    else:
+        counts = Counter(str(each["type"]) for each in older)
+        found.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
+    return found
+
+
+def _not_translated(kind: str) -> str:
+    return f"stays in the zones that have it; write {REMOVED[kind].instead} for new zones"
+
+
+def _in_zones_of_kuma(external: Document) -> Difference:
+    text = (
+        "zones that run Kuma reach its MeshExternalService only through an egress, also by its real host name"
+    )
+    return Difference(
+        "breaks", f"ExternalService {external['mesh']}/{external['name']}", f"{text}; start one in each"
+    )
+
+
+def _identified(client: Client) -> Inventory:
+    index = client.call("GET", "/").body
+    if not isinstance(index, dict) or not isinstance(index.get("version"), str):
+        raise CommandError("--address: not the API of a control plane; expected e.g. http://kuma:5681")
+    config = _config(client)
+    zone = at(config, "multizone", "zone")
+    return Inventory(
+        product=f"{index.get('product') or index.get('tagline') or 'Kuma'} {index['version']}",
+        mode="global" if str(config.get("mode", "")).lower() == "global" else "zone",
+        zone=str(zone.get("name") or ""),
+        federated=bool(zone.get("globalAddress")),
+        version=index["version"],
+        cluster_id=str(index.get("clusterId") or ""),
+        config=config,
+    )
+
+
+def _config(client: Client) -> Mapping[str, Any]:
+    """The source's configuration, {} if it does not serve it."""
+    try:
+        body = client.call("GET", "/config").body
+    except CommandError as error:
+        if error.status in (*_DENIED, 404):
+            return {}
+        raise
+    return body if isinstance(body, dict) else {}
+
+
+def at(document: Mapping[str, Any], *path: str) -> Mapping[str, Any]:
+    """The object at a path, {} if there is none."""
+    found: Any = document
+    for part in path:
+        found = found.get(part) if isinstance(found, Mapping) else None
+    return found if isinstance(found, Mapping) else {}
+
+
+def _served(client: Client) -> list[tuple[str, str, bool]]:
+    """(kind, path, computed) of the kinds it serves; before Kuma 2.9, which does not list them, those we know."""
+    answer = client.call("GET", "/_resources", missing_ok=True)
+    listed = served_kinds(answer.body)
+    if answer.status == 404 or listed is None:
+        return [(kind.name, kind.path, kind.read_only) for kind in KINDS.values() if kind.path]
+    # On Kubernetes, and in a zone with a Global, Kuma calls every kind read-only, also those that users write.
+    is_flag_useful = not all(each.get("readOnly") for each in listed)
+
+    def is_computed(served: Mapping[str, Any]) -> bool:
+        name = str(served["name"])
+        if is_flag_useful:
+            return bool(served.get("readOnly"))
+        return KINDS[name].read_only if name in KINDS else name.endswith(("Insight", "Overview"))
+
+    return [(str(each["name"]), str(each["path"]), is_computed(each)) for each in listed if each.get("path")]
+
+
+def _count(client: Client, path: str) -> int:
+    """The number of resources at a path; 0 if unknown."""
+    try:
+        body = client.call("GET", f"/{path}", params={"size": "1"}).body
+    except CommandError:
+        return 0
+    total = body.get("total") if isinstance(body, dict) else 0
+    return total if isinstance(total, int) else 0

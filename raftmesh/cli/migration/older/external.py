@@ -1,0 +1,306 @@
+"""ExternalService and VirtualOutbound: destinations, and the outbounds, host names and policies that refer to them.
+
+The ExternalServices with one tag become one MeshExternalService, which stands in for the tag
+(mesh/proxies/external_access.py). Its labels name the clients that Kuma lets connect.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from mesh.documents.codec import decode
+from mesh.formats import go_templates
+from mesh.kinds.checks import is_ip
+from mesh.limits import SERVICE_NAME_CHARS_MAX
+from mesh.policy.matching.proxy import has_tags
+from mesh.proxies.external_access import DIRECT, DIRECT_FROM, STANDS_FOR
+from mesh.registry import KINDS
+from mesh.resource import DISPLAY_NAME, MESH, PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
+from raftmesh.cli.migration.older.mesh import (
+    Document,
+    Given,
+    OldMesh,
+    Tags,
+    errors_of,
+    listed,
+    selects_all_sidecars,
+    some,
+    title,
+)
+from raftmesh.cli.migration.older.ranking import Choice, exact, rank_of, ranked, selectors
+
+KIND = "MeshExternalService"
+
+
+def _group(mesh: OldMesh, tags: Tags) -> list[Document]:
+    return [each for each in mesh.of("ExternalService") if has_tags(tags, each["tags"])]
+
+
+def _address(old: Given) -> tuple[str, int]:
+    host, _, port = old["networking"]["address"].rpartition(":")
+    return host.strip("[]"), int(port)
+
+
+def _name(mesh: OldMesh, text: str) -> str:
+    """A name for a MeshExternalService that the source does not have."""
+    name = re.sub("[^a-z0-9]+", "-", text.lower())[: SERVICE_NAME_CHARS_MAX - 4].strip("-")
+    taken = {each["name"] for each in (*mesh.of(KIND), *mesh.translations) if each["type"] == KIND}
+    return next(
+        each for each in (name, *(f"{name}-{n}" for n in range(2, len(taken) + 3))) if each not in taken
+    )
+
+
+def translate_external_services(mesh: OldMesh) -> None:
+    """Translate the ExternalServices. This comes first, as other translations refer to the results."""
+    hosts: dict[str, str] = {}
+    for service in dict.fromkeys(each["tags"][SERVICE_TAG] for each in mesh.of("ExternalService")):
+        group = _group(mesh, {SERVICE_TAG: service})
+        if name := _add(mesh, group, service):
+            mesh.references[service] = name
+            _report_outbounds(mesh, service, group)
+            for old in group:
+                _keep_host(mesh, old, name, _address(group[0])[1], hosts)
+        else:
+            names = listed((*_outbounds(mesh, service), f"the host name {service}.mesh"))
+            mesh.report(
+                "breaks", group[0], f"without a {KIND} labelled {STANDS_FOR}: {service}, these fail: {names}"
+            )
+
+
+def _add(mesh: OldMesh, group: Sequence[Document], service: str) -> str:
+    """Add the MeshExternalService for the ExternalServices of a tag. Returns its name; "" if there is none."""
+    first, name = group[0], _name(mesh, service)
+    same = [each for each in group if _tls(each) == _tls(first)]
+    for old in group:
+        if old not in same:
+            text = f"gets no requests, as its TLS settings differ from those of {first['name']}, which has the same tag"
+            mesh.report(
+                "breaks", old, f"{text}; give it a {KIND} of its own, and split requests with a route"
+            )
+        if zone := old["tags"].get(ZONE_TAG):
+            text = f"is now reached from each zone; to reach it only through {zone}, write its {KIND} in that zone"
+            mesh.report("differs", old, text)
+    protocol = first["tags"].get(PROTOCOL_TAG, "tcp").lower().replace("kafka", "tcp")
+    spec = some(
+        match={"type": "HostnameGenerator", "port": _address(first)[1], "protocol": protocol},
+        endpoints=[{"address": host, "port": port} for host, port in map(_address, same)],
+        tls=_tls(first),
+    )
+    if spec.get("tls", {}).get("verification", {}).get("mode") == "SkipAll":
+        mesh.report(
+            "differs",
+            first,
+            "has no caCert, so as in Kuma its certificate is not verified; set mode: Secured",
+        )
+    access = _access(mesh, group)
+    if access is None or not mesh.add(first, KIND, name, spec, {STANDS_FOR: service, **access}):
+        return ""
+    mesh.sources |= {(each["type"], each["name"]) for each in same}
+    return name
+
+
+def _tls(old: Given) -> Document:
+    tls = old["networking"].get("tls") or {}
+    if not tls.get("enabled"):
+        return {}
+    mode = (
+        "SkipAll"
+        if not tls.get("caCert")
+        else "SkipSAN"
+        if tls.get("skipHostnameVerification")
+        else "Secured"
+    )
+    verification = some(
+        **{name: tls.get(name) for name in ("caCert", "clientCert", "clientKey", "serverName")}
+    )
+    host = _address(old)[0]
+    if not is_ip(host):  # which is otherwise that of the first endpoint for all
+        verification.setdefault("serverName", host)
+    renegotiation = some(allowRenegotiation=tls.get("allowRenegotiation"))
+    return {"enabled": True, "verification": {"mode": mode} | verification} | renegotiation
+
+
+def _permitted(mesh: OldMesh, old: Given) -> list[Tags]:
+    """The clients that the most specific TrafficPermission for an ExternalService allows."""
+    choices = ranked(
+        Choice(permission, selector, "", rank_of(selector))
+        for permission in mesh.of("TrafficPermission")
+        for selector in selectors(permission, "destinations")
+        if has_tags(selector, old["tags"])
+    )
+    if choices:
+        mesh.sources.add(("TrafficPermission", choices[-1].old["name"]))
+    return [exact(each) for each in selectors(choices[-1].old, "sources")] if choices else []
+
+
+def _access(mesh: OldMesh, group: Sequence[Document]) -> dict[str, str] | None:
+    """The labels that give the same clients access as in Kuma; None if others would get it, too."""
+    first, has_egress = group[0], mesh.has_mtls and mesh.routing("zoneEgress")
+    # Without an egress, Kuma asks for a permission only where it applies TrafficRoutes.
+    each_one = [_permitted(mesh, each) for each in group] if has_egress or not mesh.outbounds_ignore else []
+    limited = [each for each in each_one if {} not in each]
+    is_open = not limited
+    if has_egress and (newer := _permissions_at_egress(mesh, first)):
+        elements = [element for each in newer for element in each["spec"].get("from") or ()]
+        is_open = {each["default"].get("action") for each in elements} == {"Allow"}
+        is_open = is_open and any(each["targetRef"]["kind"] == "Mesh" for each in elements)
+    if mesh.routing("defaultForbidMeshExternalServiceAccess"):
+        text = "the Mesh sets defaultForbidMeshExternalServiceAccess, which now applies to it; unset that"
+        mesh.report("breaks", first, f"{text}, or allow each client with the label {DIRECT_FROM}SERVICE")
+    elif not is_open and mesh.has_mtls and (has_egress or mesh.of("ZoneEgress")):
+        text = "is not translated, as a ZoneEgress would let all clients through, which Kuma does not"
+        remedy = f"use a Dataplane with a ZoneEgress listener, and write a {KIND} and a MeshTrafficPermission"
+        mesh.report("breaks", first, f"{text}; {remedy}")
+        return None
+    if has_egress:
+        return {}
+    if is_open:
+        return {DIRECT: "true"}
+    labels = {DIRECT: "false"}
+    for client in (each for clients in limited for each in clients):
+        if client.keys() == {SERVICE_TAG} and all(client in clients for clients in limited):
+            labels[DIRECT_FROM + client[SERVICE_TAG]] = "true"
+        else:
+            text = f"clients with {', '.join(map('='.join, client.items()))} lose their access, which is by service now"
+            mesh.report("breaks", first, f'{text}; give its {KIND} the label {DIRECT_FROM}SERVICE: "true"')
+    return labels
+
+
+def _permissions_at_egress(mesh: OldMesh, old: Given) -> list[Document]:
+    """The MeshTrafficPermissions that Kuma's egress applies to an ExternalService, in place of older ones."""
+
+    def selects(policy: Given) -> bool:
+        ref = policy["spec"].get("targetRef") or {}
+        tags = (ref.get("tags") or {}) | some(**{SERVICE_TAG: ref.get("name")})
+        return selects_all_sidecars(policy) or (
+            ref.get("kind") != "Dataplane" and has_tags(tags, old["tags"])
+        )
+
+    return [
+        each for each in mesh.in_force("MeshTrafficPermission") if each["spec"].get("from") and selects(each)
+    ]
+
+
+def _outbounds(mesh: OldMesh, service: str) -> Iterator[str]:
+    for dataplane, outbound in mesh.outbounds():
+        if outbound["tags"].get(SERVICE_TAG) == service:
+            yield f"outbound {outbound.get('port')} of {title(dataplane)}"
+
+
+def _report_outbounds(mesh: OldMesh, service: str, group: Sequence[Document]) -> None:
+    if any(tags.get(SERVICE_TAG) == service for tags in mesh.offered):
+        text = f"Dataplanes have the tag {service}, too, and now get none of its requests"
+        mesh.report("breaks", group[0], f"{text}; give them another tag, and split requests with a route")
+    for dataplane, outbound in mesh.outbounds() if mesh.routing("zoneEgress") else ():
+        if outbound["tags"].get(SERVICE_TAG) == service and len(_group(mesh, outbound["tags"])) < len(group):
+            text = f"outbound {outbound.get('port')} of {title(dataplane)} now leads to all endpoints of {service}"
+            mesh.report(
+                "breaks", group[0], f"{text}; give it a backendRef to a {KIND} with only those that it needs"
+            )
+    if mesh.redirected and decode(mesh.document).spec.mesh_services_mode == "ReachableBackends":
+        text = f"in this mesh, {listed(mesh.redirected)} reach it only if they list it"
+        mesh.report("breaks", group[0], f"{text}; add its {KIND} to their reachableBackends")
+
+
+def _keep_host(mesh: OldMesh, old: Given, name: str, port: int, hosts: dict[str, str]) -> None:
+    """Let redirected proxies resolve the real host name of an ExternalService to the MeshExternalService `name`,
+    which has `port`. hosts: the names that are taken, with their services."""
+    host, own_port = _address(old)
+    if old["networking"].get("disableHostDNSEntry") or (hosts.get(host), own_port) == (name, port):
+        return
+    if not is_ip(host) and own_port == port and host not in hosts:
+        hosts[host] = name
+        selector = {"meshExternalService": {"matchLabels": {MESH: mesh.name, DISPLAY_NAME: name}}}
+        spec = {"selector": selector, "template": host.lower()}
+        mesh.add(old, "HostnameGenerator", f"{mesh.name}.{name}.{host.lower()}", spec)
+    elif mesh.redirected:
+        text = f"requests of {listed(mesh.redirected)} to {old['networking']['address']} no longer reach it as such"
+        remedy = f"call {old['tags'][SERVICE_TAG]}.mesh instead, or allow the address with a MeshPassthrough"
+        is_closed = ((mesh.document.get("networking") or {}).get("outbound") or {}).get(
+            "passthrough"
+        ) is False
+        fails = is_closed or host in hosts or _tls(old) or mesh.of("MeshPassthrough")
+        mesh.report(
+            "breaks" if fails else "differs", old, f"{text}, so without its policies and TLS; {remedy}"
+        )
+
+
+# --- references -----------------------------------------------------------------------------------
+
+
+def backend_ref(mesh: OldMesh, route: Given, tags: Tags) -> Document:
+    """The reference of a route to the destination with these tags."""
+    service, subset = tags[SERVICE_TAG], {tag: value for tag, value in tags.items() if tag != SERVICE_TAG}
+    if service not in mesh.references:
+        return {"kind": "MeshServiceSubset" if subset else "MeshService", "name": service} | some(tags=subset)
+    group = _group(mesh, {SERVICE_TAG: service})
+    if _group(mesh, tags) != group:
+        # A sidecar of Kuma that connects to them itself does not tell them apart either.
+        is_same = route["type"] == "TrafficRoute" and not mesh.routing("zoneEgress")
+        text = f"leads to all endpoints of {service}, whatever their tags; write a {KIND} for each subset"
+        mesh.report("differs" if is_same else "breaks", route, text)
+    if route["type"] == "MeshGatewayRoute" and mesh.outbounds_ignore:  # otherwise its labels restrict it
+        gateways = [exact(each) for each in selectors(route, "selectors")]
+        for clients in (_permitted(mesh, each) for each in group):
+            if not all(any(has_tags(client, gateway) for client in clients) for gateway in gateways):
+                text = f"now reaches {service}, although no TrafficPermission allows that for its gateways"
+                mesh.report("breaks", route, f"{text}; remove that backend, or allow them")
+    return {"kind": KIND, "name": mesh.references[service], "port": _address(group[0])[1]}
+
+
+def with_new_references(mesh: OldMesh, policy: Document) -> Document:
+    """A policy of a newer kind, with MeshExternalServices in its `to` instead of the tags of ExternalServices."""
+
+    def renamed(value: Any, field: str = "") -> Any:
+        if isinstance(value, list):
+            return [renamed(each, field) for each in value]
+        if not isinstance(value, dict):
+            return value
+        is_tag = value.get("kind") in ("MeshService", "MeshServiceSubset") and not value.get("port")
+        if not is_tag or value.get("name") not in mesh.references:
+            return {name: renamed(inner, name) for name, inner in value.items()}
+        ref = backend_ref(mesh, policy, {SERVICE_TAG: value["name"], **(value.get("tags") or {})})
+        return (
+            ref | some(weight=value.get("weight")) if field != "targetRef" else some(**ref | {"port": None})
+        )
+
+    if not mesh.references or not KINDS[policy["type"]].is_policy or not policy["spec"].get("to"):
+        return policy
+    changed = policy | {"spec": policy["spec"] | {"to": renamed(policy["spec"]["to"])}}
+    if changed != policy and (errors := errors_of(changed)):
+        mesh.report(
+            "breaks",
+            policy,
+            f"no longer applies to the ExternalService that it names ({errors}); remove that",
+        )
+        return policy
+    return changed
+
+
+def report_virtual_outbounds(mesh: OldMesh) -> None:
+    """Name the host names that are lost. A HostnameGenerator can neither choose a port nor a subset of a service."""
+    offered = (*mesh.offered, *({SERVICE_TAG: service} for service in mesh.references))
+    for old in mesh.of("VirtualOutbound"):
+        selected = (
+            tags for tags in offered if any(has_tags(each, tags) for each in selectors(old, "selectors"))
+        )
+        names = sorted(filter(None, (_virtual_name(old["conf"], tags) for tags in selected)))
+        text = (
+            f"is not translated, so these host names no longer resolve: {listed(names) or 'none at present'}"
+        )
+        remedy = "call SERVICE.mesh on port 80, or write a MeshService and a HostnameGenerator for each"
+        callers = f" (for {listed(mesh.redirected)})" if mesh.redirected else ""
+        mesh.report("breaks" if names else "differs", old, f"{text}{callers}; {remedy}")
+
+
+def _virtual_name(conf: Given, tags: Tags) -> str:
+    keys = {each["name"]: each.get("tagKey") or each["name"] for each in conf.get("parameters") or ()}
+    if not all(key in tags for key in keys.values()):
+        return ""
+    template = f"{conf.get('host')}:{conf.get('port')}"
+    try:
+        return go_templates.parse(template).render({name: tags[key] for name, key in keys.items()}, {})
+    except go_templates.TemplateError:
+        return template

@@ -1,0 +1,200 @@
+"""MeshGatewayRoute: a MeshHTTPRoute or MeshTCPRoute for each MeshGateway that it selects.
+
+Both generations combine all routes of a listener, and try the most specific rule first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatch
+
+from mesh.policy.matching.proxy import has_tags
+from mesh.resource import MESH, SERVICE_TAG
+from raftmesh.cli.migration.older.external import backend_ref
+from raftmesh.cli.migration.older.mesh import Document, Given, OldMesh, Tags, listed, some, target_of, title
+from raftmesh.cli.migration.older.ranking import Choice, agree, exact, rank_of, selectors
+from raftmesh.cli.migration.older.routes import REGEX, header_filter
+
+_MATCHES = {
+    "EXACT": "Exact",
+    "PREFIX": "PathPrefix",
+    "REGEX": REGEX,
+    "ABSENT": "Absent",
+    "PRESENT": "Present",
+}
+
+
+def translate_gateway_routes(mesh: OldMesh) -> None:
+    """Translate the MeshGatewayRoutes."""
+    for old in mesh.of("MeshGatewayRoute"):
+        kind = "MeshHTTPRoute" if "http" in old["conf"] else "MeshTCPRoute"
+        selected = [
+            (gateway, selector)
+            for gateway in mesh.of("MeshGateway")
+            for selector in selectors(old, "selectors")
+            if any(agree(selector, each) for each in selectors(gateway, "selectors"))
+        ]
+        if not selected:
+            mesh.report("unused", old, "selects no MeshGateway")
+        for gateway, selector in selected:
+            own = {"kind": "MeshGateway", "name": gateway["name"]}
+            if newer := next((each for each in mesh.in_force(kind) if has_tags(own, target_of(each))), None):
+                mesh.report("unused", old, f"{title(newer)} replaces it at {title(gateway)}")
+                continue
+            # What the MeshGateway requires of all its proxies needs no repetition.
+            required = selectors(gateway, "selectors")
+            tags = {
+                tag: value
+                for tag, value in selector.items()
+                if not all(has_tags({tag: value}, each) for each in required)
+            }
+            to: Document = {"targetRef": {"kind": "Mesh"}} | (
+                _http(mesh, old) if kind == "MeshHTTPRoute" else _tcp(mesh, old)
+            )
+            listeners = [
+                each for each in gateway["conf"]["listeners"] if agree(selector, each.get("tags") or {})
+            ]
+            _add_redirect_ports(mesh, old, to["rules"], listeners)
+            if "hostnames" in to:
+                to["rules"] += _closing_rule(mesh, old, listeners, selector)
+            name = Choice(old, selector, gateway["name"], rank_of(selector)).name
+            mesh.add(old, kind, name, {"targetRef": own | some(tags=tags), "to": [to]})
+
+
+def _add_redirect_ports(
+    mesh: OldMesh, old: Given, rules: Sequence[Given], listeners: Sequence[Given]
+) -> None:
+    """A redirect of the older kind without a port leads to the port of its listener."""
+    ports = sorted({each["port"] for each in listeners if each.get("protocol") in ("HTTP", "HTTPS")})
+    for each in (each for rule in rules for each in rule["default"].get("filters") or ()):
+        if each["type"] != "RequestRedirect" or "port" in each["requestRedirect"]:
+            continue
+        if len(ports) == 1:
+            each["requestRedirect"]["port"] = ports[0]
+        elif ports:
+            text = f"a redirect without a port no longer leads to that of its listener ({listed(map(str, ports))})"
+            mesh.report("breaks", old, f"{text}; give it a port")
+
+
+def _closing_rule(
+    mesh: OldMesh, old: Given, listeners: Sequence[Given], selector: Tags
+) -> Iterator[Document]:
+    """The last rule of a route with host names. At a listener for all hosts, Kuma does not leave the requests that
+    such routes do not match to the routes for other host names, but MeshHTTPRoutes do."""
+    own = old["conf"]["http"]
+    everything = {"path": {"type": "PathPrefix", "value": "/"}}
+    is_complete = any(_match(each) == everything for rule in own["rules"] for each in rule["matches"])
+    wider = [
+        other["name"]
+        for other in mesh.of("MeshGatewayRoute")
+        if "http" in other["conf"] and any(agree(each, selector) for each in selectors(other, "selectors"))
+        for pattern in other["conf"]["http"].get("hostnames") or ("*",)
+        if any(pattern != each and fnmatch(each, pattern) for each in own["hostnames"])
+    ]
+    if wider and any(each.get("hostname", "*") != "*" for each in listeners):
+        text = (
+            f"its rules now precede those of {listed(wider)}, which get the requests that they do not match"
+        )
+        mesh.report("differs", old, f"{text}; repeat the rules of those that should come first")
+    elif wider and not is_complete:
+        text = f"a last rule keeps other requests for its hosts from {listed(wider)}, with 500 instead of 404"
+        mesh.report("differs", old, f"{text}; delete that rule if they may go there")
+        nowhere = {"kind": "MeshService", "name": "no-route", "weight": 0}
+        yield {"matches": [{}], "default": {"backendRefs": [nowhere]}}
+
+
+def _ref(mesh: OldMesh, old: Given, destination: Tags) -> Document:
+    tags = {SERVICE_TAG: destination[SERVICE_TAG]} | exact(destination)
+    if tags.pop(MESH, mesh.name) != mesh.name:
+        mesh.report(
+            "breaks",
+            old,
+            f"leads to {tags[SERVICE_TAG]} in another mesh, which a route cannot; call it directly",
+        )
+    return backend_ref(mesh, old, tags)
+
+
+def _refs(mesh: OldMesh, old: Given, backends: Sequence[Given]) -> list[Document]:
+    """The only backend needs no weight."""
+    return [
+        _ref(mesh, old, each["destination"]) | {"weight": each.get("weight") or int(len(backends) == 1)}
+        for each in backends
+    ]
+
+
+def _tcp(mesh: OldMesh, old: Given) -> Document:
+    backends = [each for rule in old["conf"]["tcp"].get("rules") or () for each in rule.get("backends") or ()]
+    return {"rules": [{"default": {"backendRefs": _refs(mesh, old, backends)}}]}
+
+
+def _http(mesh: OldMesh, old: Given) -> Document:
+    http, rules = old["conf"]["http"], []
+    for position, rule in enumerate(http.get("rules") or ()):
+        refs = _refs(mesh, old, rule.get("backends") or ())
+        filters = [made for each in rule.get("filters") or () for made in _filters(mesh, old, position, each)]
+        # One rule for each match: a replaced prefix requires that all matches of a rule are prefixes.
+        default = {"filters": filters} | some(backendRefs=refs)
+        rules += [{"matches": [_match(each)], "default": default} for each in rule.get("matches") or ()]
+    hostnames = http.get("hostnames") or ()
+    return some(hostnames=[] if "*" in hostnames else list(hostnames)) | {"rules": rules}
+
+
+def _condition(given: Given) -> Document:
+    return {"type": _MATCHES[given.get("match", "EXACT")]} | some(
+        name=given.get("name"), value=given.get("value")
+    )
+
+
+def _match(match: Given) -> Document:
+    path = _condition(match.get("path") or {"match": "PREFIX", "value": "/"})
+    if path["type"] == "PathPrefix":
+        path["value"] = path.get("value", "").rstrip("/") or "/"
+    return some(
+        path=path,
+        method=match.get("method") if match.get("method") != "NONE" else None,
+        headers=[_condition({**each, "name": each["name"].lower()}) for each in match.get("headers") or ()],
+        queryParams=[_condition(each) for each in match.get("queryParameters") or ()],
+    )
+
+
+def _new_path(rewrite: Given) -> Document:
+    if "replaceFull" in rewrite:
+        return {"type": "ReplaceFullPath", "replaceFullPath": rewrite["replaceFull"]}
+    if "replacePrefixMatch" in rewrite:
+        return {
+            "type": "ReplacePrefixMatch",
+            "replacePrefixMatch": rewrite["replacePrefixMatch"].rstrip("/") or "/",
+        }
+    return {}
+
+
+def _filters(mesh: OldMesh, old: Given, position: int, given: Given) -> Iterator[Document]:
+    for side in ("request", "response"):
+        headers = given.get(f"{side}Header") or {}
+        changes = {
+            field: [
+                {"name": each["name"].lower(), "value": each.get("value", "")}
+                for each in headers.get(field) or ()
+            ]
+            for field in ("set", "add")
+        }
+        yield from header_filter(side, changes, [name.lower() for name in headers.get("remove") or ()])
+    if mirror := given.get("mirror"):
+        ref = _ref(mesh, old, mirror["backend"]["destination"])
+        if ref["kind"] == "MeshExternalService":
+            text = f"conf.http.rules[{position}] no longer mirrors to {ref['name']}; mirror to a service of the mesh"
+            mesh.report("breaks", old, text)
+        else:
+            copies = {"backendRef": ref, "percentage": mirror.get("percentage", 0)}
+            yield {"type": "RequestMirror", "requestMirror": copies}
+    if redirect := given.get("redirect"):
+        text = f"the redirect of conf.http.rules[{position}] now keeps the query of the request; check its target"
+        mesh.report("differs", old, text)
+        fields = {name: redirect.get(name) for name in ("scheme", "hostname", "port", "statusCode")}
+        yield {
+            "type": "RequestRedirect",
+            "requestRedirect": some(**fields, path=_new_path(redirect.get("path") or {})),
+        }
+    if rewrite := given.get("rewrite"):
+        fields = some(path=_new_path(rewrite), hostToBackendHostname=rewrite.get("hostToBackendHostname"))
+        yield {"type": "URLRewrite", "urlRewrite": fields}

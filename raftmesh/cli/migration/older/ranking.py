@@ -1,0 +1,174 @@
+"""From "the most specific policy applies alone" to "all policies are merged".
+
+An older policy is split into `Choice`s, one for each combination of its selectors. Kuma ranks these by the number of
+their tags, then of those without a wildcard, then by age, the newest first. Each becomes a policy whose name sorts in
+that order, and which resets the fields that it would inherit from a less specific one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from hashlib import sha256
+from typing import Any
+
+from mesh.policy.matching.proxy import has_tags
+from mesh.resource import SERVICE_TAG
+from raftmesh.cli.migration.older.mesh import Document, Given, OldMesh, Tags, listed
+
+ANY = "*"
+WHOLE = ""
+"""In a tree of default values: the value that switches off the whole section."""
+_NAME_CHARS_MAX = 200
+_LAST_TIME_MS = 16**11 - 1
+
+
+@dataclass(frozen=True, eq=False)
+class Choice:
+    """An older policy for the proxies with some tags, and one destination service ("": all).
+
+    rank: the number of tags in its selectors, and of those without a wildcard.
+    """
+
+    old: Given
+    tags: Tags
+    service: str
+    rank: tuple[int, int]
+
+    @property
+    def name(self) -> str:
+        """The name of its translation: after those of the operator, the most specific first, then the newest.
+
+        It depends on no other policy, so a repeated migration updates the same resource.
+        """
+        created = self.old.get("creationTime")
+        created_ms = max(0, int(datetime.fromisoformat(created).timestamp() * 1000)) if created else 0
+        order = "".join(f"{max(0, 99 - count):02}" for count in self.rank)
+        selector = sha256(repr((sorted(self.tags.items()), self.service)).encode()).hexdigest()[:6]
+        return f"zz-{order}{_LAST_TIME_MS - created_ms:011x}-{self.old['name'][:_NAME_CHARS_MAX]}-{selector}"
+
+    def overlaps(self, other: Choice) -> bool:
+        """Whether both can apply to the same request."""
+        is_same = not self.service or not other.service or self.service == other.service
+        return is_same and agree(self.tags, other.tags)
+
+
+def agree(one: Tags, other: Tags) -> bool:
+    """Whether two selectors require no different values for a tag."""
+    return all(ANY in (value, other.get(tag, ANY)) or other[tag] == value for tag, value in one.items())
+
+
+def selectors(old: Given, field: str) -> list[Tags]:
+    return [each.get("match") or {} for each in old.get(field) or ()]
+
+
+def exact(selector: Tags) -> dict[str, str]:
+    """The tags without a wildcard."""
+    return {tag: value for tag, value in selector.items() if value != ANY}
+
+
+def rank_of(*parts: Tags) -> tuple[int, int]:
+    return sum(map(len, parts)), sum(len(exact(each)) for each in parts)
+
+
+def ranked(choices: Iterable[Choice]) -> list[Choice]:
+    """The least specific first. Of those with the same selectors, only the one that applies."""
+    last = {
+        (tuple(sorted(each.tags.items())), each.service): each
+        for each in sorted(choices, key=lambda each: each.name, reverse=True)
+    }
+    return sorted(last.values(), key=lambda each: each.name, reverse=True)
+
+
+def below(choices: Sequence[Choice], position: int) -> list[Choice]:
+    """The less specific choices that overlap with one."""
+    return [each for each in choices[:position] if each.overlaps(choices[position])]
+
+
+def proxies(mesh: OldMesh, old: Given, selector: Tags) -> list[Tags]:
+    """A selector as sets of exact tags. The newer kinds have no wildcards, so the present values count."""
+    open_tags = [tag for tag, value in selector.items() if value == ANY and tag != SERVICE_TAG]
+    if not open_tags:
+        return [exact(selector)]
+    found = {tuple(tags[tag] for tag in open_tags) for tags in mesh.offered if has_tags(selector, tags)}
+    values = listed("/".join(each) for each in sorted(found)) or "none"
+    text = (
+        f"selects any value of {', '.join(open_tags)}, but its translation only the present ones ({values})"
+    )
+    mesh.report("differs", old, f"{text}; copy the translation for each new value")
+    return [exact(selector) | dict(zip(open_tags, each, strict=True)) for each in sorted(found)]
+
+
+def by_proxy(mesh: OldMesh, kind: str, field: str) -> list[Choice]:
+    """The ranked choices of a kind of which one policy applies to a proxy or inbound. field: has the selectors."""
+    return ranked(
+        Choice(old, tags, "", rank_of(selector))
+        for old in mesh.of(kind)
+        for selector in selectors(old, field) or [{}]
+        for tags in proxies(mesh, old, selector)
+    )
+
+
+def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
+    """The ranked choices of policies of which one applies to the requests of a proxy to a service."""
+    found = []
+    for old in policies:
+        for destination in selectors(old, "destinations"):
+            if others := sorted(destination.keys() - {SERVICE_TAG}):
+                text = f"selects a destination by {', '.join(others)}; Kuma's sidecars only know its {SERVICE_TAG}"
+                mesh.report("unused", old, text)
+                continue
+            service = exact(destination).get(SERVICE_TAG, "")
+            for source in selectors(old, "sources"):
+                rank = rank_of(source, destination)
+                found += [Choice(old, tags, service, rank) for tags in proxies(mesh, old, source)]
+    return ranked(found)
+
+
+def for_service(choices: Sequence[Choice], service: str) -> list[Choice]:
+    """The ranked choices that apply to one destination."""
+    return ranked(replace(each, service=service) for each in choices if each.service in ("", service))
+
+
+def top_level(choices: Sequence[Choice], position: int) -> Document:
+    """The targetRef of a choice. A MeshSubset takes precedence over the Mesh whatever the names are, so a choice for
+    all proxies is a MeshSubset without tags if it has to take precedence over one."""
+    if tags := choices[position].tags:
+        return {"kind": "MeshSubset", "tags": dict(tags)}
+    return {"kind": "MeshSubset" if any(each.tags for each in choices[:position]) else "Mesh"}
+
+
+def with_resets(
+    config: Given, inherited: Given, defaults: Given, lost: list[str], path: str = ""
+) -> Document:
+    """A config with the default value of each field that only `inherited` sets. lost: gets those without a default."""
+    result = dict(config)
+    for field, value in inherited.items():
+        default: Any = defaults.get(field)
+        if not isinstance(value, Mapping):
+            if field not in config and default is None:
+                lost.append(path + field)
+            elif field not in config:
+                result[field] = default
+        elif field not in config and WHOLE in (default or ()):
+            result[field] = default[WHOLE]
+        else:
+            result[field] = with_resets(config.get(field, {}), value, default or {}, lost, f"{path}{field}.")
+    return result
+
+
+def replacing(
+    mesh: OldMesh, choices: Sequence[Choice], configs: Sequence[Document], defaults: Given
+) -> Iterator[tuple[int, Document]]:
+    """(position, config) of each choice, such that merging the configs gives the one of the most specific choice."""
+    written: dict[Choice, Document] = {}
+    for position, (choice, config) in enumerate(zip(choices, configs, strict=True)):
+        for other in below(choices, position):
+            lost: list[str] = []
+            config = with_resets(config, written[other], defaults, lost)
+            if lost:
+                text = f"now inherits {', '.join(lost)} from {other.old['name']}, as policies are merged"
+                mesh.report("breaks", choice.old, f"{text}; narrow the translation of the less specific one")
+        written[choice] = config
+        yield position, config

@@ -1,0 +1,192 @@
+"""What `migrate` prints: the plan, the settings of the source, and the report."""
+
+from __future__ import annotations
+
+import argparse
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from cp.write.field_diff import of_document
+from mesh.health.service_ports import is_about_service
+from mesh.kinds.removed import REMOVED
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import render
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration.kept_settings import what_they_allow
+from raftmesh.cli.migration.kuma import COMPUTED, Inventory
+from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, listed
+from raftmesh.cli.migration.selection import Action, Item, Migration, Outcome, key_of
+from raftmesh.cli.resources.export import USER_KEYS
+from raftmesh.cli.resources.rollback import confirmed
+from raftmesh.cli.tables import table
+
+INCOMPLETE = 3  # the exit status if something could not be copied
+BREAKING_FLAG = "--allow-breaking-changes"
+_EFFECTS = {"unused": "no effect in Kuma, not translated", "differs": "differs", "breaks": "breaking change"}
+
+
+def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
+    """The target's configuration. Raises CommandError if its mode differs from the source's: origins, zones and
+    rights to write of a zone's resources differ from those of a global control plane."""
+    index = target.call("GET", "/").body
+    if not isinstance(index, dict) or "raftmesh" not in index:
+        raise CommandError("--cp-address: the target is not a control plane of raftmesh")
+    answer = target.call("GET", "/config").body
+    config = answer if isinstance(answer, dict) else {}
+    mode = config.get("mode", "zone")
+    if mode != found.mode:
+        raise CommandError(
+            f"--address: the source is a {found.mode} control plane, this is a {mode} one; both must have the same mode"
+            + ("; add --global to connect a zone that runs alone to this Global" if mode == "global" else "")
+        )
+    return config
+
+
+def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | None) -> Iterator[str]:
+    """The source's settings that this control plane does not have, and what they allow; saves them in `file`.
+
+    Raises CommandError if the file exists, or cannot be written.
+    """
+    if file is not None:
+        try:
+            with open(file, "x") as opened:
+                opened.write(render(kept, "yaml"))
+        except OSError as error:
+            raise CommandError(f"--settings {file}: cannot write: {error.strerror}") from None
+        yield f"settings of the source saved in {file}; copy the certificates that it names, which proxies trust"
+    elif missing := _missing_settings(kept, present):
+        yield "this control plane lacks these settings of the source (--settings FILE saves them):"
+        yield from (f"    {line}" for line in render(missing, "yaml").splitlines())
+    else:
+        return
+    yield f"with these settings, {what_they_allow(kept)}"
+    yield "to require tokens instead, omit apiServer.authn.openToNetwork and localhostIsAdmin, and see docs/tokens.md"
+
+
+def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str, Any]:
+    """The part of `kept` that differs from the present settings. Both are trees."""
+    found = {}
+    for name, value in kept.items():
+        if isinstance(value, dict):
+            value = _missing_settings(value, present.get(name) or {})
+        if value not in ({}, present.get(name)):
+            found[name] = value
+    return found
+
+
+# --- the plan ---------------------------------------------------------------------------
+
+
+def _opened(found: Inventory) -> Iterator[str]:
+    """The permissions that allow more here than in Kuma, which ignores `from` at proxies with a MeshIdentity."""
+    meshes = {each.get("mesh") for each in found.documents if each["type"] == "MeshIdentity"}
+    for each in found.documents:
+        if each["type"] != "MeshTrafficPermission" or each.get("mesh") not in meshes:
+            continue
+        elements = each.get("spec", {}).get("from") or ()
+        if any(element.get("default", {}).get("action") != "Deny" for element in elements):
+            yield (
+                f"warning: MeshTrafficPermission {each['mesh']}/{each['name']} allows clients with `from`. Kuma "
+                "ignores that at proxies with a MeshIdentity, but here it is in force; delete it unless you want that"
+            )
+
+
+def plan_lines(found: Inventory, made: Migration, *, verbose: bool) -> Iterator[str]:
+    """The counts, then what changes, then what is not copied and why."""
+    yield from _counts(made)
+    for item in made.of("update"):
+        yield f"update {_name(item)}"
+        yield from (f"    {of_document(change)}" for change in item.changes)
+    for item in made.of("create", "keep") if verbose else ():
+        yield f"{item.action} {_name(item)}"
+    if found.mode == "global" and not found.is_taken_over:
+        yield "the zones of the source cannot move here after this; add --global to take them over"
+    yield from _left(found, made)
+    yield from _opened(found)
+    if made.only_here:
+        yield f"only in the target, kept and in force: {listed([_name(Item(key, 'keep')) for key in made.only_here])}"
+    if any(item.key.name.startswith(USER_KEYS) for item in made.of("create", "update")):
+        yield "the signing keys of user tokens are written last; they may invalidate this cluster's user tokens"
+
+
+def _counts(made: Migration) -> Iterator[str]:
+    actions: tuple[Action, ...] = ("create", "update", "keep", "skip", "refuse")
+    counted = Counter((item.key.kind, item.action) for item in made.items)
+    kinds = sorted({kind for kind, _ in counted})
+    rows = [[kind, *(str(counted[kind, action]) for action in actions)] for kind in kinds]
+    yield from table(["KIND", *(action.upper() for action in actions)], rows).splitlines()
+
+
+def _left(found: Inventory, made: Migration) -> Iterator[str]:
+    for kind, count in sorted(found.translated.items()):
+        yield f"translated: {count} {kind} into {REMOVED[kind].instead}"
+    for effect, heading in _EFFECTS.items():
+        yield from (
+            f"{heading}: {each.subject}: {each.text}" for each in found.differences if each.effect == effect
+        )
+    for item in made.of("create", "update", "keep"):
+        yield from (f"warning: {_name(item)}: {each}" for each in item.warnings if is_about_service(each))
+    for reason, items in _by_reason(made.of("skip")):
+        yield f"not copied: {listed([_name(item) for item in items])}: {reason}"
+    for item in made.of("refuse"):
+        yield f"cannot be copied: {_name(item)}: {item.reason}"
+    for kind, (count, reason) in sorted(found.left.items()):
+        if count:
+            yield f"{'not copied' if reason == COMPUTED else 'cannot be copied'}: {count} {kind}: {reason}"
+    for kind, reason in sorted(found.denied.items()):
+        yield f"cannot be copied: {kind}: {reason}"
+
+
+def _by_reason(items: Iterable[Item]) -> Iterator[tuple[str, list[Item]]]:
+    reasons: dict[str, list[Item]] = {}
+    for item in items:
+        reasons.setdefault(item.reason, []).append(item)
+    yield from reasons.items()
+
+
+def _name(item: Item) -> str:
+    key = item.key
+    return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
+
+
+def breaking_changes(found: Inventory, made: Migration) -> int:
+    """How many differences would make requests fail or escape a policy, including refused translations."""
+    translations = {key_of(each) for each in found.documents if TRANSLATED_FROM in (each.get("labels") or {})}
+    refused = sum(item.key in translations for item in made.of("refuse"))
+    return refused + sum(each.effect == "breaks" for each in found.differences)
+
+
+def may_write(args: argparse.Namespace, found: Inventory, made: Migration) -> bool:
+    """Whether the operator confirms the plan. Raises CommandError for --yes alone if it has breaking changes."""
+    if (count := breaking_changes(found, made)) and not args.allow_breaking_changes:
+        text = f"the plan has {count} breaking changes; resolve them at the source, or accept them with {BREAKING_FLAG}"
+        if args.yes:
+            raise CommandError(f"nothing was written: {text}")
+        print(f"nothing was written: {text}")
+        return False
+    return confirmed(args)
+
+
+def missing(found: Inventory, made: Migration) -> bool:
+    """Whether something that belongs to this control plane could not be copied."""
+    left = any(count and reason != COMPUTED for count, reason in found.left.values())
+    return bool(made.of("refuse") or found.denied or left or breaking_changes(found, made))
+
+
+# --- the report ---------------------------------------------------------------------------
+
+
+def report_lines(found: Inventory, made: Migration, outcome: Outcome) -> Iterator[str]:
+    """What was done, and what remains to be done by hand."""
+    kept, skipped = len(made.of("keep")), len(made.of("skip"))
+    yield f"report: {outcome.written} written in {outcome.transactions} transactions, {kept} unchanged"
+    yield f"{skipped} not copied, {len(made.of('refuse'))} could not be copied"
+    yield from (f"failed: a transaction of {count} resources: {reason}" for count, reason in outcome.failed)
+    if outcome.differing:
+        yield f"differing: {outcome.differing} resources were changed by another client since they were written"
+    elif not outcome.failed:
+        yield "verified: everything that was written is identical to the source"
+    if missing(found, made):
+        yield "see the plan above for what could not be copied"

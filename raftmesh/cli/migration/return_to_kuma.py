@@ -1,0 +1,221 @@
+"""`raftmesh migrate kuma --global --back`: copy what has changed here since a takeover to the Kuma that was taken over.
+
+Then zones can return to it: a zone has what its Global has. Resources of zones are left out, as they come with the
+zones. The plan is shown first, and nothing is changed here.
+"""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mesh.documents.codec import decode, to_document
+from mesh.errors import BadRequest, Invalid
+from mesh.formats.durations import canonical
+from mesh.registry import KINDS
+from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, MESH, ORIGIN, Resource, ResourceKey
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, path_of
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration import kubectl_files
+from raftmesh.cli.migration.global_source import GlobalInventory, read_global
+from raftmesh.cli.migration.manifests import add_manifests
+from raftmesh.cli.migration.reports import INCOMPLETE
+from raftmesh.cli.migration.selection import key_of
+from raftmesh.cli.resources.export import in_order
+from raftmesh.cli.resources.rollback import confirmed
+from raftmesh.cli.terminal import Progress, print_coloured
+
+_COMPUTED = frozenset({ORIGIN, MESH, DISPLAY_NAME})
+_COMPUTED_ON_KUBERNETES = _COMPUTED | {ENV, K8S_NAMESPACE, "kuma.io/policy-role"}
+_SECRETS_OF_LINKS = "zone-link-"  # of the links of this control plane with its zones
+_COMPUTED_FIELDS = ("creationTime", "modificationTime", "kri", "snis", "status")
+
+
+class Change(NamedTuple):
+    """new: the document to write at the source; None to delete the resource there."""
+
+    action: str
+    key: ResourceKey
+    new: Mapping[str, Any] | None
+
+
+def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
+    """Show what differs, and write what is confirmed to the source. Returns the exit status."""
+    with Progress() as progress:
+        found = read_global(source, progress.show)
+        if found.is_alone:
+            raise CommandError("--back: the source must be a global control plane")
+        if args.manifests:
+            add_manifests(found, args.manifests)
+        changes = list(changes_of(found, _own(target, found, progress)))
+    if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
+        raise CommandError(
+            f"--token: the source denies access to {' and '.join(denied)}, so zones that return could lose keys and "
+            "CAs; use the token of an administrator, or --manifests"
+        )
+    for change in changes:
+        print_coloured(f"{change.action} {_name(change)} at the source")
+    if found.namespace and changes:
+        return _for_kubectl(found, changes, args.output_dir)
+    if changes and not confirmed(args):
+        return 0
+    failed = [problem for change in changes if (problem := _write(source, change))]
+    print(f"report: {len(changes) - len(failed)} changes written to the source, {len(failed)} failed")
+    if changes and not failed:
+        failed = _differing(source, target, changes)
+    print(
+        "\n".join(failed) or "every zone can return: give it the address of the source again, and restart it"
+    )
+    return 1 if failed else 0
+
+
+def _for_kubectl(found: GlobalInventory, changes: Sequence[Change], directory: Path | None) -> int:
+    """Write the changes as manifests, and print the commands that apply them. Returns the exit status."""
+    there = {key_of(document): document for document in found.own.documents}
+    kubectl_files.check_names(sorted({*there, *(change.key for change in changes)}))
+    if directory is None:
+        raise CommandError(
+            "--output-dir: required, because the API of a Kuma on Kubernetes is read-only; name a directory for the "
+            "manifests of these changes"
+        )
+
+    def stored(action: str) -> Iterator[kubectl_files.Manifest]:
+        for key in (change.key for change in changes if change.action == action):
+            document = _document(decode(there[key]), _COMPUTED_ON_KUBERNETES)
+            yield kubectl_files.manifest_of(document, found.namespace)
+
+    # Secrets come first: Kuma generates the CA and the keys of a Mesh that has none.
+    new = sorted((each.new for each in changes if each.new), key=lambda each: each["type"] != "Secret")
+    files = {
+        kubectl_files.BEFORE: list(stored("update")),
+        kubectl_files.CHANGED: [kubectl_files.manifest_of(each, found.namespace) for each in new],
+        kubectl_files.DELETED: [kubectl_files.reference_to(each) for each in stored("delete")],
+    }
+    commands = kubectl_files.write_files(directory, files)
+    print("next: run these commands in the cluster of the source, then repeat this one until nothing differs")
+    print("\n".join(f"  {command}" for command in commands))
+    return INCOMPLETE
+
+
+def _differing(source: Client, target: Client, written: Sequence[Change]) -> list[str]:
+    """What the source does not store as it is here: Kuma 3.0 drops fields such as `mtls` of a Mesh.
+
+    A new mesh gets initial policies from the source. They are corrected first.
+    """
+    with Progress() as progress:
+        changes = _changes(source, target, progress)
+        new_meshes = {
+            each.key.name for each in written if each.key.kind == "Mesh" and each.action == "create"
+        }
+        initial = [change for change in changes if change.key.mesh in new_meshes]
+        for change in initial:
+            _write(source, change)
+        if initial:
+            changes = _changes(source, target, progress)
+    return [f"differs: the source has not stored all fields of {_name(change)}" for change in changes]
+
+
+def _changes(source: Client, target: Client, progress: Progress) -> list[Change]:
+    found = read_global(source, progress.show)
+    return list(changes_of(found, _own(target, found, progress)))
+
+
+def _name(change: Change) -> str:
+    key = change.key
+    return f"{key.kind} {key.mesh}/{key.name}" if key.mesh else f"{key.kind} {key.name}"
+
+
+def _own(target: Client, found: GlobalInventory, progress: Progress) -> list[Resource]:
+    """What this Global has of the kinds that the source has, without copies from zones."""
+    resources = []
+    for kind in KINDS.values():
+        if kind.name not in found.own.kinds or kind.name in found.own.denied or kind.read_only:
+            continue
+        progress.show(f"reading {kind.path} here")
+        resources += [decode(document) for document in all_items(target, f"/{kind.path}")]
+    return [
+        each for each in resources if each.origin != "zone" and not each.name.startswith(_SECRETS_OF_LINKS)
+    ]
+
+
+def changes_of(found: GlobalInventory, here: Sequence[Resource]) -> Iterator[Change]:
+    """The changes that make the source equal to this Global, in an order in which they can be written."""
+    there = {key_of(document): _decoded(document) for document in found.own.documents}
+    computed = _COMPUTED_ON_KUBERNETES if found.namespace else _COMPUTED
+    documents = {resource.key: _document(resource, computed) for resource in here}
+    for document in in_order(documents.values()):
+        key = key_of(document)
+        if key not in there:
+            yield Change("create", key, document)
+        elif (old := there[key]) is not None and _comparable(_document(old, computed)) != _comparable(
+            document
+        ):
+            yield Change("update", key, _with_computed_labels(document, old))
+    own = [
+        document
+        for document in found.own.documents
+        if there[key_of(document)] is not None and not document["name"].startswith(_SECRETS_OF_LINKS)
+    ]
+    for document in reversed(in_order(own)):
+        if key_of(document) not in documents:
+            yield Change("delete", key_of(document), None)
+
+
+def _comparable(value: Any) -> Any:
+    """A document with its durations as Kuma stores them: `1h` as `1h0m0s`. Labels and tags are kept."""
+    if isinstance(value, dict):
+        return {
+            key: each if key.lower().endswith(("labels", "tags")) else _comparable(each)
+            for key, each in value.items()
+        }
+    if isinstance(value, list | tuple):
+        return [_comparable(each) for each in value]
+    if isinstance(value, str):
+        with suppress(ValueError):
+            return canonical(value)
+    return value
+
+
+def _decoded(document: Mapping[str, Any]) -> Resource | None:
+    """None for a resource that raftmesh does not accept: it was not copied, so it has not changed."""
+    try:
+        return decode(document)
+    except (Invalid, BadRequest):
+        return None
+
+
+def _document(resource: Resource, computed: frozenset[str]) -> dict[str, Any]:
+    """What Kuma stores, without what a control plane computes. computed: such labels."""
+    if resource.kind == "Mesh":
+        spec = msgspec.structs.replace(resource.spec, compatibility=None)  # only raftmesh has this field
+        resource = replace(resource, spec=spec)
+    labels = {name: value for name, value in resource.labels.items() if name not in computed}
+    document = to_document(replace(resource, labels=labels))
+    return {name: value for name, value in document.items() if name not in _COMPUTED_FIELDS}
+
+
+def _with_computed_labels(document: dict[str, Any], stored: Resource) -> dict[str, Any]:
+    """The document with the labels that Kuma has computed for the stored resource, and refuses to remove."""
+    labels = {name: stored.labels[name] for name in _COMPUTED if name in stored.labels}
+    return document | {"labels": document.get("labels", {}) | labels} if labels else document
+
+
+def _write(source: Client, change: Change) -> str:
+    """Write one change to the source; returns why it failed, or ""."""
+    key = change.key
+    path = path_of(KINDS[key.kind], key.mesh, key.name)
+    try:
+        if change.new is None:
+            source.call("DELETE", path, missing_ok=True)
+        else:
+            source.call("PUT", path, body=change.new)
+    except CommandError as error:
+        return f"failed: {change.action} {key.kind} {key.name}: {' '.join(str(error).split())}"
+    return ""

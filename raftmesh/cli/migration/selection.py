@@ -1,0 +1,228 @@
+"""Plan which of another control plane's resources to write here and in which order, then write them.
+
+The plan comes from dry runs on the target, by the code that writes the resources, so a fault is known before
+anything is written. Labels that a control plane computes are not copied: the target computes its own. Copies
+that belong to another control plane (a zone's on Global, Global's in a zone) come by synchronisation instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+from mesh.kinds.base import Kds
+from mesh.registry import KINDS, Kind
+from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration.kuma import Inventory
+from raftmesh.cli.resources.batches import batches
+from raftmesh.cli.resources.export import OWN_AUTHORITIES, USER_KEYS, arranged, in_order
+
+Document = dict[str, Any]
+Action = Literal["create", "update", "keep", "skip", "refuse"]
+_COMPUTED_LABELS = frozenset({MESH, ORIGIN, ZONE, ENV, POLICY_ROLE, "kuma.io/proxy-type"})
+_SKIP = "skipCreatingInitialPolicies"
+DRY_RUN_BATCH = 500
+_NOT_COPIED = frozenset({"creationTime", "modificationTime", "kri", "status"})
+_OUTCOMES: Mapping[str, Action] = {"created": "create", "updated": "update", "unchanged": "keep"}
+
+
+class Item(NamedTuple):
+    """The action planned for one resource. `changes` are field changes, in the API's form."""
+
+    key: ResourceKey
+    action: Action
+    reason: str = ""
+    changes: tuple[Mapping[str, Any], ...] = ()
+    operation: Document | None = None
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass
+class Migration:
+    """The plan: items in the order in which they are written.
+
+    only_here: policies that the target has and the source has not; they stay, and are in force. If zones follow, also
+    everything else that they would get.
+    """
+
+    items: list[Item] = field(default_factory=list)
+    only_here: list[ResourceKey] = field(default_factory=list)
+
+    def of(self, *actions: Action) -> list[Item]:
+        return [item for item in self.items if item.action in actions]
+
+
+def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Migration:
+    """Plan an action for each resource, by dry runs. Raises CommandError if the target cannot do them."""
+    made = Migration()
+    present = {mesh["name"]: mesh for mesh in all_items(target, "/meshes")}
+    wanted: list[Document] = []
+    for document in found.documents:
+        if reason := _skip_reason(document, found):
+            made.items.append(Item(key_of(document), "skip", reason))
+        else:
+            wanted.append(document)
+    if found.is_taken_over:
+        operations = [taken_over(each) for each in in_order(wanted)]
+    else:
+        operations = [{"op": "put", "resource": copied(each, present)} for each in arranged(wanted)]
+    meshes = [each for each in operations if each["resource"]["type"] == "Mesh"]
+    for batch in batches(operations, count_max=DRY_RUN_BATCH):
+        report(f"planning {len(made.items)} of {len(found.documents)}")
+        made.items += _planned(target, batch, [mesh for mesh in meshes if mesh not in batch])
+    made.only_here = list(_only_here(target, found))
+    return made
+
+
+def _only_here(target: Client, found: Inventory) -> Iterator[ResourceKey]:
+    there = {key_of(document) for document in found.documents}
+    meshes = {key.name for key in there if key.kind == "Mesh"}
+    for kind in KINDS.values():
+        if kind.name in found.denied or not (kind.is_policy or (found.is_taken_over and _is_for_zones(kind))):
+            continue
+        for document in all_items(target, f"/{kind.path}"):
+            key = key_of(document)
+            if found.is_taken_over and (document.get("labels") or {}).get(ORIGIN) == "zone":
+                continue  # of a zone, which the source may know, too
+            if key not in there and (found.is_taken_over or key.mesh in meshes):
+                yield key
+
+
+def _is_for_zones(kind: Kind) -> bool:
+    """Whether zones get the resources of a kind, without exceptions by name."""
+    is_written = bool(kind.path) and not kind.read_only
+    return is_written and Kds.GLOBAL_TO_ZONES in kind.kds and kind.name != "GlobalSecret"
+
+
+def key_of(document: Mapping[str, Any]) -> ResourceKey:
+    """The key of a document, or of a deletion."""
+    kind = KINDS[document["type"]]
+    return ResourceKey(kind.name, document.get("mesh", "") if kind.scope == "mesh" else "", document["name"])
+
+
+def _skip_reason(document: Document, found: Inventory) -> str:
+    """Why a resource is not to be copied; "" if it is."""
+    origin = (document.get("labels") or {}).get(ORIGIN)
+    if document["type"] == "GlobalSecret" and document["name"] in OWN_AUTHORITIES:
+        return "each control plane has its own"
+    if document["type"] == "Zone" and found.mode == "zone" and document["name"] == found.zone:
+        return "each zone has its own"
+    if found.mode == "global" and origin == "zone" and document["type"] != "Zone":
+        return "belongs to a zone, which synchronises it"
+    if found.federated and origin == "global":
+        return "belongs to Global, which synchronises it"
+    return ""
+
+
+def copied(document: Document, present: Mapping[str, Mapping[str, Any]]) -> Document:
+    """A document without what a control plane computes. present: the target's meshes by name."""
+    labels = {
+        name: value for name, value in (document.get("labels") or {}).items() if name not in _COMPUTED_LABELS
+    }
+    made = {name: value for name, value in document.items() if name not in _NOT_COPIED | {"labels"}}
+    if made["type"] == "Mesh":
+        # Its policies are copied; those that somebody deleted must not come back by themselves.
+        skipped = present.get(made["name"], {_SKIP: ["*"]}).get(_SKIP)
+        made.pop(_SKIP, None)
+        made |= {_SKIP: skipped} if skipped else {}
+    return made | ({"labels": labels} if labels else {})
+
+
+def taken_over(document: Document) -> Document:
+    """The operation that writes a document as its zones know it: with the same labels, and without further policies."""
+    made = {name: value for name, value in document.items() if name not in _NOT_COPIED}
+    return {"op": "put", "resource": made, "initialPolicies": False, "addLabels": False}
+
+
+# --- dry runs -------------------------------------------------------------------------------
+
+
+def _planned(target: Client, batch: list[Document], first: list[Document]) -> Iterator[Item]:
+    """The outcome of each operation, by a dry run. A rejected batch is halved until the invalid ones are isolated.
+
+    first: meshes that the plan creates elsewhere, without which their resources would be rejected.
+    """
+    try:
+        answer = _dry_run(target, [*first, *batch])
+    except CommandError as error:
+        if error.status not in (400, 405, 412, 413):
+            raise
+        if len(batch) > 1:
+            half = len(batch) // 2
+            ahead = [each for each in batch[:half] if each["resource"]["type"] == "Mesh"]
+            yield from _planned(target, batch[:half], first)
+            yield from _planned(target, batch[half:], [*first, *ahead])
+        else:
+            reason = " ".join(str(error).split())
+            yield Item(key_of(batch[0]["resource"]), "refuse", reason)
+        return
+    results = answer["results"][len(first) : len(first) + len(batch)]
+    for operation, result in zip(batch, results, strict=True):
+        changes = tuple(result["changes"]) if result["outcome"] == "updated" else ()
+        warnings = tuple(result.get("warnings") or ())
+        yield Item(
+            key_of(operation["resource"]), _OUTCOMES[result["outcome"]], "", changes, operation, warnings
+        )
+
+
+def _dry_run(target: Client, operations: list[Document]) -> Mapping[str, Any]:
+    params = {"dryRun": "true", "proxies": "false"}
+    body = target.call("POST", "/transactions", body={"operations": operations}, params=params).body
+    if not isinstance(body, dict) or "results" not in body:
+        raise CommandError("the target does not support dry runs; it must be a raftmesh control plane")
+    return body
+
+
+# --- writing ------------------------------------------------------------------------------
+
+
+class Outcome(NamedTuple):
+    """written: resources, in so many `transactions`; failed: (size, reason) of each rejected batch."""
+
+    written: int
+    transactions: int
+    failed: tuple[tuple[int, str], ...]
+    differing: int
+
+
+def write(
+    target: Client, made: Migration, headers: Mapping[str, str], report: Callable[[str], None]
+) -> Outcome:
+    """Write the planned resources in transactions, then verify them by a dry run.
+
+    The signing keys of user tokens come last, after the check: they may invalidate the caller's token.
+    """
+    operations = [item.operation for item in made.of("create", "update") if item.operation is not None]
+    ends = [each for each in operations if is_user_key(each)]
+    written, transactions = 0, 0
+    failed: list[tuple[int, str]] = []
+    differing = 0
+    for part in ([each for each in operations if not is_user_key(each)], ends):
+        for batch in batches(part):
+            report(f"writing {written} of {len(operations)}")
+            try:
+                target.call("POST", "/transactions", body={"operations": batch}, headers=headers)
+            except CommandError as error:
+                failed.append((len(batch), " ".join(str(error).split())))
+                continue
+            written += len(batch)
+            transactions += 1
+        if part is not ends:
+            differing = sum(_differing(target, batch) for batch in batches(part)) if not failed else 0
+    return Outcome(written, transactions, tuple(failed), differing)
+
+
+def is_user_key(operation: Document | None) -> bool:
+    """Whether an operation writes a signing key of users' tokens."""
+    resource = operation["resource"] if operation is not None else {"type": ""}
+    return bool(resource["type"] == "GlobalSecret" and resource["name"].startswith(USER_KEYS))
+
+
+def _differing(target: Client, batch: Iterable[Document]) -> int:
+    """How many resources differ from what was written."""
+    results = _dry_run(target, list(batch))["results"]
+    return sum(result["outcome"] != "unchanged" for result in results)

@@ -1,0 +1,312 @@
+"""`raftmesh migrate kuma --global`: take over a running Kuma global, with its zones.
+
+    1. the plan: resources, keys and tokens of Global, the id of the cluster, and what the zones have sent to it
+    2. after confirmation, all of it is written here; the source is not changed, and its zones notice nothing
+    3. the zones move one by one: each gets the address of this Global, is restarted, and sends its resources itself
+
+Every run shows where each zone is, and what to do next. A run that was interrupted is repeated: it writes what is
+missing. A zone returns when it gets its old address back; `--back` prepares the source for that.
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from kds.rules.producers import PRODUCER
+from mesh.resource import POLICY_ROLE, ResourceKey
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, client_of
+from raftmesh.cli.contexts import ControlPlane, address_of
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration import return_to_kuma
+from raftmesh.cli.migration.global_source import GlobalInventory, read_global
+from raftmesh.cli.migration.initial_resources import superfluous
+from raftmesh.cli.migration.kept_settings import kept_settings
+from raftmesh.cli.migration.manifests import add_manifests
+from raftmesh.cli.migration.reports import (
+    INCOMPLETE,
+    may_write,
+    missing,
+    plan_lines,
+    report_lines,
+    settings_lines,
+    settings_of,
+)
+from raftmesh.cli.migration.selection import Migration, Outcome, is_user_key, plan, write
+from raftmesh.cli.migration.zone_copies import Copied, copy_zones
+from raftmesh.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
+from raftmesh.cli.resources.apply import reason_headers
+from raftmesh.cli.terminal import Progress, print_coloured
+
+FOLLOW_INTERVAL_S = 5.0
+
+
+def add_flags(parser: argparse.ArgumentParser) -> None:
+    """Add the flags of this module to `migrate kuma`."""
+    parser.add_argument(
+        "--global",
+        dest="take_over",
+        action="store_true",
+        help="take over a global control plane and its zones, or a zone that runs alone",
+    )
+    parser.add_argument(
+        "--manifests",
+        action="append",
+        default=[],
+        metavar="FILE|DIR",
+        help="with --global: the output of kubectl get -o yaml, for what the API of a Kuma on Kubernetes denies",
+    )
+    parser.add_argument(
+        "--translate",
+        action="store_true",
+        help="with --global: also write what replaces the policies that Kuma 3.0 lacks; it takes effect in all zones",
+    )
+    parser.add_argument(
+        "--follow",
+        action="store_true",
+        help="with --global: continue to copy what the remaining zones change, until all have moved",
+    )
+    parser.add_argument(
+        "--back",
+        action="store_true",
+        help="with --global: copy what was changed here since to the source, so that zones can return to it",
+    )
+    parser.add_argument(
+        "--output-dir",
+        type=Path,
+        metavar="DIR",
+        help="with --back to a Kuma on Kubernetes: a new directory for the changes, as manifests for kubectl",
+    )
+
+
+class Takeover(NamedTuple):
+    """What is written, and in this order: deletions, resources, the id, copies of zones, and keys of users' tokens.
+
+    deletions: initial resources of the target that the source lacks. cluster_id: "" if it stays.
+    """
+
+    found: GlobalInventory
+    made: Migration
+    moves: Sequence[Move]
+    deletions: Sequence[ResourceKey]
+    cluster_id: str
+    address: str
+
+    @property
+    def copies(self) -> dict[str, list[dict[str, Any]]]:
+        """Resources of the zones of which the source has newer ones than this control plane."""
+        return {
+            move.zone: self.found.copies.get(move.zone, []) for move in self.moves if move.newest_is_there
+        }
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all zones have moved. What differs from the source since then was changed here, and stays."""
+        return bool(self.moves) and all(move.connected_here for move in self.moves)
+
+    @property
+    def not_admitted(self) -> list[str]:
+        """Zones that this control plane does not admit yet, as they have no token."""
+        if self.found.requires_tokens:
+            return []
+        return [move.zone for move in self.moves if not move.without_token and not move.connected_here]
+
+
+def handle(args: argparse.Namespace) -> int:
+    """Show the plan, write what is confirmed, and show how to move the zones. Returns the exit status."""
+    addresses = tuple(map(address_of, args.address))
+    source = Client(ControlPlane("source", addresses, args.ca_cert_file, args.skip_verify, token=args.token))
+    target = client_of(args)
+    if args.back:
+        return return_to_kuma.handle(args, source, target)
+    with Progress() as progress:
+        found = read_global(source, progress.show, translates=args.translate)
+        if args.manifests:
+            add_manifests(found, args.manifests)
+        settings = settings_of(target, found.own)
+        if found.is_alone and _other_zones(found, target):  # their zone tokens must stay valid
+            found.own.documents = [each for each in found.own.documents if each["type"] != "GlobalSecret"]
+        made = plan(target, found.own, progress.show)
+        takeover = _planned(found, made, target, settings)
+    if found.is_alone:
+        _require_no_conflict(takeover, target)
+    _print_plan(args, takeover, settings, addresses[0])
+    if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
+        raise CommandError(
+            f"--token: the source denies access to {' and '.join(denied)}, without which the zones would lose their "
+            "keys and CAs; use the token of an administrator, or --manifests"
+        )
+    status = INCOMPLETE if missing(found.own, made) else 0
+    if takeover.is_complete:
+        print("\n".join(next_lines(takeover.moves, takeover.address)))
+        return status
+    if not may_write(args, found.own, made):
+        return status
+    headers = reason_headers(args.reason or f"taken over from {addresses[0]}"[:200])
+    with Progress() as progress:
+        outcome, copied = _write(target, takeover, headers, progress)
+    for line in chain(report_lines(found.own, made, outcome), _copied_lines(copied)):
+        print(line)
+    if outcome.failed or copied.problems:
+        return 1
+    for zone in takeover.not_admitted:
+        print(
+            f"next: admit zone {zone}, which has no token: raftmesh zone allow {zone} --without-token --from CIDR"
+        )
+    for line in next_lines(takeover.moves, takeover.address, is_alone=found.is_alone):
+        print(line)
+    if args.follow:
+        _follow(source, target, headers)
+    return status
+
+
+def _print_plan(args: argparse.Namespace, takeover: Takeover, settings: dict[str, Any], address: str) -> None:
+    found, own = takeover.found, takeover.found.own
+    print(
+        f"plan: from {own.product} ({'a zone without a Global' if found.is_alone else 'global'}) at {address}"
+    )
+    for line in chain(plan_lines(own, takeover.made, verbose=args.verbose), _more_lines(takeover)):
+        print_coloured(line)
+    if not found.is_alone:  # which keeps its settings
+        for line in settings_lines(kept_settings(own.config, own.version), settings, args.settings):
+            print(line)
+    elif args.settings or args.follow:
+        raise CommandError("--settings, --follow: the source must be a global control plane")
+
+
+def _planned(
+    found: GlobalInventory, made: Migration, target: Client, settings: Mapping[str, Any]
+) -> Takeover:
+    index = target.call("GET", "/").body
+    is_same = not found.cluster_id or index.get("clusterId") == found.cluster_id
+    deletions = list(superfluous(target, found.own))
+    if found.is_alone:  # it needs Global's hostname generators, and other zones may use the rest
+        is_first = not _other_zones(found, target)
+        deletions = [key for key in deletions if is_first and key.kind != "HostnameGenerator"]
+    made.only_here = [
+        key for key in made.only_here if key not in deletions and key.mesh not in _meshes(deletions)
+    ]
+    return Takeover(
+        found,
+        made,
+        moves_of(found, target),
+        deletions,
+        "" if is_same else found.cluster_id,
+        zone_address(target, settings),
+    )
+
+
+def _other_zones(found: GlobalInventory, target: Client) -> list[str]:
+    """The zones that this control plane has served, besides those of the source."""
+    links = all_items(target, "/zone-links")
+    return [
+        each["zone"] for each in links if each["zone"] not in found.zones and not each.get("awaitsTakeover")
+    ]
+
+
+def _require_no_conflict(takeover: Takeover, target: Client) -> None:
+    """Raises CommandError if a zone that ran alone would replace the meshes or keys that other zones use."""
+    changed = [item.key for item in takeover.made.of("update")]
+    if changed and (zones := _other_zones(takeover.found, target)):
+        raise CommandError(
+            f"{changed[0].kind} {changed[0].name} differs here, and the zones {', '.join(zones)} use it; copying it "
+            "would replace their mesh or its keys. Move the services of the source to a mesh of another name first"
+        )
+
+
+def _meshes(keys: Sequence[ResourceKey]) -> set[str]:
+    return {key.name for key in keys if key.kind == "Mesh"}
+
+
+def _more_lines(takeover: Takeover) -> Iterator[str]:
+    """The part of the plan that concerns the zones."""
+    for key in takeover.deletions:
+        name = f"{key.mesh}/{key.name}" if key.mesh else key.name
+        yield f"delete {key.kind} {name}: created at the first start of this control plane; the source has none"
+    if takeover.cluster_id:
+        yield f"update the id of the cluster, which the zones know: {takeover.cluster_id}"
+    for zone, documents in takeover.copies.items():
+        yield f"copy {len(documents)} resources of zone {zone}, which the other zones need until it connects here"
+    if zones := [move.zone for move in takeover.moves if not move.connected_here]:
+        yield f"take over these zones, which then get the keys and CAs of all meshes: {', '.join(zones)}"
+    if refused := takeover.made.of("refuse"):
+        yield (
+            f"zones will delete {len(refused)} resources when they move, which cannot be copied (see above); correct "
+            "them at the source first"
+        )
+    for zone in (move.zone for move in takeover.moves if _has_producers(takeover, move.zone)):
+        yield f"zone {zone} has producer policies, and stays allowed to (`raftmesh zone allow --producer-policies`)"
+    yield from zone_lines(takeover.moves)
+
+
+def _has_producers(takeover: Takeover, zone: str) -> bool:
+    copies = takeover.found.copies.get(zone, ())
+    return any((each.get("labels") or {}).get(POLICY_ROLE) == PRODUCER for each in copies)
+
+
+def _copied_lines(copied: Copied) -> Iterator[str]:
+    yield f"zones: {copied.changed} resources copied"
+    yield from (f"failed: {problem}" for problem in copied.problems)
+
+
+# --- writing ------------------------------------------------------------------------------
+
+
+def _write(
+    target: Client, takeover: Takeover, headers: Mapping[str, str], progress: Progress
+) -> tuple[Outcome, Copied]:
+    """Write everything. The keys of users' tokens come last, since they may invalidate the caller's token."""
+    if takeover.deletions:
+        body = [
+            {"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name}
+            for key in takeover.deletions
+        ]
+        target.call("POST", "/transactions", body={"operations": body}, headers=headers)
+    items = takeover.made.items
+    first = write(
+        target, Migration([i for i in items if not is_user_key(i.operation)]), headers, progress.show
+    )
+    if first.failed:
+        return first, Copied(0, ())
+    if takeover.cluster_id:
+        target.call("PUT", "/cluster/id", body={"id": takeover.cluster_id}, headers=headers)
+    copied = copy_zones(target, takeover.copies, headers, progress.show)
+    for move in takeover.moves:
+        path = f"/zone-links/{move.zone}"
+        permissions: dict[str, Any] = {"signingKeys": True} if move.needs_signing_keys else {}
+        if takeover.found.own_secrets and move.there.is_kuma:
+            permissions["ownSecrets"] = takeover.found.own_secrets
+        if _has_producers(takeover, move.zone):
+            permissions["producerPolicies"] = True
+        if permissions:
+            target.call("PUT", f"{path}/permissions", body=permissions, headers=headers)
+        target.call("PUT", f"{path}/takeover", body={}, headers=headers)
+    last = write(target, Migration([i for i in items if is_user_key(i.operation)]), headers, progress.show)
+    written, transactions = first.written + last.written, first.transactions + last.transactions
+    return Outcome(written, transactions, last.failed, first.differing), copied
+
+
+def _follow(source: Client, target: Client, headers: Mapping[str, str]) -> None:
+    """Copy what the zones at the source change, until all zones are connected here. Prints where they are, and what
+    changed at the source besides, which the next run copies after showing it."""
+    shown: list[str] = []
+    while True:
+        try:
+            found = read_global(source, lambda _: None)
+            moves = moves_of(found, target)
+            behind = {move.zone: found.copies.get(move.zone, []) for move in moves if move.newest_is_there}
+            problems = copy_zones(target, behind, headers, lambda _: None).problems
+        except CommandError as error:
+            moves, problems = [], (f"{' '.join(str(error).split())}; trying again",)
+        lines = [*zone_lines(moves), *problems]
+        if lines != shown:
+            print("\n".join(lines), flush=True)
+            shown = lines
+        if moves and all(move.connected_here for move in moves):
+            return
+        time.sleep(FOLLOW_INTERVAL_S)

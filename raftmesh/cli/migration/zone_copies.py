@@ -1,0 +1,76 @@
+"""Copy what zones have sent to another global control plane, until they send it here themselves.
+
+Without it, the first zone that moves would lose the services of all other zones: a zone deletes what its Global does
+not have.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from mesh.registry import KINDS
+from mesh.resource import ORIGIN, ZONE
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.migration.kuma import Document
+from raftmesh.cli.resources.batches import batches
+
+
+class Copied(NamedTuple):
+    """changed: resources that were written or deleted. problems: one line for each that was refused."""
+
+    changed: int
+    problems: tuple[str, ...]
+
+
+def copy_zones(
+    target: Client,
+    copies: Mapping[str, Sequence[Document]],
+    headers: Mapping[str, str],
+    report: Callable[[str], None],
+) -> Copied:
+    """Store the copies of these zones, by zone, and delete those that the zones no longer have."""
+    changed, problems = 0, []
+    stored = _stored(target, copies)
+    for zone, documents in copies.items():
+        wanted = {_key(document) for document in documents}
+        for kind in sorted({key[0] for key in wanted | stored[zone]}):
+            report(f"copying {kind} of zone {zone}")
+            gone = [{"mesh": mesh, "name": name} for k, mesh, name in stored[zone] - wanted if k == kind]
+            for body in _bodies(kind, [each for each in documents if each["type"] == kind], gone):
+                try:
+                    answer = target.call("PUT", f"/zone-links/{zone}/copies", body=body, headers=headers).body
+                except CommandError as error:
+                    problems.append(f"{kind} of zone {zone}: {' '.join(str(error).split())}")
+                    continue
+                changed += answer["changed"]
+                problems += [_problem(kind, zone, each) for each in answer["refused"]]
+    return Copied(changed, tuple(problems))
+
+
+def _stored(target: Client, zones: Iterable[str]) -> dict[str, set[tuple[str, str, str]]]:
+    """What this control plane has of these zones."""
+    found: dict[str, set[tuple[str, str, str]]] = {zone: set() for zone in zones}
+    for kind in KINDS.values():
+        if kind.path and kind.kds:
+            for document in all_items(target, f"/{kind.path}"):
+                labels = document.get("labels") or {}
+                if labels.get(ORIGIN) == "zone" and labels.get(ZONE) in found:
+                    found[labels[ZONE]].add(_key(document))
+    return found
+
+
+def _key(document: Mapping[str, Any]) -> tuple[str, str, str]:
+    return document["type"], document.get("mesh", ""), document["name"]
+
+
+def _bodies(kind: str, documents: list[Document], gone: list[Document]) -> Iterator[Document]:
+    yield from ({"kind": kind, "resources": batch} for batch in batches(documents))
+    yield from ({"kind": kind, "removed": batch} for batch in batches(gone))
+
+
+def _problem(kind: str, zone: str, refused: Mapping[str, str]) -> str:
+    where = f"{refused['mesh']}/{refused['name']}" if refused["mesh"] else refused["name"]
+    return f"{kind} {where} of zone {zone}: {refused['reason']}"

@@ -1,0 +1,100 @@
+"""Where each zone is while its zones move from one global control plane to another, and what to do next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from mesh.proxies.local_addresses import is_local
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items
+from raftmesh.cli.migration.global_source import GlobalInventory, ZoneThere
+from raftmesh.cli.migration.kuma import at
+from raftmesh.cli.tables import table
+
+KDS_PORT = 5685
+
+
+class Move(NamedTuple):
+    """One zone on both sides. since_here: of its newest connection here, "" if there was none.
+
+    needs_signing_keys: it runs Kuma, and the operator has not decided whether it gets the keys for dataplane tokens.
+    """
+
+    there: ZoneThere
+    connected_here: bool = False
+    since_here: str = ""
+    without_token: bool = False
+    needs_signing_keys: bool = False
+
+    @property
+    def zone(self) -> str:
+        return self.there.name
+
+    @property
+    def newest_is_there(self) -> bool:
+        """Whether the source knows the zone's resources better than this control plane."""
+        return not self.connected_here and (self.there.connected or self.there.since >= self.since_here)
+
+
+def moves_of(found: GlobalInventory, target: Client) -> list[Move]:
+    """The zones of the source, sorted by name."""
+    here = {str(link.get("zone")): link for link in all_items(target, "/zone-links")}
+    return [_move(zone, here.get(zone.name, {})) for _, zone in sorted(found.zones.items())]
+
+
+def _move(there: ZoneThere, link: Mapping[str, Any]) -> Move:
+    permissions = at(link, "permissions")
+    # The permissions of an earlier release, without networks, can only be changed together with those.
+    is_changeable = bool(permissions.get("from")) or not permissions.get("withoutToken")
+    return Move(
+        there,
+        bool(link.get("connected")),
+        str(link.get("since", "")),
+        bool(permissions.get("withoutToken")),
+        there.is_kuma and is_changeable and permissions.get("signingKeys") is None,
+    )
+
+
+def zone_lines(moves: Iterable[Move]) -> Iterator[str]:
+    """A table of the zones."""
+    rows = [
+        [
+            move.zone,
+            move.there.version or "unknown",
+            "connected" if move.there.connected else "left" if move.there.since else "never connected",
+            "connected" if move.connected_here else "left" if move.since_here else "not yet",
+        ]
+        for move in moves
+    ]
+    if rows:
+        yield from table(["ZONE", "VERSION", "AT THE SOURCE", "HERE"], rows).splitlines()
+
+
+def next_lines(moves: Sequence[Move], address: str, *, is_alone: bool = False) -> Iterator[str]:
+    """What to do next. address: of this control plane for zones. is_alone: the source is the zone itself."""
+    waiting = [move for move in moves if not move.connected_here]
+    if not moves:
+        yield "the source has no zones"
+        return
+    if not waiting:
+        yield "all zones are connected here; the source is no longer needed, and nothing more is copied from it"
+        return
+    zone = next((move for move in waiting if move.there.connected), waiting[0]).zone
+    yield f"next: let zone {zone} connect here. Set this for its control plane, and restart that:"
+    yield f"    KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS={address}"
+    if address.startswith("grpcs:"):
+        yield "    KUMA_MULTIZONE_ZONE_KDS_ROOT_CA_FILE: the CA of this Global's certificate, if the zone verifies it"
+    if not is_alone:
+        yield "then run this command again; the source must run until the last zone has moved"
+
+
+def zone_address(target: Client, settings: Mapping[str, Any]) -> str:
+    """The URL at which zones reach this control plane, as far as it is known."""
+    kds = at(settings, "multizone", "global", "kds")
+    scheme = "grpc" if kds.get("tlsEnabled") is False else "grpcs"
+    host = urlsplit(target.addresses[0]).hostname or "localhost"
+    if is_local(host):  # the command runs on a replica's machine, and the zone does not
+        host = "ADDRESS-OF-THIS-MACHINE"
+    return f"{scheme}://{f'[{host}]' if ':' in host else host}:{kds.get('grpcPort') or KDS_PORT}"

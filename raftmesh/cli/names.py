@@ -1,0 +1,90 @@
+"""Finds the stored name of a copy from the name that it has where it was written.
+
+A pod `web-7d9f` of the namespace `shop` is stored on Global as `web-7d9f-HASH`. Commands also take `web-7d9f` and
+`web-7d9f.shop`. A stored name always takes precedence.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, path_of
+from raftmesh.cli.errors import CommandError
+
+if TYPE_CHECKING:
+    from mesh.registry import Kind
+
+DISPLAY_NAME, NAMESPACE, ZONE = "kuma.io/display-name", "k8s.kuma.io/namespace", "kuma.io/zone"
+ORIGIN_COLUMNS = (("DISPLAY NAME", DISPLAY_NAME), ("NAMESPACE", NAMESPACE), ("ZONE", ZONE))
+"""The heading and the label of the columns that tell copies apart."""
+
+_SHOWN_MAX = 10
+Document = Mapping[str, Any]
+
+
+def label_of(document: Document, key: str) -> str:
+    """Return the value of a label, or ""."""
+    return str((document.get("labels") or {}).get(key, ""))
+
+
+def stored_name(client: Client, kind: Kind, mesh: str, name: str) -> str:
+    """Return `name` if a resource is stored under it, otherwise `copy_name`. Raises CommandError."""
+    if not name:
+        return name
+    try:
+        client.call("GET", path_of(kind, quote(mesh, safe=""), quote(name, safe="")))
+    except CommandError as error:
+        if error.status == 404:
+            return copy_name(client, kind, mesh, name)
+        if error.status not in (400, 401, 403, 410):  # the command's own request explains these
+            raise
+    return name
+
+
+def copy_name(client: Client, kind: Kind, mesh: str, name: str) -> str:
+    """Return the stored name of the copy that NAME or NAME.NAMESPACE refers to; `name` if there is none.
+
+    Raises CommandError if there are several.
+    """
+    copies = _copies(client, kind, mesh, name)
+    display_name, _, namespace = name.rpartition(".")
+    if display_name:
+        copies += [
+            each
+            for each in _copies(client, kind, mesh, display_name)
+            if label_of(each, NAMESPACE) == namespace
+        ]
+    if len(copies) > 1:
+        listed = "".join(f"\n* {_described(each)}" for each in copies[:_SHOWN_MAX])
+        raise CommandError(
+            f"NAME: {name!r} matches {len(copies)} resources of the kind {kind.name}; "
+            f"use NAME.NAMESPACE, or one of the stored names:{listed}"
+        )
+    return str(copies[0]["name"]) if copies else name
+
+
+def _copies(client: Client, kind: Kind, mesh: str, display_name: str) -> list[Document]:
+    from mesh.naming import HASHED_NAME_CHARS_MAX
+
+    try:
+        documents = all_items(
+            client, path_of(kind, quote(mesh, safe="")), {f"filter[labels.{DISPLAY_NAME}]": display_name}
+        )
+    except CommandError as error:
+        if 400 <= error.status < 500:  # no such mesh, or no right to list
+            return []
+        raise
+    prefix = f"{display_name[:HASHED_NAME_CHARS_MAX]}-"
+    return [
+        each
+        for each in documents
+        if label_of(each, DISPLAY_NAME) == display_name and str(each.get("name", "")).startswith(prefix)
+    ]
+
+
+def _described(document: Document) -> str:
+    places = (("namespace", label_of(document, NAMESPACE)), ("zone", label_of(document, ZONE)))
+    return ", ".join([str(document["name"]), *(f"{what} {value}" for what, value in places if value)])

@@ -1,0 +1,98 @@
+"""The contents of the files that `raftmesh install observability` writes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass
+from importlib import resources
+from pathlib import Path
+
+import yaml
+
+from raftmesh.cli.observability.grafana import DATASOURCE_UID, Json, dashboards
+
+SCRAPE_INTERVAL = "15s"
+# Grafana computes rates over four times this. Traffic counters only move with each load report, every 30 s.
+DATA_INTERVAL = "30s"
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """directory: absolute. name: of the control plane. replicas: HOST:PORT of diagnostics. discovery: URLs; none for a
+    control plane without proxies. otlp_backend: URL to which the collector forwards; "" for its log."""
+
+    directory: Path
+    name: str
+    mesh: str
+    replicas: Sequence[str]
+    discovery: Sequence[str]
+    prometheus_url: str
+    collector_address: str
+    otlp_backend: str
+
+
+def contents(setup: Setup) -> dict[str, str]:
+    """The text of each file, by its path in the directory."""
+    source = {"name": "raftmesh", "uid": DATASOURCE_UID, "type": "prometheus", "access": "proxy"}
+    server = {"url": setup.prometheus_url, "jsonData": {"timeInterval": DATA_INTERVAL}}
+    path = str(setup.directory / "grafana" / "dashboards")
+    provider = {"name": "raftmesh", "folder": "raftmesh", "type": "file", "options": {"path": path}}
+    documents = {
+        "prometheus/prometheus.yaml": _prometheus(setup),
+        "grafana/provisioning/datasources/raftmesh.yaml": {"apiVersion": 1, "datasources": [source | server]},
+        "grafana/provisioning/dashboards/raftmesh.yaml": {"apiVersion": 1, "providers": [provider]},
+        "otel-collector.yaml": _collector(setup),
+        "meshmetric.yaml": _mesh_metric(setup.mesh),
+    }
+    return {
+        **{name: yaml.safe_dump(document, sort_keys=False) for name, document in documents.items()},
+        "prometheus/alerts.yaml": resources.files(__package__).joinpath("alerts.yaml").read_text("utf-8"),
+        **{
+            f"grafana/dashboards/{name}.json": json.dumps(each, indent=2) + "\n"
+            for name, each in dashboards().items()
+        },
+    }
+
+
+def _prometheus(setup: Setup) -> Json:
+    replicas = {"targets": list(setup.replicas), "labels": {"control_plane": setup.name}}
+    jobs: list[Json] = [{"job_name": "raftmesh", "static_configs": [replicas]}]
+    if setup.discovery:
+        # Every replica lists all proxies; Prometheus scrapes targets with equal labels once.
+        servers = [{"url": f"{url}/targets", "refresh_interval": SCRAPE_INTERVAL} for url in setup.discovery]
+        labels = [
+            {"action": "labelmap", "regex": "__meta_kuma_(mesh|service|dataplane)"},
+            {"target_label": "control_plane", "replacement": setup.name},
+        ]
+        jobs.append({"job_name": "raftmesh-proxies", "http_sd_configs": servers, "relabel_configs": labels})
+    intervals = {"scrape_interval": SCRAPE_INTERVAL, "evaluation_interval": SCRAPE_INTERVAL}
+    return {"global": intervals, "rule_files": ["alerts.yaml"], "scrape_configs": jobs}
+
+
+def _collector(setup: Setup) -> Json:
+    """Only components that every distribution of the collector has."""
+    backend = {"endpoint": setup.otlp_backend, "tls": {"insecure": setup.otlp_backend.startswith("http:")}}
+    exporters: Json = {"otlp": backend} if setup.otlp_backend else {"debug": {"verbosity": "normal"}}
+    processors = {"memory_limiter": {"check_interval": "1s", "limit_mib": 512}, "batch": {}}
+    pipelines = {
+        signal: {"receivers": ["otlp"], "processors": list(processors), "exporters": list(exporters)}
+        for signal in ("traces", "metrics", "logs")
+    }
+    return {
+        "receivers": {"otlp": {"protocols": {"grpc": {"endpoint": setup.collector_address}}}},
+        "processors": processors,
+        "exporters": exporters,
+        "service": {"pipelines": pipelines},
+    }
+
+
+def _mesh_metric(mesh: str) -> Json:
+    """With counters that are still 0: a rate does not show the first failures of a series that begins with them."""
+    backend = {"type": "Prometheus", "prometheus": {"port": 5670, "path": "/metrics"}}
+    return {
+        "type": "MeshMetric",
+        "mesh": mesh,
+        "name": "prometheus",
+        "spec": {"default": {"sidecar": {"includeUnused": True}, "backends": [backend]}},
+    }

@@ -1,0 +1,225 @@
+"""`raftmesh zone confirm`: shows what the links hold as a plan, and releases it (ADR 69).
+
+If that gives zones another CA, they change to it in the steps of a rotation (ADR 39), so that no connection between
+them fails: all proxies trust both CAs before the differences are released, and until all have new certificates.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from mesh.formats.durations import parse_s
+from raftmesh.cli.client import Client
+from raftmesh.cli.common import all_items, client_of, render
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.operations import zone_permissions
+from raftmesh.cli.resources.rollback import add_confirmation_flag, confirmed
+
+if TYPE_CHECKING:
+    from raftmesh.cli.identity.returning import Return
+
+Document = Mapping[str, Any]
+
+POLL_S = 0.3
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add what follows the zone."""
+    parser.add_argument("kinds", nargs="*", metavar="KIND", help="only the differences of these kinds")
+    add_confirmation_flag(parser)
+    parser.add_argument("--timeout", default="5m", help="for each step of a change of the CA (default: 5m)")
+    parser.add_argument(
+        "--force", action="store_true", help="change the CA without waiting for proxies; connections may fail"
+    )
+
+
+# --- the plan --------------------------------------------------------------------------------
+
+
+def sides(link: Document) -> Iterator[tuple[str, list[Document]]]:
+    """Where differences are held, and which; without deletions that are confirmed and about to be done."""
+    allowed = link["allowedDeletions"]
+    own = [
+        each for each in link["held"] if each.get("changed") or each["deleted"] > allowed.get(each["kind"], 0)
+    ]
+    for side, held in (("here", own), ("by the peer", link.get("heldByPeer", []))):
+        if held:
+            yield side, held
+
+
+def count_of(link: Document) -> int:
+    """The number of differences that both sides hold."""
+    return sum(each["deleted"] + each.get("changed", 0) for _, held in sides(link) for each in held)
+
+
+def plan_lines(link: Document) -> Iterator[str]:
+    """What a confirmation would do. It names fields but no values, so it has no secrets."""
+    for side, held in sides(link):
+        yield f"  held {side} (- delete, ~ change, + create):"
+        for each in held:
+            lines = [*(f"- {name}" for name in each["names"]), *each.get("changes", ())]
+            yield from (f"    {line[:2]}{each['kind']} {line[2:]}" for line in lines)
+            if (more := each["deleted"] + each.get("changed", 0) - len(lines)) > 0:
+                yield f"      and {more} more of the kind {each['kind']}"
+            if any("-token-revocations" in line for line in lines):
+                yield "      tokens that were revoked would be valid again; revoke them again first"
+
+
+# --- the commands ----------------------------------------------------------------------------
+
+
+def confirm(args: argparse.Namespace, *, takes_over: bool = False, asks_for_deletions: bool = True) -> int:
+    """Exit status 1 if the plan has changed, or a step takes too long.
+
+    takes_over: also if the zone has not asked for it yet.
+    """
+    try:
+        timeout_s = parse_s(args.timeout)
+    except ValueError as error:
+        raise CommandError(f"--timeout: {error}") from None
+    client = client_of(args)
+    is_global = client.call("GET", "/config").body.get("mode") == "global"
+    if takes_over and not is_global:
+        raise CommandError("this is not a global control plane; give the address of Global with --cp-address")
+    every = list(all_items(client, "/zone-links"))
+    chosen = [each for each in every if args.zone in ("", each["zone"])]
+    if args.zone and not chosen and not takes_over:
+        raise CommandError(f"there is no zone {args.zone}; see `raftmesh zone status`")
+    holding = [each for each in chosen if any(is_global or side == "here" for side, _ in sides(each))]
+    # A zone that waits is only let in by name, unless it merely waits because Global was restored.
+    waiting = [each for each in chosen if each["awaitsTakeover"] and (args.zone or each["connected"])]
+    zones = [args.zone] if takes_over else [each["zone"] for each in waiting]
+    returns = _returns(args, client, every, holding, is_global=is_global)
+    if not holding and not zones and not returns:
+        return _done(args, [], "nothing to confirm")
+    _print_plan(args, client, chosen, zones, returns)
+    only_deletes = not zones and not any(
+        each.get("changed") for link in holding for _, held in sides(link) for each in held
+    )
+    if (asks_for_deletions or not only_deletes) and not confirmed(args):
+        return 0
+    for each in returns:
+        each.trust(timeout_s, force=args.force)
+    for zone in zones:
+        client.call("PUT", _path(zone, "/takeover"), body={})
+    for link in holding:
+        body = {"plan": link["plan"]} if "plan" in link else {}
+        client.call(
+            "PUT",
+            _path(link["zone"], "/confirmation"),
+            body=body | ({"kinds": args.kinds} if args.kinds else {}),
+        )
+    for each in returns:
+        _await_zones(client, each, 0.0 if args.force else timeout_s)
+        each.finish(timeout_s, force=args.force)
+    names = sorted({*zones, *(link["zone"] for link in holding)})
+    return _done(args, names, f"confirmed: {', '.join(names)}" if names else "done")
+
+
+def _returns(
+    args: argparse.Namespace,
+    client: Client,
+    every: Sequence[Document],
+    holding: Sequence[Document],
+    *,
+    is_global: bool,
+) -> list[Return]:
+    """The changes of CAs that belong to this confirmation. Raises CommandError if they cannot be done in steps."""
+    from raftmesh.cli.identity.returning import (
+        returns_of,  # slow to import, and `zone status` does not need it
+    )
+
+    if args.kinds and not {"Mesh", "Secret"} & set(args.kinds):
+        return []
+    named = [each for each in every if each["zone"] == args.zone]
+    if not holding and any(each["awaitsTakeover"] and each["language"] == "events" for each in named):
+        return []  # once it is let in, it holds another CA by itself
+    if not is_global:
+        if not args.force and any(link.get("roots") and link["connected"] for link in holding):
+            raise CommandError(
+                "the Mesh or its Secrets are held, so the zone may get another CA than other zones; run this on "
+                "Global, which changes it in steps, or here with --force"
+            )
+        return []
+    found = returns_of(client, every)
+    if args.zone and not args.force and any(each.zones - {args.zone} for each in found):
+        raise CommandError(
+            "other zones hold the same CA; confirm all zones together, or this one with --force"
+        )
+    return [] if args.zone and args.force else found
+
+
+def _print_plan(
+    args: argparse.Namespace,
+    client: Client,
+    links: Sequence[Document],
+    zones: Sequence[str],
+    returns: Sequence[Return],
+) -> None:
+    out = sys.stdout if args.output == "table" else sys.stderr
+    for link in links:
+        waits = [f"  {link['awaitsTakeover']}"] if link["awaitsTakeover"] else []
+        if waits and link["zone"] in zones:
+            waits += (f"  {line}" for line in zone_permissions.lines(link["permissions"]))
+        elif waits:
+            waits.append("  it goes on waiting until it is confirmed by name")
+        if lines := [*waits, *plan_lines(link)]:
+            print(f"zone {link['zone']}:", *lines, sep="\n", file=out)
+    for each in returns:
+        print(f"mesh {each.mesh!r}: all zones change to the CA that Global has, in three steps", file=out)
+        print("  if it was retired because it leaked, see docs/zones.md#after-a-restore first", file=out)
+    if zones:
+        meshes = ", ".join(str(each["name"]) for each in all_items(client, "/meshes")) or "none"
+        print(
+            f"Warning: {', '.join(zones)} will delete every mesh that this Global lacks, with everything in it, "
+            f"and the policies and keys that it lacks. The meshes here ({meshes}) replace those of the same name, "
+            "with their mTLS settings. A zone of Kuma that has a token also needs "
+            "`raftmesh zone allow ZONE --signing-keys`.",
+            file=sys.stderr,
+        )
+
+
+def _await_zones(client: Client, change: Return, timeout_s: float) -> None:
+    """Wait until the zones no longer hold the CA of a mesh. Raises CommandError, unless timeout_s is 0."""
+    deadline = time.monotonic() + timeout_s
+    while timeout_s:
+        links = all_items(client, "/zone-links")
+        late = [
+            each["zone"] for each in links if each["zone"] in change.zones and change.mesh in each["roots"]
+        ]
+        if not late:
+            return
+        if time.monotonic() >= deadline:
+            raise CommandError(
+                f"{', '.join(late)}: still holding the CA after {timeout_s:g} s; run the command again"
+            )
+        time.sleep(POLL_S)
+
+
+def _path(zone: str, last: str) -> str:
+    return f"/zone-links/{quote(zone, safe='')}{last}"
+
+
+def _done(args: argparse.Namespace, zones: Sequence[str], text: str) -> int:
+    sys.stdout.write(f"{text}\n" if args.output == "table" else render({"confirmed": zones}, args.output))
+    return 0
+
+
+COMMANDS: tuple[tuple[str, str, Callable[[argparse.Namespace], int]], ...] = (
+    ("confirm", "show what is held after a restore, a loss or a takeover, and release it", confirm),
+    (
+        "take-over",
+        "the same as `confirm`, also for a zone that has not connected yet",
+        lambda args: confirm(args, takes_over=True),
+    ),
+    (
+        "allow-deletions",
+        "the same as `confirm`, without a question if only deletions are held",
+        lambda args: confirm(args, asks_for_deletions=False),
+    ),
+)

@@ -1,0 +1,107 @@
+"""`raftmesh up`: run a demo mesh to experiment with, or its unattended script."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+import tempfile
+from collections.abc import Callable, Coroutine, Sequence
+from pathlib import Path
+from typing import Any
+
+from dp.ports import free_ports
+from raftmesh.cli.processes import demo, zone_demo
+from raftmesh.cli.processes.demo import Demo
+from raftmesh.demo.cluster import ZONE_PORTS
+from raftmesh.demo.local import LocalMesh, UpError, fixed_ports
+from raftmesh.demo.scenario import ScenarioFailed
+from raftmesh.demo.zones import LocalZones
+
+ZONES_MAX = 5
+
+Body = Callable[[], Coroutine[Any, Any, int]]
+
+
+def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    parser = commands.add_parser(
+        "up", help="run a demo on this machine: control planes, services and their Envoys"
+    )
+    parser.add_argument("--script", action="store_true", help="run the demo unattended; exit status 0 or 1")
+    parser.add_argument("--dir", default="", help="the directory for its files (default: one under /tmp)")
+    parser.add_argument("--ports", choices=("fixed", "auto"), default=None, help="Kuma's ports, or free ones")
+    parser.add_argument(
+        "--zones",
+        type=int,
+        choices=range(2, ZONES_MAX + 1),
+        default=None,
+        help="run a global control plane with so many zones, and traffic between them",
+    )
+    parser.set_defaults(handler=handle)
+
+
+def handle(args: argparse.Namespace) -> int:
+    is_fixed = args.ports == "fixed" or (args.ports is None and not args.script)
+    directory = Path(args.dir) if args.dir else default_directory("fixed" if is_fixed else "auto")
+    try:
+        mesh, body = _demo(args, directory.absolute(), is_fixed=is_fixed)
+        return asyncio.run(_run(mesh, body, script=args.script))
+    except (UpError, ScenarioFailed) as error:
+        print(f"Error: {error}", file=sys.stderr)
+        return 1
+
+
+def _demo(args: argparse.Namespace, directory: Path, *, is_fixed: bool) -> tuple[Demo, Body]:
+    """The mesh that the arguments ask for, and what is done with it. Raises UpError."""
+
+    def ports(count: int, replicas: Sequence[Sequence[int]]) -> list[int]:
+        return fixed_ports(count, replicas) if is_fixed else free_ports(count)
+
+    if args.zones is None:
+        mesh = LocalMesh(directory, ports=ports(LocalMesh.PORTS, [ZONE_PORTS] * 3))
+        return mesh, lambda: demo.run_script(mesh) if args.script else demo.run_until_stopped(mesh)
+    found = ports(LocalZones.ports_count(args.zones), LocalZones.known_ports(args.zones))
+    zones = LocalZones(directory, ports=found, zones=args.zones)
+    return zones, lambda: zone_demo.run_script(zones) if args.script else zone_demo.run_until_stopped(zones)
+
+
+def default_directory(ports: str) -> Path:
+    """A directory per user: the files of another user could not be replaced."""
+    return Path(tempfile.gettempdir()) / f"raftmesh-up-{os.getuid()}-{ports}"
+
+
+async def _run(mesh: Demo, body: Body, *, script: bool) -> int:
+    """Run a demo until it ends or is interrupted, then stop its processes."""
+    stop = asyncio.Event()
+    # SIGHUP, too: closing the terminal must not leave a mesh running in the background. nohup ignores it.
+    ignores_hangup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+    for number in (signal.SIGTERM, signal.SIGINT, *(() if ignores_hangup else (signal.SIGHUP,))):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    running = asyncio.ensure_future(body())
+    stopping = asyncio.ensure_future(stop.wait())
+    try:
+        await asyncio.wait({running, stopping}, return_when=asyncio.FIRST_COMPLETED)
+        if running.done():
+            return running.result()
+        running.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await running
+        return 0 if not script else 1
+    except ScenarioFailed:
+        _print_logs(mesh)
+        raise
+    finally:
+        stopping.cancel()
+        try:
+            print("stopping", flush=True)
+        finally:  # even if nobody reads the output any more
+            await mesh.stop()
+
+
+def _print_logs(mesh: Demo) -> None:
+    for process in mesh.processes():
+        if process.log_path.exists() and (tail := process.log_tail().strip()):
+            print(f"--- the end of {process.log_path} ---\n{tail}", file=sys.stderr)

@@ -1,0 +1,87 @@
+"""Runs the demo with several zones: starts it, connects the zones, and shows the traffic between them."""
+
+from __future__ import annotations
+
+import time
+
+from cp.net.api_client import FAILURES
+from raftmesh.cli.processes.demo import (
+    all_ready,
+    check_running,
+    first_response,
+    raftmesh,
+    say_ok,
+    show_traffic,
+    start_replicas,
+)
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
+from raftmesh.demo.zone_scenario import ZoneScenario, linked
+from raftmesh.demo.zones import LocalZones
+
+
+async def run_script(mesh: LocalZones) -> int:
+    """Start the zones and run the unattended scenario. Raises ScenarioFailed."""
+    started = time.monotonic()
+    async with Api() as api:
+        await _start(mesh, api)
+        await first_response(mesh)
+        async with Traffic(mesh.url) as traffic:
+            await ZoneScenario(mesh, api, traffic, say_ok).run()
+    print(f"the demo succeeded ({time.monotonic() - started:.1f} s)")
+    return 0
+
+
+async def run_until_stopped(mesh: LocalZones) -> int:
+    """Start the zones and show the traffic between them until cancelled."""
+    async with Api() as api:
+        await _start(mesh, api)
+        await first_response(mesh)
+        print(hints(mesh, await api.sign_in_link(mesh.zones[0].cluster.replicas[0].api)), flush=True)
+        replicas = [replica for zone in mesh.zones for replica in zone.cluster.replicas]
+        await show_traffic(mesh, [*mesh.global_.replicas, *replicas])
+    return 0
+
+
+async def _start(mesh: LocalZones, api: Api) -> None:
+    """Start Global and the zones at once; a zone connects as soon as it has its token."""
+    print(f"files and logs are in {mesh.directory}")
+    await start_replicas(mesh.global_.replicas)
+    for zone in mesh.zones:
+        await start_replicas(zone.cluster.replicas)
+    await all_ready(mesh.global_.replicas, api)
+    await mesh.admit_zones(api)
+
+    async def connected() -> bool:
+        check_running([replica.process for zone in mesh.zones for replica in zone.cluster.replicas])
+        try:
+            return await linked(api, mesh)
+        except (ApiError, *FAILURES):
+            return False
+
+    print("waiting until the zones are connected with Global", flush=True)
+    await until("all zones are connected", connected)
+    for zone in mesh.zones:
+        await mesh.start_proxies(zone, api)
+        ports = f"ingress {zone.ingress.port}, egress {zone.egress.port}"
+        print(
+            f"{zone.name:14} {zone.service.name} behind its Envoy at {zone.service.inbound}, {ports}",
+            flush=True,
+        )
+
+
+def hints(mesh: LocalZones, link: str) -> str:
+    """Commands to try, ready to paste. link: to the page of the first zone."""
+    first, zone = mesh.global_.replicas[0], mesh.zones[-1]
+    pids = " ".join(str(replica.process.pid) for replica in mesh.global_.replicas)
+    return (
+        f"\nSee {mesh.zones[0].name} at {link}\n"
+        "\nTry, in another terminal:\n"
+        f"  {raftmesh()} gui --cp-address {first.api}      # the page of Global\n"
+        f"  {raftmesh()} zone status --cp-address {first.api}      # the links, as Global sees them\n"
+        f"  {raftmesh()} zone status --cp-address {zone.cluster.replicas[0].api}      # and as {zone.name} does\n"
+        f"  kill -9 {pids}      # Global is away: traffic continues; it is restarted\n"
+        f"  curl {mesh.url}      # a request from {mesh.zones[0].name} to another zone\n"
+        "Press Ctrl-C to stop.\n"
+    )

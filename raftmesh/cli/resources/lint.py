@@ -1,0 +1,161 @@
+"""`raftmesh lint`: check documents with the control plane's own code, without a control plane.
+
+The documents are planned as one transaction on an empty state, with the planner that a control plane uses for
+writes: decoding, labels, which mode may write what, validation, warnings. Meshes that they refer to are assumed
+to exist; other checks that need the stored state are left to the control plane.
+
+Exit status, for CI: 0 all valid; 1 some are invalid (or, with `--strict`, have warnings); 2 they could not be
+read, or the arguments are invalid.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import orjson
+
+from cp.problems import Problem
+from cp.runtime.settings.loader import load
+from cp.runtime.settings.schema import Config
+from cp.write.operations import PutOp
+from cp.write.planner import Plan, plan
+from cp.write.writer import allow_everything
+from mesh.documents.codec import decode
+from mesh.errors import BadRequest, Invalid
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.resources.documents import Unreadable, add_document_flags, read, variables
+
+VALID, INVALID, UNREADABLE = 0, 1, 2
+
+
+class Finding(NamedTuple):
+    """The faults and warnings of one document. key: None if it is not a resource."""
+
+    position: int
+    key: ResourceKey | None
+    title: str
+    faults: tuple[tuple[str, str], ...]
+    warnings: tuple[str, ...]
+
+
+def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    parser = commands.add_parser("lint", help="check documents without a control plane")
+    add_document_flags(parser)
+    parser.add_argument("--strict", action="store_true", help="treat warnings as errors")
+    parser.add_argument(
+        "--mode",
+        choices=("zone", "global"),
+        default="zone",
+        help="the mode of the control plane (default: zone)",
+    )
+    parser.add_argument("--zone", default="", help="the zone of the control plane (default: default)")
+    parser.add_argument(
+        "-o", "--output", choices=("text", "json"), default="text", help="the format of the output"
+    )
+    parser.set_defaults(handler=handle)
+
+
+def handle(args: argparse.Namespace) -> int:
+    """Print all faults of all documents, grouped by document."""
+    try:
+        documents = read(args.file or ["-"], variables(args.var))
+    except CommandError as error:
+        print(f"Error: {error}", file=sys.stderr)
+        return UNREADABLE if isinstance(error, Unreadable) else INVALID
+    found = findings(documents, _config(args))
+    failed = sum(bool(each.title) for each in found)
+    warned = sum(bool(each.warnings) for each in found)
+    if args.output == "json":
+        sys.stdout.write(orjson.dumps([_document(each) for each in found]).decode() + "\n")
+    else:
+        for each in found:
+            _print(each)
+        print(f"{len(documents)} checked, {failed} invalid, {warned} with warnings")
+    return INVALID if failed or (args.strict and warned) else VALID
+
+
+def _config(args: argparse.Namespace) -> Config:
+    """Default settings with that mode and zone."""
+    zone = {"KUMA_MULTIZONE_ZONE_NAME": args.zone} if args.zone else {}
+    return load(None, {"KUMA_MODE": args.mode, **zone}).config
+
+
+def findings(documents: Sequence[Mapping[str, Any]], config: Config) -> list[Finding]:
+    """The documents with faults or warnings, in their order."""
+    return sorted(_findings(documents, config), key=lambda found: found.position)
+
+
+def _findings(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterator[Finding]:
+    view = _assumed_meshes(documents)
+    seen: dict[ResourceKey, int] = {}
+    for n, document in sorted(enumerate(documents), key=_meshes_first):
+        try:
+            made: Plan = plan(view, [PutOp(document)], config, allowed=allow_everything)
+        except Problem as problem:
+            faults = tuple((each.field, each.reason) for each in problem.invalid)
+            yield Finding(n, _key(document), problem.detail, faults, ())
+            continue
+        view, result = made.view, made.results[0]
+        warnings = result.warnings
+        if result.key in seen:
+            warnings += (f"the same resource as resource[{seen[result.key]}]; the later one takes effect",)
+        seen[result.key] = n
+        if warnings:
+            yield Finding(n, result.key, "", (), warnings)
+
+
+def _meshes_first(numbered: tuple[int, Mapping[str, Any]]) -> int:
+    return 0 if "Mesh" in (numbered[1].get("type"), numbered[1].get("kind")) else 1
+
+
+def _assumed_meshes(documents: Iterable[Mapping[str, Any]]) -> View:
+    """A view of the meshes that documents refer to without containing them."""
+    resources = [each for each in map(_decoded, documents) if each is not None]
+    named = {each.mesh for each in resources if KINDS[each.kind].scope == "mesh" and each.mesh}
+    held = {each.name for each in resources if each.kind == "Mesh"}
+    return View.of(decode({"type": "Mesh", "name": mesh}) for mesh in sorted(named - held))
+
+
+def _decoded(document: Mapping[str, Any]) -> Resource | None:
+    try:
+        return decode(document)
+    except (Invalid, BadRequest):
+        return None
+
+
+def _key(document: Mapping[str, Any]) -> ResourceKey | None:
+    resource = _decoded(document)
+    if resource is not None:
+        return resource.key
+    texts = [str(document.get(part, "")) for part in ("type", "mesh", "name")]
+    return ResourceKey(*texts) if document.get("type") in KINDS else None
+
+
+def _print(found: Finding) -> None:
+    where = f"resource[{found.position}]"
+    if found.title:
+        what = f'{found.key.kind} "{found.key.name}"' if found.key else "not a resource:"
+        verdict = "is not valid" if found.faults else f"cannot be written: {found.title}"
+        lines = "".join(f"\n* {field}: {reason}" for field, reason in found.faults)
+        print(f"Error: {where}: {what} {verdict}{lines}", file=sys.stderr)
+    for warning in found.warnings:
+        print(f"Warning: {where}: {warning}", file=sys.stderr)
+
+
+def _document(found: Finding) -> dict[str, Any]:
+    key = found.key or ResourceKey("", "", "")
+    return {
+        "position": found.position,
+        "type": key.kind,
+        "mesh": key.mesh,
+        "name": key.name,
+        "error": found.title,
+        "invalid_parameters": [{"field": field, "reason": reason} for field, reason in found.faults],
+        "warnings": list(found.warnings),
+    }

@@ -1,0 +1,126 @@
+"""A client of the replicas' HTTP API for the demo."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from http.client import HTTPException
+from typing import Any
+
+import aiohttp
+
+from cp.auth.login.local_token import find_token
+from cp.net.api_client import FAILURES, ApiClient
+from cp.net.api_response import Answer
+from cp.net.headers import REQUEST_ID_HEADER
+
+TIMEOUT_S = 10.0
+RETRY_S = 0.05
+
+
+class ApiError(Exception):
+    """An error response, with its status and body."""
+
+    def __init__(self, status: int, body: object) -> None:
+        super().__init__(f"status {status}: {str(body)[:300]}")
+        self.status = status
+
+
+class Api:
+    """One client for all replicas, with their local tokens; `replica` is a base URL. All raise ApiError."""
+
+    def __init__(self) -> None:
+        self._client = ApiClient(timeout_s=TIMEOUT_S)
+        self._credentials: dict[str, dict[str, str]] = {}  # headers, by replica
+
+    async def __aenter__(self) -> Api:
+        await self._client.__aenter__()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._client.close()
+
+    async def _ask(
+        self,
+        method: str,
+        replica: str,
+        path: str,
+        document: Mapping[str, Any] | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> Answer:
+        async def send() -> Answer:
+            sent = {**self._credentials.get(replica, {}), **(headers or {})}
+            return await self._client.ask(method, replica + path, body=document, headers=sent)
+
+        answer = await send()
+        if answer.status == 401:  # the first request since the replica started
+            try:
+                access = await asyncio.to_thread(find_token, replica, None, TIMEOUT_S, TIMEOUT_S)
+            except (OSError, HTTPException) as error:
+                raise aiohttp.ClientConnectionError(str(error)) from error
+            if access.token:
+                self._credentials[replica] = {"Authorization": f"Bearer {access.token}"}
+                answer = await send()
+        if answer.status >= 300:
+            raise ApiError(answer.status, answer.body)
+        return answer
+
+    async def put(self, replica: str, path: str, document: Mapping[str, Any]) -> int:
+        """Write through `replica`. Returns the log index of the write."""
+        return (await self._ask("PUT", replica, path, document)).index
+
+    async def get(self, replica: str, path: str) -> Any:
+        return (await self._ask("GET", replica, path)).body
+
+    async def delete(self, replica: str, path: str) -> None:
+        await self._ask("DELETE", replica, path)
+
+    async def post(self, replica: str, path: str, document: Mapping[str, Any]) -> Any:
+        return (await self._ask("POST", replica, path, document)).body
+
+    async def transact(self, replica: str, operations: Sequence[Mapping[str, Any]], request_id: str) -> None:
+        """Write several resources in one transaction, which is applied once however often it is sent."""
+        await self._ask(
+            "POST", replica, "/transactions", {"operations": operations}, {REQUEST_ID_HEADER: request_id}
+        )
+
+    async def sign_in_link(self, replica: str) -> str:
+        """A URL that opens the page signed in, until the replica stops, and for at most 12 hours."""
+        return replica + str((await self.post(replica, "/login/links?reusable=true", {}))["path"])
+
+    async def dataplane_token(self, replica: str, mesh: str, name: str, **fields: Any) -> str:
+        """A token for one proxy. fields: of the request, such as `dataplane` in place of the name.
+
+        Retries after a 404: a cluster that has just started may not have its default mesh yet.
+        """
+        body = {"mesh": mesh, "name": name, "validFor": "24h", **fields}
+        deadline = time.monotonic() + TIMEOUT_S
+        while True:
+            try:
+                return str(await self.post(replica, "/tokens/dataplane", body))
+            except ApiError as error:
+                if error.status != 404 or time.monotonic() > deadline:
+                    raise
+            await asyncio.sleep(RETRY_S)
+
+    async def ready(self, replica: str) -> bool:
+        try:
+            return (await self._client.ask("GET", replica + "/ready")).status == 200
+        except FAILURES:
+            return False
+
+    async def differences(self, replica: str) -> int:
+        """The number of resources in which a replica's view ever differed from its store; compares them again."""
+        return int((await self.get(replica, "/consistent"))["differencesSinceStart"])
+
+    async def leader(self, replicas: Sequence[str]) -> str | None:
+        """The id of the leader that a quorum-holding replica among `replicas` knows."""
+        for replica in replicas:
+            try:
+                status = await self.get(replica, "/cluster")
+            except (ApiError, *FAILURES):
+                continue
+            if status["leader"] and status["hasQuorum"]:
+                return str(status["leader"])
+        return None

@@ -1,0 +1,97 @@
+"""The demo mesh on this machine: three replicas, `web` that calls two instances of `backend`, and their proxies."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import socket
+from collections.abc import Sequence
+from pathlib import Path
+
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST, ZONE_PORTS, Cluster, Replica
+from raftmesh.demo.processes import Process, stop_all
+from raftmesh.demo.proxies import Service, make_service
+
+
+class UpError(Exception):
+    """The mesh cannot be started; the message says what to change."""
+
+
+def fixed_ports(count: int, replicas: Sequence[Sequence[int]]) -> list[int]:
+    """`count` ports: the well-known ones for the first replica, and a thousand higher for each next one.
+
+    replicas: the well-known ports of each replica.
+    """
+    known = [port + 1000 * n for n, well_known in enumerate(replicas) for port in well_known]
+    ports = (known + [10_000 + n for n in range(count)])[:count]
+    for port in ports:
+        with socket.socket() as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                probe.bind((HOST, port))
+            except OSError:
+                raise UpError(
+                    f"port {port}: is in use; stop the process that uses it, or run with --ports auto"
+                ) from None
+    return ports
+
+
+def make_directory(directory: Path, *, keep: bool = False) -> None:
+    """An empty directory for the files of a mesh. keep: whether those of an earlier one stay. Raises UpError."""
+    try:
+        if directory.exists() and not keep:
+            shutil.rmtree(directory)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # it contains the private key of a CA
+        if directory.lstat().st_uid != os.geteuid() or directory.stat().st_uid != os.geteuid():
+            raise PermissionError(errno.EACCES, "it belongs to another user", str(directory))
+        (directory / "logs").mkdir(exist_ok=True)
+    except OSError as error:
+        raise UpError(
+            f"{directory}: cannot be replaced ({error.strerror}: {error.filename}); "
+            "remove it as the user who created it, or use another one with --dir"
+        ) from None
+
+
+class LocalMesh:
+    """Creates the files and the processes, which the caller starts."""
+
+    def __init__(self, directory: Path, *, ports: Sequence[int], keep: bool = False) -> None:
+        make_directory(directory, keep=keep)
+        self.directory = directory
+        free = iter(ports)
+        self.cluster = Cluster(directory, [f"replica-{n + 1}" for n in range(3)], free)
+        self.ca_path = self.cluster.ca_path
+        self.replicas = self.cluster.replicas
+        outbound = next(free)
+        self.services = [
+            make_service(directory, self.cluster, name, service, version, (next(free), next(free)), to)
+            for name, service, version, to in (
+                ("backend-1", "backend", "v1", None),
+                ("backend-2", "backend", "v2", None),
+                ("web", "web", "v1", outbound),
+            )
+        ]
+        self.url = f"http://{HOST}:{self.services[-1].inbound}/"
+
+    PORTS = 3 * len(ZONE_PORTS) + 3 * 2 + 1
+
+    def running_replicas(self) -> list[Replica]:
+        return self.cluster.running_replicas()
+
+    def processes(self) -> list[Process]:
+        """In the order in which they are started."""
+        return [replica.process for replica in self.replicas] + self._of_services()
+
+    def _of_services(self) -> list[Process]:
+        return [process for service in self.services for process in (service.process, service.proxy)]
+
+    async def start_service(self, service: Service, api: Api) -> None:
+        """Start a service and its proxy, with a token for that proxy."""
+        await service.start(self.running_replicas()[0], api)
+
+    async def stop(self) -> None:
+        """Stop the proxies before the replicas, to which they report that they drain."""
+        await stop_all(self._of_services())
+        await stop_all(replica.process for replica in self.replicas)

@@ -1,0 +1,108 @@
+"""Demo services and proxies on this machine.
+
+DIR/NAME.yaml               the Dataplane of a service, or a ZoneIngress or ZoneEgress
+DIR/NAME.token              the token of its proxy
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from mesh.formats.yaml_loader import load
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import HOST, Cluster, Replica
+from raftmesh.demo.processes import Process, python
+from raftstore.private_files import write_private
+
+MESH = "default"
+
+
+@dataclass(frozen=True, slots=True)
+class Proxy:
+    """A proxy: of a service, or a zone ingress or egress."""
+
+    name: str
+    process: Process
+    port: int
+    token_path: Path
+
+    async def start(self, token: str) -> None:
+        write_private(self.token_path, token.encode(), durable=False)
+        await self.process.start()
+
+    async def bound_token(self, api: Api, replica: str) -> str:
+        """A token for its Dataplane. replica: the URL of the API that signs it."""
+        document = load(self.token_path.with_suffix(".yaml").read_text())
+        return await api.dataplane_token(replica, document["mesh"], "", dataplane=document)
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """A demo service and its proxy. port: of the service itself. inbound: of its proxy."""
+
+    name: str
+    process: Process
+    proxy: Process
+    port: int
+    inbound: int
+    token_path: Path
+
+    async def start(self, issuer: Replica, api: Api) -> None:
+        """Start the service and its proxy, with a token that `issuer` signs."""
+        await self.process.start()
+        proxy = Proxy(self.name, self.proxy, self.inbound, self.token_path)
+        await proxy.start(await proxy.bound_token(api, issuer.api))
+
+
+def dataplane(
+    name: str, service: str, version: str, inbound: int, port: int, outbound: int | None
+) -> dict[str, Any]:
+    """The Dataplane of a proxy: an inbound for its service, and an outbound for `backend`."""
+    tags = {"kuma.io/service": service, "kuma.io/protocol": "http", "version": version}
+    inbounds = [{"port": inbound, "servicePort": port, "serviceAddress": HOST, "tags": tags}]
+    networking: dict[str, Any] = {"address": HOST, "inbound": inbounds}
+    if outbound is not None:
+        networking["outbound"] = [{"port": outbound, "tags": {"kuma.io/service": "backend"}}]
+    return {"type": "Dataplane", "mesh": MESH, "name": name, "networking": networking}
+
+
+def make_proxy(
+    directory: Path, control_plane: Cluster, document: dict[str, Any], port: int, *options: str
+) -> Proxy:
+    """The proxy of a Dataplane, ZoneIngress or ZoneEgress. port: at which others reach it."""
+    name = document["name"]
+    path, token_path = directory / f"{name}.yaml", directory / f"{name}.token"
+    path.write_text(yaml.safe_dump(document, sort_keys=False))
+    command = python("raftmesh.cli", "dp", "run", "--dataplane-file", str(path), *options)
+    command += ["--ca-cert-file", str(control_plane.ca_path), "--dataplane-token-file", str(token_path)]
+    command += ["--work-dir", str(directory / f"{name}-proxy"), "--concurrency", "1", "--drain-time", "2s"]
+    for replica in control_plane.replicas:
+        command += ["--cp-address", replica.cp]
+    process = Process(f"{name}-proxy", command, directory / "logs" / f"{name}-proxy.log")
+    return Proxy(name, process, port, token_path)
+
+
+def make_service(
+    directory: Path,
+    control_plane: Cluster,
+    name: str,
+    service: str,
+    version: str,
+    ports: Sequence[int],
+    outbound: int | None,
+) -> Service:
+    """A service and its proxy. ports: of the proxy's inbound, and of the service. outbound: where the proxy accepts
+    requests of the service for `backend`; None if it sends none."""
+    inbound, port = ports
+    command = python("raftmesh.demo.service", "--name", service, "--version", version, "--port", str(port))
+    if outbound is not None:
+        command += ["--upstream", f"http://{HOST}:{outbound}"]
+    document = dataplane(name, service, version, inbound, port, outbound)
+    proxy = make_proxy(directory, control_plane, document, inbound)
+    process = Process(name, command, directory / "logs" / f"{name}.log")
+    return Service(name, process, proxy.process, port, inbound, proxy.token_path)

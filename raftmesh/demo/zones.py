@@ -1,0 +1,171 @@
+"""Several zones under a global control plane, all on this machine.
+
+    global         three replicas
+    zone-1         three replicas, and `web`, which calls `backend`
+    zone-2, …      `backend`
+
+Each zone has a control plane of its own, a zone ingress and a zone egress. A request takes this way:
+
+    web -> its proxy -> egress of zone-1 -> ingress of zone-2 -> proxy of backend -> backend
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from raftmesh.demo.client import Api
+from raftmesh.demo.cluster import GLOBAL_PORTS, HOST, ZONE_PORTS, Cluster, Replica
+from raftmesh.demo.local import make_directory
+from raftmesh.demo.processes import Process, stop_all
+from raftmesh.demo.proxies import MESH, Proxy, Service, make_proxy, make_service
+from raftstore.private_files import write_private
+
+GLOBAL_REPLICAS = 3
+ZONE_REPLICAS = 3  # of the first zone; the others have one, to save memory
+PORTS = 5  # of each zone, beside those of its replicas
+TOKEN = "zone.token"
+# Strict mTLS is what lets a zone ingress route connections; requests to other zones leave through the zone egress.
+MESH_DOCUMENT: dict[str, Any] = {
+    "type": "Mesh",
+    "name": MESH,
+    "mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]},
+    "routing": {"zoneEgress": True},
+}
+PERMISSION: dict[str, Any] = {
+    "type": "MeshTrafficPermission",
+    "mesh": MESH,
+    "name": "allow-all",
+    "spec": {
+        "targetRef": {"kind": "Mesh"},
+        "from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}],
+    },
+}
+
+
+@dataclass(frozen=True, slots=True)
+class LocalZone:
+    """A zone: its control plane, its service, and the proxies at its border."""
+
+    name: str
+    cluster: Cluster
+    service: Service
+    ingress: Proxy
+    egress: Proxy
+    token_path: Path
+
+    def processes(self) -> list[Process]:
+        replicas = [replica.process for replica in self.cluster.replicas]
+        return [
+            *replicas,
+            self.ingress.process,
+            self.egress.process,
+            self.service.process,
+            self.service.proxy,
+        ]
+
+
+class LocalZones:
+    """Creates the files and the processes of all clusters, which the caller starts."""
+
+    def __init__(
+        self, directory: Path, *, ports: Sequence[int], zones: int = 2, zone_replicas: int = ZONE_REPLICAS
+    ) -> None:
+        """zone_replicas: of the first zone; the others have one."""
+        make_directory(directory)
+        self.directory = directory
+        free = iter(ports)
+        names = [f"global-{n + 1}" for n in range(GLOBAL_REPLICAS)]
+        defaults = {"defaults": {"skipMeshCreation": True}}
+        self.global_ = Cluster(directory / "global", names, free, {"mode": "global", **defaults})
+        sizes = [zone_replicas] + [1] * (zones - 1)
+        clusters = [self._cluster(f"zone-{n + 1}", size, free) for n, size in enumerate(sizes)]
+        self.zones = [_zone(cluster, free, calls=cluster is clusters[0]) for cluster in clusters]
+        # The service itself: its proxy accepts only proxies of the mesh.
+        self.url = f"http://{HOST}:{self.zones[0].service.port}/"
+
+    @staticmethod
+    def known_ports(zones: int, zone_replicas: int = ZONE_REPLICAS) -> Sequence[Sequence[int]]:
+        """The well-known ports of each replica, in the order in which they are used."""
+        return [GLOBAL_PORTS] * GLOBAL_REPLICAS + [ZONE_PORTS] * (zone_replicas + zones - 1)
+
+    @staticmethod
+    def ports_count(zones: int, zone_replicas: int = ZONE_REPLICAS) -> int:
+        return (GLOBAL_REPLICAS + zone_replicas + zones - 1) * len(ZONE_PORTS) + PORTS * zones
+
+    def processes(self) -> list[Process]:
+        """In the order in which they are started."""
+        replicas = [replica.process for replica in self.global_.replicas]
+        return replicas + [process for zone in self.zones for process in zone.processes()]
+
+    async def admit_zones(self, api: Api) -> None:
+        """Create the mesh on Global, and the token with which each zone connects."""
+        issuer = self.issuer().api
+        await api.put(issuer, f"/meshes/{MESH}", MESH_DOCUMENT)
+        await api.put(issuer, f"/meshes/{MESH}/meshtrafficpermissions/{PERMISSION['name']}", PERMISSION)
+        for zone in self.zones:
+            body = {"zone": zone.name, "scope": ["cp"], "validFor": "24h"}
+            token = str(await api.post(issuer, "/tokens/zone", body))
+            write_private(zone.token_path, token.encode(), durable=False)
+
+    async def start_proxies(self, zone: LocalZone, api: Api) -> None:
+        """Start the service and the proxies of a zone, with tokens of Global."""
+        issuer = self.issuer()
+        body = {"zone": zone.name, "scope": ["ingress", "egress"], "validFor": "24h"}
+        token = str(await api.post(issuer.api, "/tokens/zone", body))
+        await zone.ingress.start(token)
+        await zone.egress.start(token)
+        await zone.service.start(issuer, api)
+
+    def issuer(self) -> Replica:
+        """A running replica of Global, whose tokens all zones accept."""
+        return self.global_.running_replicas()[0]
+
+    async def stop(self) -> None:
+        """Stop the proxies before the replicas, to which they report that they drain."""
+        replicas = [each.process for each in self._replicas()]
+        await stop_all(process for process in self.processes() if process not in replicas)
+        await stop_all(replicas)
+
+    def _replicas(self) -> list[Replica]:
+        clusters = [self.global_, *(zone.cluster for zone in self.zones)]
+        return [replica for cluster in clusters for replica in cluster.replicas]
+
+    def _cluster(self, name: str, replicas: int, free: Iterator[int]) -> Cluster:
+        """The control plane of a zone."""
+        directory = self.directory / name
+        address = ",".join(replica.cp for replica in self.global_.replicas)
+        kds = {"rootCaFile": str(self.global_.ca_path), "auth": {"tokenPath": str(directory / TOKEN)}}
+        settings = {"multizone": {"zone": {"name": name, "globalAddress": address, "kds": kds}}}
+        return Cluster(directory, [f"{name}-cp-{n + 1}" for n in range(replicas)], free, settings)
+
+
+def _zone(cluster: Cluster, free: Iterator[int], *, calls: bool) -> LocalZone:
+    """calls: whether its service is `web`, which calls `backend`."""
+    directory, name = cluster.directory, cluster.directory.name
+    ingress, egress, inbound, port, outbound = (next(free) for _ in range(PORTS))
+    border = [
+        make_proxy(directory, cluster, _border(kind, name, at), at, "--proxy-type", kind)
+        for kind, at in (("ingress", ingress), ("egress", egress))
+    ]
+    service = "web" if calls else "backend"
+    made = make_service(
+        directory,
+        cluster,
+        f"{service}-{name}",
+        service,
+        name,
+        (inbound, port),
+        outbound if calls else None,
+    )
+    return LocalZone(name, cluster, made, border[0], border[1], directory / TOKEN)
+
+
+def _border(kind: str, zone: str, port: int) -> dict[str, Any]:
+    """The document of a zone ingress or egress."""
+    networking: dict[str, Any] = {"address": HOST, "port": port}
+    if kind == "ingress":
+        networking |= {"advertisedAddress": HOST, "advertisedPort": port}
+    return {"type": f"Zone{kind.capitalize()}", "name": f"{kind}-{zone}", "networking": networking}
