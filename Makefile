@@ -64,7 +64,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 
 # Fast stages first; the last line prints the duration of each. The simulation only needs CPU time, so it runs in the
 # background from test-process on, with low priority. Its printed duration is what remains after the other stages.
-STAGES := check test-fast judges conformance test-process test-chaos test-outages demo-script test-compose sim
+STAGES := check test-fast judges conformance test-process test-chaos test-outages test-crossings demo-script test-compose sim
 
 .PHONY: test
 test: ## run all checks and tests
