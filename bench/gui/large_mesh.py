@@ -17,9 +17,9 @@ from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import transaction_of
 from cp.process.worker import Worker
+from cp.runtime.provenance import ACTOR
 from cp.runtime.settings.loader import load
 from cp.runtime.view.history import History
-from cp.write.provisioning import ACTOR
 from mesh.documents.codec import rfc3339
 from raftstore.port import Member, Status
 from raftstore.types import Txn

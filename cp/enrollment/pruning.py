@@ -8,9 +8,9 @@ from collections.abc import Callable
 from itertools import islice
 
 from cp.enrollment.join_tokens import expired_records
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from kds.submission import decided
 from raftstore.port import Store
 from raftstore.types import Delete, Key, Txn, VersionIs

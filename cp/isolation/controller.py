@@ -27,10 +27,10 @@ from cp.isolation.trials import Inconclusive, Question, run_trial
 from cp.limits import INDEX_WAIT_S
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from mesh.documents.codec import encode_value
 from mesh.health.failures import GENERATORS, Failure, failures, record_key, recorded
 from mesh.health.set_aside import effective

@@ -52,6 +52,7 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.removal import remove_departed
 from cp.proxies.server.server import Proxies
 from cp.runtime.metrics import Metrics
+from cp.runtime.provenance import ACTOR
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
@@ -62,7 +63,7 @@ from cp.runtime.view.self_check import ViewCheck
 from cp.runtime.view.unreadable import UnreadableRecords
 from cp.services.controller import generate as keep_generating
 from cp.services.host_addresses import look_up, look_up_hosts, without_local
-from cp.write.provisioning import ACTOR, Provisioner
+from cp.write.provisioning import Provisioner
 from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide

@@ -13,13 +13,13 @@ import time
 from collections.abc import Sequence
 
 from cp.proxies.lifecycle.presence import insight_key, ownership_kept
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.services.core import Generators
 from cp.services.limits import BATCH, IDLE_S, LEADER_S, ROUND_S, ROUND_SLICES
-from cp.write.provisioning import ACTOR
 from mesh.health.set_aside import EffectiveView
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View

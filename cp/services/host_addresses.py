@@ -13,10 +13,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from mesh.documents.codec import encode_value
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies.host_addresses import KINDS, PREFIX, host_names, ip_of, record_name

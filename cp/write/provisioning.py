@@ -16,6 +16,7 @@ from typing import Any
 
 from cp.problems import Problem
 from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.reconciliation.work_queue import WorkQueue
 from cp.runtime.view.live import LiveView
@@ -30,7 +31,6 @@ from raftstore.types import Commit
 
 log = logging.getLogger(__name__)
 
-ACTOR = "mesh-system:control-plane"
 # Interval in seconds at which everything is checked, whatever changed.
 RESYNC_S = 60.0
 # From this pause on, failures are logged as warnings: they do not seem to pass by themselves.

@@ -21,8 +21,8 @@ from collections.abc import Callable, Mapping
 from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, key_id, token_in
-from cp.proxies.lifecycle.registration import wall_time
 from cp.restore.lost_revocations import witness_against
+from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.link_target import expiry_of

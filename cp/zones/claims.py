@@ -26,8 +26,8 @@ from collections.abc import Callable
 
 import msgspec
 
+from cp.runtime.provenance import ACTOR
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from cp.zones.removal import is_being_removed
 from cp.zones.subscriptions import holder, opened
 from kds.events import position

@@ -20,11 +20,10 @@ from functools import partial
 
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import ZONE, token_in
-from cp.proxies.lifecycle.registration import wall_time
+from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.version import BASED_ON_KUMA, version
-from cp.write.provisioning import ACTOR
 from cp.zones.admission import Refusals, ZoneAdmission
 from cp.zones.claims import Claims, NotOwner, is_guest, is_holder
 from cp.zones.connection import EVENTS, ZoneConnection

@@ -13,7 +13,7 @@ from itertools import islice
 import grpc.aio
 from msgspec.structs import replace
 
-from cp.proxies.lifecycle.registration import wall_time
+from cp.runtime.provenance import wall_time
 from cp.runtime.settings.loader import redacted
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView

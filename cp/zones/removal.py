@@ -11,9 +11,9 @@ import asyncio
 import logging
 from collections.abc import Iterator
 
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from kds.link_status import ALLOWED, CONFIRMED_FOR, HOLDER, POSITION, REMOVAL, STATUS, TAKEOVER
 from kds.rules.incoming import FromZone
 from kds.submission import decided

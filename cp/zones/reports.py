@@ -16,13 +16,12 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from cp.proxies.lifecycle.registration import request_id, wall_time
 from cp.restore.lost_revocations import with_first_report
+from cp.runtime.provenance import ACTOR, request_id, wall_time
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.reconciliation.reconciler import Missing, Reconciler
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import closed, updated, with_streams

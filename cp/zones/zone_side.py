@@ -26,14 +26,13 @@ from msgspec.structs import replace
 
 from cp.limits import INDEX_WAIT_S
 from cp.problems import Problem
-from cp.proxies.lifecycle.registration import wall_time
+from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.settings.federation import LINK, TOKEN, is_federated
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, Operation, PutOp
-from cp.write.provisioning import ACTOR
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.link_session import LinkSession
 from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, LinkTarget, expiry_of, link_target

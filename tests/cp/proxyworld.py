@@ -23,10 +23,10 @@ from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.removal import remove_departed
 from cp.proxies.lifecycle.served_proxies import Report
 from cp.runtime.metrics import Metrics
+from cp.runtime.provenance import ACTOR
 from cp.runtime.settings.schema import Config, Raft, SilentProxies, Universal
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
-from cp.write.provisioning import ACTOR
 from cp.write.writer import Origin, ResourceWriter
 from mesh.kinds.observability.insights import DiscoveryServiceStats, DiscoverySubscriptionStatus
 from mesh.resource import Resource, ResourceKey

@@ -14,12 +14,13 @@ from bench.peers import documents
 from bench.peers.documents import MESH
 from chaos.memory.store import MemoryStore
 from cp.proxies.lifecycle.connections import Connections
-from cp.proxies.lifecycle.registration import Registrar, wall_time
+from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.removal import remove_departed
 from cp.proxies.lifecycle.reporting import Reporter
 from cp.proxies.lifecycle.served_proxies import Registration
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.metrics import Metrics
+from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.runtime.view.live import LiveView

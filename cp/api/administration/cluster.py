@@ -33,9 +33,9 @@ from cp.net.answers import json_answer
 from cp.net.request_body import read_json, read_object
 from cp.pki.certificates.kept_certificate import kept_certificate
 from cp.problems import Problem, not_valid
+from cp.runtime.provenance import ACTOR
 from cp.runtime.view.progress import view_indexes
 from cp.write.operations import PutOp
-from cp.write.provisioning import ACTOR
 from cp.write.writer import Origin
 from mesh.errors import FieldError
 from mesh.features import cluster_version

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from cp.proxies.lifecycle.presence import registered_version
-from cp.write.provisioning import ACTOR
+from cp.runtime.provenance import ACTOR
 from mesh.kinds.security.transition import RECORD
 from mesh.overview import insight_of
 from mesh.proxies.types import TYPE_OF_KIND

@@ -22,9 +22,9 @@ from cp.api.resources.lists import page_of
 from cp.api.resources.restoration import in_transition
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
 from cp.net.answers import json_answer
+from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
 from cp.write.field_diff import field_changes
-from cp.write.provisioning import ACTOR
 from mesh.documents.codec import rfc3339, to_document
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS

@@ -9,11 +9,12 @@ from collections.abc import Sequence
 
 from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.controllers.identity_status import changes_of, generated_secrets
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR, RESYNC_S
+from cp.write.provisioning import RESYNC_S
 from mesh.documents.codec import encode_value
 from mesh.view import Change, Changes, View
 from raftstore.errors import StoreError

@@ -13,11 +13,11 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from cp.proxies.lifecycle.presence import is_open, newest
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.view.live import LiveView
 from cp.write.lost_identities import some_of
-from cp.write.provisioning import ACTOR
 from kds.submission import decided
 from mesh.documents.codec import encode_value
 from mesh.features import FIRST, cluster_version

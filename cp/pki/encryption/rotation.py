@@ -24,8 +24,8 @@ from cp.pki.encryption.inventory import Inventory, Report, report_key
 from cp.pki.encryption.keyring import DataKeys
 from cp.pki.encryption.master_keys import master_key, master_keys, wrap_checked
 from cp.pki.encryption.store import EncryptedStore
+from cp.runtime.provenance import ACTOR
 from cp.runtime.settings.schema import Raft
-from cp.write.provisioning import ACTOR
 from raftstore.errors import StoreError
 from raftstore.limits import MIB
 from raftstore.port import Status

@@ -42,8 +42,8 @@ from cp.proxies.lifecycle.presence import (
     slot_of,
 )
 from cp.proxies.lifecycle.served_proxies import closing
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Missing, Reconciler
-from cp.write.provisioning import ACTOR
 from mesh.proxies.credential import credential_in
 from mesh.proxies.serving import said_goodbye
 from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies

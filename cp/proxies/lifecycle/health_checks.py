@@ -9,7 +9,7 @@ from typing import Any
 from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
 from cp.proxies.lifecycle.node_identity import key_of, run_id_in
 from cp.proxies.lifecycle.presence import insight_key, newest
-from cp.proxies.lifecycle.registration import request_id
+from cp.runtime.provenance import request_id
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.schema import Hds
 from cp.runtime.view.live import LiveView

@@ -24,8 +24,8 @@ from dataclasses import dataclass, field, replace
 from msgspec.structs import replace as changed
 
 from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced, ownership_kept
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Missing, Reconciler
-from cp.write.provisioning import ACTOR
 from mesh.documents.codec import encode_value
 from mesh.proxies.service_checks import with_results
 from mesh.resource import Resource, ResourceKey

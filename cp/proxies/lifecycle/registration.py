@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import time
 from collections.abc import Callable, Collection, Mapping
 
 from msgspec.structs import replace
@@ -32,6 +31,7 @@ from cp.proxies.lifecycle.served_proxies import (
 )
 from cp.proxies.lifecycle.token_budget import TokenBudget
 from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.provenance import request_id, wall_time
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
@@ -40,7 +40,7 @@ from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from mesh.admission.admit import complete
-from mesh.documents.codec import decode, rfc3339
+from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.features import Feature
 from mesh.kinds.observability.insights import DiscoverySubscription
@@ -239,16 +239,6 @@ def is_stored(document: Mapping[str, object], stored: Resource, config: Config, 
     except (Invalid, BadRequest):
         return False
     return bool(sent.spec == stored.spec) and sent.labels.items() <= stored.labels.items()
-
-
-def wall_time() -> str:
-    """The current system time, RFC 3339."""
-    return rfc3339(int(time.time() * 1000))
-
-
-def request_id() -> str:
-    """A new request id."""
-    return secrets.token_hex(12)
 
 
 class _Handle:

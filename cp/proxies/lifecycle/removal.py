@@ -9,8 +9,8 @@ import logging
 from collections.abc import Mapping
 
 from cp.proxies.lifecycle.departures import Delays, Departures
-from cp.proxies.lifecycle.registration import request_id, wall_time
 from cp.runtime.metrics import Metrics
+from cp.runtime.provenance import request_id, wall_time
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView

@@ -48,8 +48,8 @@ from cp.proxies.lifecycle.presence import (
     same_status,
     version_kept,
 )
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Missing, Reconciler
-from cp.write.provisioning import ACTOR
 from mesh.documents.codec import encode_value
 from mesh.kinds.observability.insights import DiscoverySubscription, DiscoverySubscriptionStatus, MtlsInsight
 from mesh.naming import kri_of

@@ -21,11 +21,10 @@ from msgspec.structs import replace
 from cp.limits import INDEX_WAIT_S
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced
-from cp.proxies.lifecycle.registration import request_id
 from cp.proxies.server.bootstrap import read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
+from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from dp.reports import PATH, run_id_of
 from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.resource import ResourceKey

@@ -13,7 +13,7 @@ from cp.pki.certificates.server_tls import server_context, server_files, trust_a
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.health_checks import HealthChecks
 from cp.proxies.lifecycle.listening import ListeningObserver
-from cp.proxies.lifecycle.registration import Registrar, wall_time
+from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.reporting import CertificateOf, Reporter
 from cp.proxies.server.balance import Balancer, send_away_while_cut_off
 from cp.proxies.server.bootstrap import Bootstrap, Settings
@@ -25,6 +25,7 @@ from cp.proxies.server.token_watch import ProxyTokens
 from cp.proxies.server.xds_metrics import XdsMetrics
 from cp.restore.holds import Holds
 from cp.runtime.metrics import Metrics
+from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.live import LiveView

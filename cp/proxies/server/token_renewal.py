@@ -20,10 +20,9 @@ from cp.auth.renewal import NotRenewable, Renewal, obstacle, renew
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
 from cp.proxies.lifecycle.presence import insight_key, registered_version
-from cp.proxies.lifecycle.registration import request_id
+from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import ACTOR
 from dp.control_plane import RENEWAL_FEATURE
 from mesh.documents.codec import encode_value
 from mesh.proxies.credential import credential_in

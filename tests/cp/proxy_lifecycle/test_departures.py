@@ -12,8 +12,8 @@ from msgspec import structs
 from chaos.stored_resources import resource
 from cp.proxies.lifecycle.departures import ORPHAN_S, OTHERS_S, RECHECK_S, Delays, Departures
 from cp.proxies.lifecycle.presence import RECONNECT_S, connected, disconnected
+from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Attempt
-from cp.write.provisioning import ACTOR
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.insights import (
     DataplaneInsight,

@@ -15,10 +15,11 @@ from chaos.fake_envoy import FakeEnvoy
 from chaos.memory.store import MemoryStore
 from cp.pki.certificates.issuer import Issued
 from cp.proxies.lifecycle.connections import Connections
-from cp.proxies.lifecycle.registration import Registrar, wall_time
+from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.reporting import Reporter
 from cp.proxies.server.xds_metrics import XdsMetrics
 from cp.runtime.metrics import Metrics
+from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.operations import PutOp
