@@ -11,6 +11,7 @@ import ipaddress
 import logging
 import pwd
 import re
+import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -45,6 +46,11 @@ _PUBLISHED: Final = (
     "other rules forward these ports past the proxy, without mTLS: %s; name those of the mesh's services with "
     "--protect-inbound-ports"
 )
+_PUBLISHED_LATER: Final = (
+    "ports that Docker publishes later will go past the proxy, without mTLS or another warning; name the ports of all "
+    "inbounds with --protect-inbound-ports"
+)
+PORTS_SHOWN: Final = 20
 _CAPTURED: Final = (
     "these ports now lead to the proxy, although other rules forward them: %s; name those that are to stay published "
     "with --exclude-inbound-ports"
@@ -153,8 +159,18 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
         uninstall(settings)
         raise
     record.write(_record(settings, uid, has_ipv6="ipv6" in used))
-    if ports := ", ".join(map(str, _forwarded_ports(settings))):
-        log.warning(_CAPTURED if precedes_others(settings) else _PUBLISHED, ports)
+    _warn_of_forwarding(settings)
+
+
+def _warn_of_forwarding(settings: Settings) -> None:
+    inbound = settings.redirect.inbound
+    if ports := _forwarded_ports(settings):
+        more = f" and {len(ports) - PORTS_SHOWN} more" if ports[PORTS_SHOWN:] else ""
+        shown = ", ".join(map(str, ports[:PORTS_SHOWN])) + more
+        log.warning(_CAPTURED if precedes_others(settings) else _PUBLISHED, shown)
+    has_docker = any(name == "docker0" for _, name in socket.if_nameindex())
+    if has_docker and inbound.enabled and not inbound.protect_ports and not precedes_others(settings):
+        log.warning(_PUBLISHED_LATER)
 
 
 def _forwarded_ports(settings: Settings) -> list[int]:
@@ -214,7 +230,13 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
         raise CannotInstall("neither iptables nor nft works here; install the package iptables or nftables")
     if family == "ipv6":
         _add_pass_address()
-    host = Host(uid, servers, has_docker_dns=packet_filter.has_docker_dns, hardened=True)
+    host = Host(
+        uid,
+        servers,
+        has_docker_dns=packet_filter.has_docker_dns,
+        hardened=True,
+        routes_loopback=_routes_loopback(),
+    )
     rules = Rules(settings, host, family)
     if settings.redirect.dns.enabled and not rules.redirects_dns:
         log.warning("%s: resolv.conf has no name server, so DNS queries are not redirected", family)
@@ -233,6 +255,15 @@ def _install(settings: Settings, uid: int, servers: Sequence[str], family: Famil
         )
     log.info("%s: redirected with %s", family, packet_filter.command)
     return packet_filter
+
+
+def _routes_loopback() -> bool:
+    """See Host."""
+    with contextlib.suppress(OSError):
+        return any(
+            each.read_text() != "0\n" for each in Path("/proc/sys/net/ipv4/conf").glob("*/route_localnet")
+        )
+    return False
 
 
 def _try(packet_filter: Filter, tables: Sequence[Table], settings: Settings) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from dp.transparent_proxy.model import Rule, Table
+from dp.transparent_proxy.model import Rule, Table, ports_in
 
 COMMENT = "kuma/mesh/transparent/proxy/"
 COMMENT_MAX = 254
@@ -60,6 +60,8 @@ def conditions(rule: Rule) -> Iterator[str]:
         yield f"-m owner ! --uid-owner {rule.not_owner}"
     if rule.is_open:
         yield "! --syn"
+    if rule.is_reopening:
+        yield "--syn -m conntrack ! --ctstate DNAT,UNTRACKED --ctstatus CONFIRMED"
     if rule.is_local:
         yield "-m addrtype --dst-type LOCAL"
     if rule.state:
@@ -77,11 +79,11 @@ def has_ours(saved: str) -> bool:
 
 
 def forwarded_ports(saved: str) -> set[int]:
-    """The single TCP ports that rules forward with DNAT. saved: what `iptables-save` printed."""
+    """The TCP ports that rules forward with DNAT. saved: what `iptables-save` printed."""
     found = re.findall(
-        r"^-A (?!OUTPUT|DOCKER_OUTPUT).* -p tcp .*--dports? ([\d,]+) .*-j DNAT ", saved, re.MULTILINE
+        r"^-A (?!OUTPUT|DOCKER_OUTPUT).* -p tcp .*--dports? ([\d,:]+) .*-j DNAT ", saved, re.MULTILINE
     )
-    return {int(port) for ports in found for port in ports.split(",")}
+    return ports_in(found)
 
 
 def is_last(saved: str) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -13,8 +15,9 @@ class Rule:
     """What matches all conditions that are set goes to `target`: a chain, or one of iptables' targets with its options.
 
     why: an explanation for whoever lists the rules. sport, dport: a port. dports: several, as iptables writes them:
-    `53,3000:5000`. owner: a UID or a range of UIDs. is_open: only packets that open no connection. is_local: only
-    packets for an address of this host. at_top: before the rules that others have made.
+    `53,3000:5000`. owner: a UID or a range of UIDs. is_open: only packets that open no connection. is_reopening:
+    only packets that open a connection which is tracked already, without a changed destination. is_local: only packets
+    for an address of this host. at_top: before the rules that others have made.
     """
 
     target: str
@@ -33,6 +36,7 @@ class Rule:
     not_owner: str = ""
     state: str = ""
     is_open: bool = False
+    is_reopening: bool = False
     is_local: bool = False
     at_top: bool = False
 
@@ -48,3 +52,9 @@ class Table:
     def add(self, chain: str, *rules: Rule) -> None:
         """Add rules to the end of a chain, or before those of others."""
         self.rules.setdefault(chain, []).extend(rules)
+
+
+def ports_in(lists: Iterable[str]) -> set[int]:
+    """The ports in lists as iptables and nft print them, such as `53,3000:5000` or `{ 53, 3000-5000 }`."""
+    ranges = (each for text in lists for each in re.findall(r"(\d+)(?:[:-](\d+))?", text))
+    return {port for first, last in ranges for port in range(int(first), int(last or first) + 1)}

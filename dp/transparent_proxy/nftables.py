@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from dp.transparent_proxy.model import Family, Rule, Table
+from dp.transparent_proxy.model import Family, Rule, Table, ports_in
 
 TABLE = "kuma_mesh"
 _FAMILIES = {"ipv4": "ip", "ipv6": "ip6"}
@@ -51,9 +51,9 @@ def _chains(table: Table) -> Iterator[tuple[str, list[Rule]]]:
 
 
 def forwarded_ports(listed: str) -> set[int]:
-    """The single TCP ports that rules forward with DNAT. listed: what `nft list ruleset` printed."""
-    found = re.findall(r"tcp dport (\d+|\{[\d, ]+\}) .*\bdnat\b", listed)
-    return {int(port) for ports in found for port in re.findall(r"\d+", ports)}
+    """The TCP ports that rules forward with DNAT. listed: what `nft list ruleset` printed."""
+    found = re.findall(r"tcp dport ([\d-]+|\{[\d, -]+\}) .*\bdnat\b", listed)
+    return ports_in(found)
 
 
 def removal(family: Family) -> str:
@@ -63,7 +63,8 @@ def removal(family: Family) -> str:
 
 
 def _rule(rule: Rule, family: Family) -> str:
-    return " ".join([*_conditions(rule, _FAMILIES[family]), _statement(rule.target), f'comment "{rule.why}"'])
+    ip = _FAMILIES[family]
+    return " ".join([*_conditions(rule, ip), _statement(rule.target, ip), f'comment "{rule.why}"'])
 
 
 def _conditions(rule: Rule, ip: str) -> Iterator[str]:
@@ -95,12 +96,16 @@ def _conditions(rule: Rule, ip: str) -> Iterator[str]:
         yield f"meta skuid != {rule.not_owner}"
     if rule.is_open:
         yield "tcp flags & (fin | syn | rst | ack) != syn"
+    if rule.is_reopening:
+        yield "tcp flags & (fin | syn | rst | ack) == syn ct status & (confirmed | dnat) == confirmed"
     if rule.state:
         yield f"ct state {rule.state.lower()}"
 
 
-def _statement(target: str) -> str:
+def _statement(target: str, ip: str) -> str:
     name, *options = target.split()
+    if name == "ACCEPT":  # only a translation keeps the chains of other tables from making theirs
+        return f"dnat to {ip} daddr"
     if name == "REDIRECT":
         return f"redirect to :{options[-1]}"
     if name == "CT":

@@ -19,6 +19,7 @@ from dp.transparent_proxy.settings import Settings, address, exclusion, virtual_
 
 INBOUND, OUTBOUND = "KUMA_MESH_INBOUND", "KUMA_MESH_OUTBOUND"
 TO_INBOUND, TO_OUTBOUND = f"{INBOUND}_REDIRECT", f"{OUTBOUND}_REDIRECT"
+REOPENED = "KUMA_MESH_REOPENED"
 DOCKER = "DOCKER_OUTPUT"
 LOOPBACK = {"ipv4": "127.0.0.1/32", "ipv6": "::1/128"}
 # Envoy connects to the local application from here.
@@ -39,7 +40,8 @@ class Host:
     has_docker_dns: whether Docker answers DNS queries through a chain of its own. hardened: with the rules that
     Kuma lacks. Connections that are open already stay as they are: a host that did not track connections before would
     redirect them in mid-stream, the operator's SSH session among them. Other hosts reach only inbound listeners.
-    Forwarded traffic is left alone (ADR 77).
+    Forwarded traffic is left alone (ADR 77). routes_loopback: whether some interface has `route_localnet`, without
+    which a connection from the pass address cannot be forwarded to a container.
     """
 
     uid: int
@@ -47,6 +49,7 @@ class Host:
     loopback: str = "lo"
     has_docker_dns: bool = False
     hardened: bool = False
+    routes_loopback: bool = False
 
 
 class Rules:
@@ -81,7 +84,7 @@ class Rules:
         table = Table("nat", (INBOUND, OUTBOUND, TO_INBOUND, TO_OUTBOUND))
         table.add("PREROUTING", *self._prerouting())
         table.add("OUTPUT", *self._output())
-        table.add(INBOUND, *self._inbound())
+        table.add(INBOUND, *self._inbound(TO_INBOUND, *self._open()))
         table.add(OUTBOUND, *self._outbound())
         for chain, each in ((TO_INBOUND, self._redirect.inbound), (TO_OUTBOUND, self._redirect.outbound)):
             table.add(chain, Rule(_to(each.port), f"to Envoy, port {each.port}", "tcp"))
@@ -162,7 +165,20 @@ class Rules:
                 not_owner=self._owner,
                 at_top=is_at_top,
             )
+        yield from self._to_published_ports()
         yield Rule(OUTBOUND, "requests from this host", "tcp", at_top=is_at_top)
+
+    def _to_published_ports(self) -> Iterator[Rule]:
+        """Docker also forwards this host's own connections. Envoy's must reach the process that Docker runs at the
+        port, or Envoy itself if the host calls its own service."""
+        protected = self._redirect.inbound.protect_ports
+        if not self._host.hardened or not (protected or precedes_others(self._settings)):
+            return
+        own = partial(Rule, protocol="tcp", owner=self._owner, is_local=True, at_top=True)
+        if not self._host.routes_loopback:
+            yield own("ACCEPT", "Envoy to its application", source=PASS[self._family])
+        for port in protected:
+            yield own(OUTBOUND, "Envoy to protected ports", dport=port)
 
     def _dns_by_tcp(self, forwarded: str) -> Iterator[Rule]:
         if not self._redirects_dns_by_tcp:
@@ -178,21 +194,22 @@ class Rules:
         for server in self._asked():
             yield query(to_runner, "DNS queries to the runner", destination=server, not_owner=self._owner)
 
-    def _inbound(self) -> Iterator[Rule]:
+    def _inbound(self, target: str, *first: Rule) -> Iterator[Rule]:
+        """The rules that lead to `target` what belongs to the proxy."""
         inbound = self._redirect.inbound
         if not inbound.enabled:
             yield Rule("RETURN", "inbound redirection is disabled", "tcp")
             return
-        yield from self._open()
+        yield from first
         for source in self._addresses(inbound.exclude_ports_for_ips):
             yield Rule("RETURN", "excluded sources", source=source)
         for port in inbound.include_ports:
-            yield Rule(TO_INBOUND, "included ports", "tcp", dport=port)
+            yield Rule(target, "included ports", "tcp", dport=port)
         if inbound.include_ports:
             return
         for port in inbound.exclude_ports:
             yield Rule("RETURN", "excluded ports", "tcp", dport=port)
-        yield Rule(TO_INBOUND, "all other ports", "tcp")
+        yield Rule(target, "all other ports", "tcp")
 
     def _outbound(self) -> Iterator[Rule]:
         outbound, loopback = self._redirect.outbound, self._host.loopback
@@ -255,7 +272,8 @@ class Rules:
         return table
 
     def _mangle(self) -> Table:
-        table = Table("mangle")
+        is_guarded = self._host.hardened and self._redirect.inbound.enabled
+        table = Table("mangle", (REOPENED,) if is_guarded else ())
         if self._settings.drop_invalid_packets:
             table.add("PREROUTING", Rule("DROP", "invalid packets", state="INVALID"))
         for each in (self._redirect.inbound, self._redirect.outbound) if self._host.hardened else ():
@@ -270,7 +288,20 @@ class Rules:
             why, port = "only redirected queries may reach the runner", self._redirect.dns.port
             rule = Rule("DROP", why, protocol, not_arriving_at=self._host.loopback, dport=port, is_local=True)
             table.add("PREROUTING", rule)
+        if is_guarded:
+            table.add("PREROUTING", *self._reopened())
+            table.add(REOPENED, *self._inbound("DROP"))
         return table
+
+    def _reopened(self) -> Iterator[Rule]:
+        """Only the first packet of a tracked connection is redirected. So a new connection must not take the place
+        of one that was left alone because it seemed to be open."""
+        why, loopback = "new connections in place of open ones", self._host.loopback
+        rule = partial(Rule, REOPENED, why, "tcp", not_arriving_at=loopback, is_reopening=True, at_top=True)
+        yield rule(is_local=True)
+        for _, network in map(virtual_network, self._redirect.vnet.networks):
+            if network.version == int(self._family[-1]):
+                yield rule(destination=str(network.network))
 
     # --- parts ----------------------------------------------------------------------------
 

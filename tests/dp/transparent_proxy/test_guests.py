@@ -42,6 +42,7 @@ pytestmark = [
 ]
 
 PATIENCE_S = 20
+TCP_REPAIR = 19
 PUBLISHED, OF_SERVICE = 9090, 8080
 OUTSIDE = "192.0.2.7"  # the name server's answer to everything
 
@@ -150,6 +151,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
         for namespace, port, greeting in (
             (switch, 80, "other machine"),
             (container.name, 80, "container"),
+            (host.name, OF_SERVICE, "host"),  # as Docker's own forwarder does
             (host.name, 15006, "inbound"),
             (host.name, 15001, "outbound"),
         ):
@@ -188,10 +190,11 @@ def docker(
             run(f"{family.program}-{mode}", "-t", "nat", "-F")
 
 
-def publish(family: Family, mode: str, port: int) -> None:
+def publish(family: Family, mode: str, port: int | str) -> None:
     target = f"[{family.container}]:80" if ":" in family.container else f"{family.container}:80"
     rule = ["-p", "tcp", "--dport", str(port), "-j", "DNAT", "--to-destination", target]
-    run(f"{family.program}-{mode}", "-t", "nat", "-A", "PREROUTING", *rule)
+    for chain in ("PREROUTING", "OUTPUT"):
+        run(f"{family.program}-{mode}", "-t", "nat", "-A", chain, *rule)
 
 
 async def redirect(machine: Machine, address: str, **more: Any) -> Settings:
@@ -223,10 +226,50 @@ async def test_containers_keep_their_traffic_and_dns(machine: Machine, docker: s
     assert installed is not None and is_installed(settings, PROXY_UID)
     assert installed.published_ports == [PUBLISHED]
 
-    publish(FAMILIES[0], docker, PUBLISHED + 1)  # after our rules, as when Docker restarts
+    publish(
+        FAMILIES[0], docker, f"{PUBLISHED + 1}:{PUBLISHED + 2}"
+    )  # after our rules, as when Docker restarts
     assert not is_installed(settings, PROXY_UID)
     install(settings, PROXY_UID, [])
     assert reached(machine.switch, FAMILIES[0].host, PUBLISHED + 1) == "container"
+    installed = records.read()
+    assert installed is not None and installed.published_ports == [PUBLISHED, PUBLISHED + 1, PUBLISHED + 2]
+
+
+def test_the_proxy_reaches_a_protected_port(machine: Machine, docker: str) -> None:
+    install(merged([{"redirect": {"inbound": {"protectPorts": [OF_SERVICE]}}}]), PROXY_UID, [])
+    for family, source in zip(FAMILIES, ("127.0.0.6", "::6"), strict=True):
+        if ":" in source:
+            run("ip", "-6", "address", "replace", source, "dev", "lo")
+        for own, expected in ((source, "host"), (family.host, "inbound")):
+            call = f"socket.create_connection(('{family.host}', {OF_SERVICE}), {PATIENCE_S}, ('{own}', 0))"
+            command = [sys.executable, "-Sc", f"import socket; print({call}.recv(100).decode())"]
+            assert run(*machine.host.command(*command, uid=PROXY_UID)).strip() == expected
+
+
+def test_a_new_connection_cannot_take_the_place_of_an_open_one(machine: Machine, docker: str) -> None:
+    """The client of a connection from before the installation loses its state, and connects from the same port."""
+    for family in FAMILIES:
+        with made_in(machine.host.name, family.host) as application:
+            application.bind((family.host, 0))
+            application.listen()
+            address = application.getsockname()[:2]
+            with made_in(machine.switch, family.host) as client:
+                client.connect(address)
+                source = client.getsockname()
+                with application.accept()[0] as server:
+                    install(merged([]), PROXY_UID, [])
+                    client.sendall(b"open")
+                    assert server.recv(4) == b"open"
+                    for each in (client, server):  # neither tells the other that it closes
+                        each.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+            with made_in(machine.switch, family.host) as client:
+                client.bind(source)
+                client.settimeout(0.5)
+                with pytest.raises(TimeoutError):
+                    client.connect(address)
+            assert reached(machine.switch, *address) == "inbound"
+        uninstall(merged([]))
 
 
 async def test_containers_of_a_virtual_network_are_in_the_mesh(machine: Machine, docker: str) -> None:
