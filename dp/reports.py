@@ -13,6 +13,7 @@ import logging
 import re
 import secrets
 from collections.abc import Callable, Mapping
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -22,6 +23,7 @@ from dp.errors import RunnerError
 from dp.http.client import Failed
 from dp.options import Options
 from dp.workdir import write_private
+from mesh.concurrency import hedge
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -171,20 +173,13 @@ class Reports:
         body = {"proxyType": options.proxy_type, "mesh": options.mesh, "name": options.name, "secret": secret}
         report = {**body, "goodbye": goodbye, "cacheError": re.sub("[^ -~]", "?", self._cache_error())[:200]}
         report["redirectionError"] = re.sub("[^ -~]", "?", self._redirection_error())[:300]
-        waiting, errors = list(self._addresses), list[NotRecorded]()
-        asked: set[asyncio.Task[Recorded | NotRecorded]] = set()
-        try:
-            while waiting or asked:
-                if waiting:
-                    asked.add(asyncio.create_task(self._ask(waiting.pop(0), report)))
-                done, asked = await asyncio.wait(asked, timeout=HEDGE_S, return_when=asyncio.FIRST_COMPLETED)
-                for result in (each.result() for each in done):
-                    if isinstance(result, Recorded):
-                        return result
-                    errors.append(result)
-        finally:
-            for each in asked:
-                each.cancel()
+        errors: list[NotRecorded] = []
+        requests = (self._ask(address, report) for address in list(self._addresses))
+        async with aclosing(hedge(requests, HEDGE_S)) as results:
+            async for result in results:
+                if isinstance(result, Recorded):
+                    return result
+                errors.append(result)
         raise NotRecorded("; ".join(map(str, errors)), may_succeed=any(each.may_succeed for each in errors))
 
     async def _ask(self, address: str, report: Mapping[str, Any]) -> Recorded | NotRecorded:

@@ -36,6 +36,7 @@ from dp.redirection import Redirection
 from dp.reports import Reports
 from dp.services import services
 from dp.workdir import work_dir
+from mesh.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -75,15 +76,7 @@ async def run(options: Options) -> None:
     A second signal ends a drain. SIGUSR2 drains what comes in, and the proxy goes on; a later signal ends it at once.
     """
     signals = Signals(options)
-    serving = asyncio.ensure_future(_serve(options, signals))
-    ending = asyncio.ensure_future(signals.ending.wait())
-    await _first_of(serving, ending)
-    ending.cancel()
-    if not serving.done():
-        serving.cancel()
-        await asyncio.wait([serving])
-    if not serving.cancelled():
-        serving.result()
+    await race(_serve(options, signals), signals.ending.wait())
 
 
 async def _serve(options: Options, signals: Signals) -> None:
@@ -112,12 +105,9 @@ async def _serve(options: Options, signals: Signals) -> None:
             stack.callback(asyncio.ensure_future(credential.run()).cancel)
             return await launcher.bootstrap(redirection.declare, cache.bootstrap if cache else None)
 
-        fetching = asyncio.ensure_future(fetch())
-        await _first_of(fetching, stopping)
-        if not fetching.done():
-            fetching.cancel()
+        bootstrap = await race(fetch(), stopping)
+        if not isinstance(bootstrap, Bootstrap):
             return
-        bootstrap = fetching.result()
         await redirection.confirm()
         address, config = admin_address(bootstrap.config), parsed(bootstrap.config)
         if cache is not None:
@@ -180,10 +170,6 @@ def _probed_socket(options: Options) -> socket.socket | None:
         return tcp_socket("127.0.0.1", 0, "--readiness-port")
 
 
-async def _first_of(*futures: asyncio.Future[Any]) -> None:
-    await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
-
-
 async def supervise(
     start: Callable[[], Awaitable[Process]],
     admin: Admin,
@@ -205,7 +191,7 @@ async def supervise(
             asyncio.ensure_future(access_log_files.bound(envoy.pid, admin, access_log_bytes)),
         ]
         try:
-            await _first_of(exited, stopping)
+            await race(exited, stopping)
             if not exited.done():
                 await drain(admin, exited, stopping.result(), goodbye)
                 return

@@ -53,7 +53,16 @@ def test_mesh_is_pure() -> None:
         for path in sorted((ROOT / "mesh").rglob("*.py"))
         if (found := {name.split(".")[0] for name in imported(path)} & impure)
     }
-    assert offenders == {}
+    assert offenders == {"mesh/concurrency.py": ["asyncio"]}, "all other packages share that module"
+
+
+def test_only_one_module_waits_for_the_first_of_several_jobs() -> None:
+    """Use `race`, `run_all` or `hedge`. (raftstore cannot import them.)"""
+    users = [path for path in modules() if re.search("FIRST_(COMPLETED|EXCEPTION)", path.read_text())]
+    names = [str(path.relative_to(ROOT)) for path in users]
+    assert [name for name in names if not name.startswith(("raftstore/", "chaos/"))] == [
+        "mesh/concurrency.py"
+    ]
 
 
 def test_yaml_is_read_in_one_place() -> None:

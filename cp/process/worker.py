@@ -68,6 +68,7 @@ from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
 from mesh.admission.effects import stored_without_effect
+from mesh.concurrency import race
 from mesh.health.set_aside import EffectiveView
 from mesh.view import View
 from raftstore.port import Store, Workers
@@ -392,15 +393,12 @@ class Worker:
 
 async def run_until(stop: asyncio.Event, worker: Worker, unix_sockets: Sequence[str] = ()) -> None:
     """Start the worker and serve until `stop` or until its store locks, also during the start. Raises Unusable."""
-    starting = asyncio.create_task(worker.start(unix_sockets))
-    ends = [asyncio.create_task(each.wait()) for each in (stop, worker.store.locked)]
+
+    async def serve() -> None:
+        await worker.start(unix_sockets)
+        await stop.wait()
+
     try:
-        await asyncio.wait({starting, *ends}, return_when=asyncio.FIRST_COMPLETED)
-        if starting.done():
-            starting.result()
-            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        await race(serve(), stop.wait(), worker.store.locked.wait())
     finally:
-        for task in (starting, *ends):
-            task.cancel()
-        await asyncio.gather(starting, *ends, return_exceptions=True)
         await worker.stop()

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -23,6 +23,7 @@ from dp.envoy.admin import Admin, admin_address, parsed
 from dp.http.client import Failed
 from dp.options import Options
 from dp.rpc.transport import UNAVAILABLE, RpcError, Stream, serving
+from mesh.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -74,7 +75,7 @@ class Relay:
         began_s = loop.time()
         try:
             async with self._connect(method) as control_plane:
-                await _until_one_ends(_copy(envoy, control_plane), _copy(control_plane, envoy))
+                await race(_copy(envoy, control_plane), _copy(control_plane, envoy))
         except RpcError:
             await asyncio.sleep(began_s + RETRY_S_MAX - loop.time())  # Envoy would try HDS twice a second
             raise
@@ -106,7 +107,7 @@ class Relay:
         try:
             async with patience, self._connect(ADS) as control_plane:
                 requests = _copy(envoy, control_plane, requested)
-                await _until_one_ends(requests, _copy(control_plane, envoy, received), watch())
+                await race(requests, _copy(control_plane, envoy, received), watch())
         except (RpcError, TimeoutError) as error:
             failure = error if isinstance(error, RpcError) else RpcError(UNAVAILABLE, "no answer in time")
             self._replays_next = may_replay and failure.code in _ABSENT
@@ -121,7 +122,7 @@ class Relay:
         replay = Replay(self._cache.resources)
         try:
             async with asyncio.timeout(REPLAY_S):
-                await _until_one_ends(_copy(envoy, envoy, replay.answer), self._initialization())
+                await race(_copy(envoy, envoy, replay.answer), self._initialization())
             self._patience_s = PATIENCE_S
         except TimeoutError:
             log.error("cache: Envoy is not ready after %g s; see its log", REPLAY_S)
@@ -141,17 +142,6 @@ async def _copy(source: Stream, target: Stream, changed: Callable[[bytes], bytes
         if (message := changed(message)) is not None:
             await target.send_message(message)
         del message  # it may have megabytes, and the next one may take hours
-
-
-async def _until_one_ends(*jobs: Coroutine[Any, Any, None]) -> None:
-    tasks = [asyncio.create_task(job) for job in jobs]
-    try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        done.pop().result()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 @contextlib.asynccontextmanager

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import random
 import ssl
+from contextlib import aclosing
 from enum import IntEnum
 from typing import Final, NamedTuple
 from urllib.parse import urlencode, urlsplit
@@ -13,6 +13,7 @@ from urllib.parse import urlencode, urlsplit
 from dp.control_plane import REQUEST_TIMEOUT_S, tls_context
 from dp.http.client import Address, Failed, Response, requested
 from dp.options import TOKEN_FILE_BYTES_MAX, Options, is_token
+from mesh.concurrency import hedge
 
 # The next control plane is asked as well if none has answered within this time.
 HEDGE_S: Final = 1.0
@@ -46,20 +47,13 @@ class Renewer:
 
     async def renew(self, token: str) -> Answer:
         """The first token that a control plane returns, which may be the same; otherwise the best reason."""
-        unasked = random.sample(self._options.cp_addresses, len(self._options.cp_addresses))
-        pending: set[asyncio.Task[Answer]] = set()
+        urls = random.sample(self._options.cp_addresses, len(self._options.cp_addresses))
         answers: list[Answer] = []
-        try:
-            while (unasked or pending) and not any(each.outcome is Outcome.VALID for each in answers):
-                if unasked:
-                    pending.add(asyncio.create_task(self._ask(unasked.pop(), token)))
-                done, pending = await asyncio.wait(
-                    pending, timeout=HEDGE_S, return_when=asyncio.FIRST_COMPLETED
-                )
-                answers += (each.result() for each in done)
-        finally:
-            for each in pending:
-                each.cancel()
+        async with aclosing(hedge((self._ask(url, token) for url in urls), HEDGE_S)) as results:
+            async for answer in results:
+                if answer.outcome is Outcome.VALID:
+                    return answer
+                answers.append(answer)
         return min(answers)
 
     async def _ask(self, url: str, token: str) -> Answer:

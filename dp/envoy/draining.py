@@ -8,10 +8,11 @@ import logging
 import re
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Final
 
 from dp.envoy.admin import Admin
 from dp.http.client import Failed
+from mesh.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -82,13 +83,7 @@ async def _drained(admin: Admin, exited: asyncio.Future[int], drain_time_s: floa
 
 async def _until(condition: Awaitable[bool], exited: asyncio.Future[int], deadline: float) -> bool:
     """The result of `condition`; False if Envoy exits or the deadline passes first."""
-    waiting = asyncio.ensure_future(condition)
-    either: set[asyncio.Future[Any]] = {exited, waiting}
-    try:
-        await asyncio.wait(either, timeout=deadline - time.monotonic(), return_when=asyncio.FIRST_COMPLETED)
-        return waiting.done() and waiting.result()
-    finally:
-        waiting.cancel()
+    return await race(condition, exited, timeout_s=deadline - time.monotonic()) is True
 
 
 async def _callers_have_left(admin: Admin) -> bool:

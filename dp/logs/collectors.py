@@ -13,6 +13,7 @@ from typing import Final
 
 from dp.logs.pipe import Entry
 from mesh.backoff import Backoff
+from mesh.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -137,9 +138,7 @@ class _Collector:
                     continue
                 self._has_some.clear()
                 self._has_none.set()
-                some = asyncio.ensure_future(self._has_some.wait())
-                await asyncio.wait({some, closed}, return_when=asyncio.FIRST_COMPLETED)
-                some.cancel()
+                await race(self._has_some.wait(), closed)
         finally:
             closed.cancel()
             writer.transport.abort() if self._has_some.is_set() else writer.close()

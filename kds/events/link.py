@@ -21,6 +21,7 @@ from kds.events.position import key_of
 from kds.events.session import Session
 from kds.link_status import LinkStatus, Problem, epoch_of
 from kds.port import LiveViews
+from mesh.concurrency import race
 from mesh.documents.codec import encode_value
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.resource import Resource
@@ -85,19 +86,10 @@ class Link:
         )
         session.notice, session.roots = self._notice, self._cluster.roots
         unsubscribe = self._cluster.live.subscribe(self._follow)
-        jobs = [
-            asyncio.ensure_future(job)
-            for job in (self._read(session, messages), self._send(session, send), self._write(session))
-        ]
         try:
-            done, _ = await asyncio.wait(jobs, return_when=asyncio.FIRST_COMPLETED)
-            for job in done:
-                job.result()
+            await race(self._read(session, messages), self._send(session, send), self._write(session))
         finally:
             unsubscribe()
-            for job in jobs:
-                job.cancel()
-            await asyncio.gather(*jobs, return_exceptions=True)
 
     async def forget_position(self) -> None:
         """Let the next link compare all resources, because another protocol writes the copies now."""

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.steps import in_slices
 from kds.port import LiveViews
+from mesh.concurrency import race
 from mesh.view import Changes, View
 
 Read = Callable[[], Awaitable[bytes | None]]
@@ -62,15 +63,7 @@ async def answer(
 
     unsubscribe = live.subscribe(follow)
     session.update(live.view, changed, clock())  # nothing is requested yet
-    sending = asyncio.ensure_future(send())
-    receiving = asyncio.ensure_future(receive())
     try:
-        await asyncio.wait({sending, receiving}, return_when=asyncio.FIRST_COMPLETED)
-        for task in (receiving, sending):
-            if task.done():
-                task.result()
+        await race(receive(), send())
     finally:
         unsubscribe()
-        for task in (receiving, sending):
-            task.cancel()
-        await asyncio.gather(sending, receiving, return_exceptions=True)

@@ -29,6 +29,7 @@ import grpc.aio
 from kds.kuma import messages
 from kds.kuma.zone.identity import KEY_HEADER, LOG_HEADER
 from kds.port import CallRefused
+from mesh.concurrency import race
 
 log = logging.getLogger(__name__)
 
@@ -269,12 +270,8 @@ class GlobalServer:
     async def _served(self, call: ZoneCall) -> CallRefused:
         """Serve a call. Returns the status with which it ends."""
         self._calls.add(call)
-        serving = asyncio.ensure_future(self._zones.serve(call))
-        waiting: set[asyncio.Future[Any]] = {serving, call.ended}
         try:
-            await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-            if serving.done():
-                serving.result()
+            await race(self._zones.serve(call), call.ended)
             if call.ended.done():
                 return call.ended.result()
         except CallRefused as refused:
@@ -283,9 +280,6 @@ class GlobalServer:
             log.exception("zone %s: %s failed", call.zone, call.method)
             return CallRefused("INTERNAL", "internal error; search the log of the global control plane")
         finally:
-            serving.cancel()
-            with contextlib.suppress(asyncio.CancelledError, Exception):
-                await serving
             self._calls.discard(call)
         return CallRefused("UNAVAILABLE", "the zone has closed the stream")
 

@@ -9,6 +9,7 @@ from kds.copy_writer import CopyWriter
 from kds.kuma.steps import in_slices
 from kds.kuma.subscribing import Received, SubscribingSession
 from kds.port import LiveViews
+from mesh.concurrency import race
 
 Read = Callable[[], Awaitable[bytes | None]]
 Write = Callable[[bytes], Awaitable[None]]
@@ -71,13 +72,4 @@ async def subscribe(
                     await copies.retry()
                 on_progress()
 
-    receiving, retrying = asyncio.ensure_future(receive()), asyncio.ensure_future(retry())
-    try:
-        await asyncio.wait({receiving, retrying}, return_when=asyncio.FIRST_COMPLETED)
-        for task in (receiving, retrying):
-            if task.done():
-                task.result()
-    finally:
-        for task in (receiving, retrying):
-            task.cancel()
-        await asyncio.gather(receiving, retrying, return_exceptions=True)
+    await race(receive(), retry())

@@ -164,10 +164,8 @@ WATCHED = {
     "cp/pki/certificates/issuer.py": "",
     "raftmesh/demo/traffic.py": "the clients' ends are awaited",
     "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
-    "cp/process/worker.py": "run_until awaits the worker's start",
     "cp/process/child.py": "without its heartbeats, the supervisor kills an idle worker",
     "cp/process/supervisor.py": "it ends by killing the child, whose end is awaited",
-    "raftmesh/cli/processes/up.py": "the command awaits its body",
     "cp/zones/zone_side.py": "their ends are noticed each second",
 }
 

@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Protocol
 
+from mesh.concurrency import race
 from xds.config_source import (
     Admission,
     AdmittedHeaders,
@@ -94,12 +95,7 @@ class HealthStream:
     async def wait(self, reading: asyncio.Future[bytes], timeout_s: float) -> None:
         """Wait until the stream is woken or `reading` is done, at most `timeout_s`. Raises StreamRefused if the
         stream was ended."""
-        woken = asyncio.ensure_future(self._woken.wait())
-        either: set[asyncio.Future[Any]] = {woken, reading}
-        try:
-            await asyncio.wait(either, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            woken.cancel()
+        await race(self._woken.wait(), reading, timeout_s=timeout_s)
         self._woken.clear()
         if self._refusal is not None:
             raise self._refusal

@@ -33,6 +33,7 @@ from cp.limits import (
     VISITORS_MAX,
 )
 from cp.runtime.view.live import LiveView
+from mesh.concurrency import race
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from xds.config_source import StreamRefused
@@ -203,7 +204,7 @@ async def _done(future: asyncio.Future[None], until: float | None, *unless: asyn
     cancels it otherwise."""
     timeout_s = None if until is None else until - asyncio.get_running_loop().time()
     try:
-        await asyncio.wait([future, *unless], timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        await race(future, *unless, timeout_s=timeout_s)
         return future.done()
     finally:
         future.cancel()

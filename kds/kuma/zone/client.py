@@ -28,6 +28,7 @@ from kds.kuma.zone.link_check import reason_of
 from kds.kuma.zone.ordered_reading import OrderedReading
 from kds.kuma.zone.proxy_answers import Inspect, answer_requests
 from kds.port import CallRefused, LiveViews
+from mesh.concurrency import run_all
 
 # Kuma's interval, unless Global wishes another one.
 HEALTH_INTERVAL_S = 300.0
@@ -109,7 +110,7 @@ async def run_connection(calls: ZoneCalls, inspect: Inspect, exchange: Callable[
 
         return calls.stream(method, serve)
 
-    await _together(exchange(), *(_optional(answering(method)) for method in INSPECTIONS), report_health())
+    await run_all(exchange(), *(_optional(answering(method)) for method in INSPECTIONS), report_health())
 
 
 @dataclass(slots=True, kw_only=True)
@@ -131,7 +132,7 @@ class KumaLink:
 
     async def run(self, calls: ZoneCalls) -> None:
         """Exchange resources until a call ends. Raises CallEnded."""
-        await _together(
+        await run_all(
             calls.stream(messages.GLOBAL_TO_ZONE, self._receive),
             calls.stream(messages.ZONE_TO_GLOBAL, self._send),
         )
@@ -150,20 +151,6 @@ class KumaLink:
             return unread.pop() if unread else await read()
 
         await answer(self.sending, self.live, read_on, write, self.on_progress)
-
-
-async def _together(*jobs: Awaitable[None]) -> None:
-    """Run jobs until one fails, or all return. Raises the first failure, after all others have ended."""
-    tasks = [asyncio.ensure_future(job) for job in jobs]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
-        for task in tasks:
-            if task.done():
-                task.result()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def _optional(call: Awaitable[None]) -> None:

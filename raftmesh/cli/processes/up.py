@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import contextlib
 import os
 import signal
 import sys
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from dp.ports import free_ports
+from mesh.concurrency import race
 from raftmesh.cli.processes import demo, zone_demo
 from raftmesh.cli.processes.demo import Demo
 from raftmesh.demo.cluster import ZONE_PORTS
@@ -80,21 +80,17 @@ async def _run(mesh: Demo, body: Body, *, script: bool) -> int:
     ignores_hangup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     for number in (signal.SIGTERM, signal.SIGINT, *(() if ignores_hangup else (signal.SIGHUP,))):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    running = asyncio.ensure_future(body())
-    stopping = asyncio.ensure_future(stop.wait())
+
+    async def interrupted() -> int:
+        await stop.wait()
+        return 1 if script else 0
+
     try:
-        await asyncio.wait({running, stopping}, return_when=asyncio.FIRST_COMPLETED)
-        if running.done():
-            return running.result()
-        running.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await running
-        return 0 if not script else 1
+        return await race(body(), interrupted()) or 0
     except ScenarioFailed:
         _print_logs(mesh)
         raise
     finally:
-        stopping.cancel()
         try:
             print("stopping", flush=True)
         finally:  # even if nobody reads the output any more

@@ -1,0 +1,77 @@
+"""Runs jobs concurrently, and leaves none of them running behind the caller.
+
+Unlike `asyncio.TaskGroup`, these functions raise a job's exception as it is, not in an ExceptionGroup, and they keep a
+cancellation that coincides with a failure, which a TaskGroup loses before Python 3.13.
+
+This is the only module of this package that uses asyncio. It is here because cp, kds, xds and dp share no other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Collection, Iterable
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+async def race(*jobs: Awaitable[T], timeout_s: float | None = None) -> T | None:
+    """Run jobs until the first one ends, then cancel the others and wait until they have ended.
+
+    Args:
+        jobs: Coroutines, futures or tasks. A future or task belongs to the caller, and is not cancelled.
+        timeout_s: How long to wait at most.
+
+    Returns:
+        The result of the first job to end (the leftmost, if several end together), or None after the timeout.
+
+    Raises:
+        Exception: What that job raised; otherwise what another job raised, even while it was being cancelled.
+    """
+    ended = await _run(jobs, asyncio.FIRST_COMPLETED, timeout_s)
+    return ended[0] if ended else None
+
+
+async def run_all(*jobs: Awaitable[object]) -> None:
+    """Run jobs until all have returned. If one raises, cancel the others, wait for them, and raise its exception."""
+    await _run(jobs, asyncio.FIRST_EXCEPTION, None)
+
+
+async def hedge(jobs: Iterable[Awaitable[T]], delay_s: float) -> AsyncGenerator[T]:
+    """Yield the results of jobs as they end. The next job starts when one has ended, or after `delay_s`.
+
+    Pass a generator, so that only the jobs that start are created. Use `contextlib.aclosing`: closing this generator
+    cancels the jobs that still run.
+    """
+    waiting = iter(jobs)
+    running: set[asyncio.Future[T]] = set()
+    try:
+        while (job := next(waiting, None)) is not None or running:
+            if job is not None:
+                running.add(asyncio.ensure_future(job))
+            ended, running = await asyncio.wait(running, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
+            for task in ended:
+                yield task.result()
+    finally:
+        await _cancel(running)
+
+
+async def _run(jobs: Collection[Awaitable[T]], until: str, timeout_s: float | None) -> list[T]:
+    """Return the results of the jobs that ended by themselves, in the order of the arguments."""
+    futures = [asyncio.ensure_future(job) for job in jobs]
+    own = [future for future, job in zip(futures, jobs, strict=True) if future is not job]
+    try:
+        await asyncio.wait(futures, timeout=timeout_s, return_when=until)
+        results = [future.result() for future in futures if future.done()]
+    finally:
+        errors = await _cancel(own)
+    if errors:
+        raise errors[0]
+    return results
+
+
+async def _cancel(tasks: Collection[asyncio.Future[Any]]) -> list[BaseException]:
+    """Cancel tasks, wait until they have ended, and return the exceptions with which they failed."""
+    if running := [task for task in tasks if task.cancel()]:
+        await asyncio.gather(*running, return_exceptions=True)
+    return [error for task in tasks if not task.cancelled() and (error := task.exception()) is not None]
