@@ -1,7 +1,6 @@
-"""The application: one middleware around all handlers, and the routes of each module.
+"""The application: one middleware around the handlers of all routes (cp/api/routing.py).
 
-Each module has `routes(context)`. Only the middleware deals with durations, metrics, the index header and
-errors; handlers return values or raise.
+Only the middleware deals with rights, durations, metrics, the index header and errors; handlers return values or raise.
 """
 
 from __future__ import annotations
@@ -13,33 +12,13 @@ from collections.abc import Mapping, Sequence
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from cp.api import openapi
-from cp.api.administration import (
-    checks,
-    cluster,
-    encryption,
-    global_link,
-    gui,
-    held,
-    local_login,
-    login,
-    meta,
-    revocations,
-    takeover,
-    tokens,
-    versions,
-    zone_links,
-)
-from cp.api.administration.gui import path_of as gui_path
-from cp.api.context import CONTEXT, Context
-from cp.api.inspection import envoy_admin, explain, insights, inspect, proxy_config, streams, traffic
+from cp.api.context import Context
 from cp.api.requests.auth import USER, Gate
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
-from cp.api.resources import crud, history, lists, overviews, rollback, transactions
-from cp.api.summaries import catalogue, expirations, timeline, topology, values
-from cp.auth.rights import GUI, RIGHTS, Right, pattern_free
+from cp.api.routing import Route, served_routes
+from cp.auth.rights import Right
 from cp.net.headers import INDEX_HEADER, REQUEST_ID_HEADER
 from cp.net.request_body import BODY_TIMEOUT
 from cp.net.slow_clients import connection_of
@@ -47,54 +26,18 @@ from cp.net.slow_clients import connection_of
 log = logging.getLogger(__name__)
 access_log = logging.getLogger("cp.access")
 
-# If two could serve a path, the first one does.
-ROUTES = (
-    meta.routes,
-    openapi.routes,
-    gui.routes,
-    checks.routes,
-    cluster.routes,
-    versions.routes,
-    held.routes,
-    encryption.routes,
-    zone_links.routes,
-    global_link.routes,
-    takeover.routes,
-    streams.routes,
-    traffic.routes,
-    history.routes,
-    timeline.routes,
-    rollback.routes,
-    topology.routes,
-    expirations.routes,
-    catalogue.routes,
-    values.routes,
-    transactions.routes,
-    tokens.routes,
-    login.routes,
-    local_login.routes,
-    revocations.routes,
-    inspect.routes,
-    proxy_config.routes,
-    explain.routes,
-    envoy_admin.routes,
-    overviews.routes,
-    insights.routes,
-    lists.routes,
-    crud.routes,
-)
-
 
 def create_app(context: Context) -> web.Application:
     """The API over one worker's view and log."""
     cors = Cors(context.config.api_server.cors_allowed_domains)
     prefix = context.config.api_server.base_path.rstrip("/")
-    served = [route for routes in ROUTES for route in routes(context)]
+    routes = served_routes(context)
+    served = [(route, route.handler(context)) for route in routes]
+    rights = {handler: route.right for route, handler in served}
     app = web.Application(
-        middlewares=[_around(context, cors, _methods(prefix, served), _rights(context, served))],
+        middlewares=[_around(context, cors, _methods(prefix, routes), rights)],
         handler_args={"max_line_size": 16_384},
     )
-    app[CONTEXT] = context
     app[BODY_TIMEOUT] = context.config.api_server.limits.body_timeout
 
     async def prepare(request: web.Request, response: web.StreamResponse) -> None:
@@ -102,21 +45,17 @@ def create_app(context: Context) -> web.Application:
         cors.mark(request, response)
 
     app.on_response_prepare.append(prepare)
-    # The router tries the routes in order. Paths of different lengths never match the same request, so sorting
-    # changes no response; it spares reads of a resource the longer paths of inspection.
-    served.sort(key=lambda route: route.path.count("/"))
-    app[openapi.ROUTES] = served
-    app.add_routes(_under(prefix, route) for route in served)
+    app.add_routes(web.route(route.method, prefix + route.path, handler) for route, handler in served)
     # As in Kuma, a trailing slash is ignored. These routes are last, to not slow down other requests.
-    app.add_routes(_under(prefix, route, "/") for route in served if not route.path.endswith("/"))
+    app.add_routes(
+        web.route(route.method, f"{prefix}{route.path}/", handler)
+        for route, handler in served
+        if not route.path.endswith("/")
+    )
     return app
 
 
-def _under(prefix: str, route: web.RouteDef, suffix: str = "") -> web.RouteDef:
-    return web.RouteDef(route.method, prefix + route.path + suffix, route.handler, route.kwargs)
-
-
-def _methods(prefix: str, served: Sequence[web.RouteDef]) -> dict[str, list[str]]:
+def _methods(prefix: str, served: Sequence[Route]) -> dict[str, list[str]]:
     """The methods of each path without variable parts."""
     found: dict[str, list[str]] = {}
     for route in served:
@@ -124,22 +63,8 @@ def _methods(prefix: str, served: Sequence[web.RouteDef]) -> dict[str, list[str]
     return {path: sorted(methods) for path, methods in found.items() if "{" not in path}
 
 
-def _rights(context: Context, served: Sequence[web.RouteDef]) -> dict[tuple[str, str], Right]:
-    """The right that each (method, route pattern) requires. Raises KeyError for a route that RIGHTS lacks."""
-    prefix = context.config.api_server.base_path.rstrip("/")
-    gui = gui_path(context)
-    found = {}
-    for route in served:
-        path = pattern_free(route.path)
-        own = path == gui or path.startswith(gui + "/{")
-        found[route.method, prefix + path] = RIGHTS[
-            route.method, GUI + path.removeprefix(gui) if own else path
-        ]
-    return found
-
-
 def _around(
-    context: Context, cors: Cors, methods: Mapping[str, list[str]], rights: Mapping[tuple[str, str], Right]
+    context: Context, cors: Cors, methods: Mapping[str, list[str]], rights: Mapping[Handler, Right]
 ) -> Middleware:
     metrics, log_access = context.metrics, context.config.log.access
     gate = Gate(context, cors)
@@ -155,7 +80,7 @@ def _around(
         try:
             if connection is not None:
                 await connection.turn()
-            response = await answer(request, handler)
+            response = await respond(request, handler)
             status = response.status
             return response
         finally:
@@ -174,7 +99,7 @@ def _around(
                     request.remote,
                 )
 
-    async def answer(request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def respond(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
             preflight = cors.preflight(request)
             if preflight is None:
@@ -199,11 +124,10 @@ def _around(
     return around
 
 
-def _right(request: web.Request, rights: Mapping[tuple[str, str], Right]) -> Right:
+def _right(request: web.Request, rights: Mapping[Handler, Right]) -> Right:
     """The right that a request requires; unknown paths require READ, to not reveal which paths exist."""
-    method = "GET" if request.method == "HEAD" else request.method
-    path = pattern_free(_route(request))
-    return rights.get((method, path.rstrip("/")), rights.get((method, path), Right.READ))
+    match = request.match_info
+    return Right.READ if match.http_exception is not None else rights[match.handler]
 
 
 def _route(request: web.Request) -> str:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import socket
+from collections.abc import Callable
 from dataclasses import dataclass, field
-
-from aiohttp import web
+from typing import Any, TypeVar, cast
 
 from cp.api.encoding.documents import Documents
 from cp.api.encoding.sse_messages import Messages
@@ -27,6 +27,8 @@ from cp.runtime.view.live import LiveView
 from cp.runtime.view.self_check import ViewCheck
 from cp.write.writer import ResourceWriter
 from raftstore.port import Workers
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,11 +55,18 @@ class Context:
     hostname: str = field(default_factory=socket.gethostname)
     instance_id: str = ""
     workers: Workers | None = None  # of all replicas; None if this is the only one
+    _states: dict[object, Any] = field(default_factory=dict, init=False)
+
+    def state(self, create: Callable[..., T], *arguments: object) -> T:
+        """Return what handlers keep between requests, such as a lock, a cache or a client.
+
+        Each worker calls `create` with the arguments once, at the first use.
+        """
+        if create not in self._states:
+            self._states[create] = create(*arguments)
+        return cast(T, self._states[create])
 
     @property
     def instance(self) -> str:
         """The unique name of this process among all replicas and workers."""
         return self.instance_id or f"{self.hostname}-{self.config.raft.node_id}-{os.getpid()}"
-
-
-CONTEXT: web.AppKey[Context] = web.AppKey("context", Context)

@@ -17,6 +17,7 @@ NUMBER: Spec = {"type": "integer"}
 FLAG: Spec = {"type": "boolean"}
 ANYTHING: Spec = {"type": "object"}
 TIME: Spec = {"type": "string", "format": "date-time"}
+DURATION: Spec = {"type": "string", "pattern": r"^([0-9]{1,5}(\.[0-9]{1,3})?(ms|s|m|h)){1,3}$"}
 LABELS: Spec = {"type": "object", "additionalProperties": TEXT}
 
 
@@ -45,22 +46,18 @@ def page(items: Spec, *, next_always: bool = True) -> Spec:
     return obj(always | following) if next_always else obj(always, following)
 
 
-def json(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:
+def json_response(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:
     """A JSON response."""
     found: Spec = {"description": description, "content": {"application/json": {"schema": schema}}}
     return found | {"headers": headers} if headers else found
 
 
-def other(media: str, description: str, schema: Spec | None = None) -> Spec:
+def media_response(media: str, description: str, schema: Spec | None = None) -> Spec:
     """A response of another media type."""
     return {"description": description, "content": {media: {"schema": schema or TEXT}}}
 
 
 # --- parameters ---------------------------------------------------------------------------
-
-
-def path(name: str) -> Spec:
-    return {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
 
 
 def query(name: str, schema: Spec, description: str) -> Spec:
@@ -118,6 +115,12 @@ WATCH: tuple[Spec, ...] = (
     query("watch", FLAG, "respond with server-sent events: the current state, then each change"),
     query("since", MOMENT, "with watch: start after this index or time"),
 )
+SELECTION: tuple[Spec, ...] = (
+    query("mesh", TEXT, "only this mesh"),
+    query("type", TEXT, "only this kind"),
+    query("name", TEXT, "only this name"),
+)
+IF_NONE_MATCH = header("If-None-Match", "the version that the client has cached")
 SHADOW = query("shadow", FLAG, "include policies in shadow mode")
 WRITE: tuple[Spec, ...] = (
     header("If-Match", "write only if the resource has this version"),
@@ -129,13 +132,13 @@ ETAG: Spec = {"ETag": {"description": "the version: the log index of the last wr
 
 # --- bodies -------------------------------------------------------------------------------
 
-_FAULT = obj({"field": TEXT, "reason": TEXT})
+_FIELD_ERROR = obj({"field": TEXT, "reason": TEXT})
 COMPONENTS: dict[str, Spec] = {
     "Error": obj(
         {"type": TEXT, "status": NUMBER, "title": TEXT, "detail": TEXT},
         {
             "instance": TEXT,
-            "invalid_parameters": array(_FAULT),
+            "invalid_parameters": array(_FIELD_ERROR),
             "details": TEXT,
             "causes": array(obj({"field": TEXT, "message": TEXT})),
         },
@@ -240,5 +243,6 @@ COMPONENTS: dict[str, Spec] = {
         {"resource": {"type": ["object", "null"]}, "previousVersion": NUMBER},
     ),
 }
+NOT_MODIFIED: Spec = {"description": "not modified since the version in If-None-Match"}
 ERROR: Spec = {"$ref": "#/components/responses/Error"}
-RESPONSES: Spec = {"Error": json(ref("Error"), "an error; the body has the reason")}
+RESPONSES: Spec = {"Error": json_response(ref("Error"), "an error; the body has the reason")}

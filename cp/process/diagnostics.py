@@ -18,8 +18,9 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.registry import Collector
 
-from cp.api.administration.meta import health_routes
+from cp.api.administration.meta import HEALTH_PATHS
 from cp.api.context import Context
+from cp.api.routing import all_routes
 from cp.net.answers import json_answer
 from cp.runtime.metrics import CONTENT_TYPE
 
@@ -55,7 +56,9 @@ def merge(texts: Iterable[tuple[str, str]]) -> bytes:
 def diagnostics_of(context: Context) -> web.Application:
     """The diagnostics application of a replica with only this worker."""
     app = web.Application()
-    app.add_routes(health_routes(context))
+    app.add_routes(
+        web.get(route.path, route.handler(context)) for route in all_routes() if route.path in HEALTH_PATHS
+    )
     return app
 
 

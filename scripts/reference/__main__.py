@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from scripts.reference import commands, crossings, kinds, kuma_flags, settings
+from scripts.reference import commands, crossings, kinds, kuma_flags, rights, settings
 
 FOLDER = Path(__file__).parents[2] / "docs/reference"
 COMMAND = "python -m scripts.reference"
@@ -29,9 +29,10 @@ def pages() -> dict[Path, str]:
         "kuma-flags.md": kuma_flags.page(),
     }
     note = f"<!-- Made from the declarations by `{COMMAND}`. Do not edit. -->"
+    by_path = {FOLDER / name: paragraphs for name, paragraphs in (made | kinds.pages()).items()}
+    by_path[FOLDER.parent / "rights.md"] = rights.page()
     return {
-        FOLDER / name: "\n\n".join(filter(None, [note, *paragraphs])) + "\n"
-        for name, paragraphs in (made | kinds.pages()).items()
+        path: "\n\n".join(filter(None, [note, *paragraphs])) + "\n" for path, paragraphs in by_path.items()
     }
 
 

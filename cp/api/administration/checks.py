@@ -14,16 +14,17 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from pathlib import Path
-from typing import Literal, NamedTuple
 
-from aiohttp import web
 from cryptography import x509
 
 from cp.api.administration.zone_links import known_links, why_waiting
 from cp.api.context import Context
+from cp.api.routing import route
+from cp.api.schemas import ANYTHING, TEXT, array, obj, one_of
 from cp.api.summaries.expirations import certificate_files, of_file
 from cp.auth.open_access import grants, is_loopback, summary
-from cp.net.answers import json_answer
+from cp.auth.rights import Right
+from cp.net.api_types import Check, CheckStatus, ReplicaChecks
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import host_names
 from cp.pki.controllers.mtls_rollout import waiting_messages
@@ -55,40 +56,39 @@ from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Status
 
-CheckStatus = Literal["ok", "warning", "error"]
 EXPIRES_NOW_S = 7 * 86_400
 LARGE_RESOURCES_MAX = 20
 DISK_FREE_MIN = 1 << 30  # bytes; a log and its snapshots need a few hundred megabytes
 DISK_FREE_PART_MIN = 0.05
 
 
-class Check(NamedTuple):
-    """One result. name: what was checked."""
-
-    name: str
-    status: CheckStatus
-    message: str
-
-
-def routes(context: Context) -> list[web.RouteDef]:
-    """The route of this module."""
-
-    async def checks(request: web.Request) -> web.Response:
-        now_ms = time.time_ns() // 1_000_000
-        found = await asyncio.to_thread(lambda: list(checks_of_settings(context.config, context.live.view)))
-        found += await _checks_of_cluster(context)
-        found += await asyncio.to_thread(size_checks, context.live.view)
-        return json_answer(
-            {
-                "id": context.config.raft.node_id,
-                "time": rfc3339(now_ms),
-                "version": version(),
-                "settings": flat(shared_settings(context.config)),
-                "checks": [each._asdict() for each in found],
-            }
-        )
-
-    return [web.get("/cluster/checks", checks)]
+@route(
+    "GET /cluster/checks",
+    right=Right.METADATA,
+    tag="cluster",
+    response=obj(
+        {
+            "version": TEXT,
+            "settings": ANYTHING,
+            "id": TEXT,
+            "time": TEXT,
+            "checks": array(obj({"name": TEXT, "status": one_of("ok", "warning", "error"), "message": TEXT})),
+        }
+    ),
+)
+async def get_checks(context: Context) -> ReplicaChecks:
+    """The state of this replica: settings, certificates, disk, open access, connections."""
+    now_ms = time.time_ns() // 1_000_000
+    found = await asyncio.to_thread(lambda: list(checks_of_settings(context.config, context.live.view)))
+    found += await _checks_of_cluster(context)
+    found += await asyncio.to_thread(size_checks, context.live.view)
+    return ReplicaChecks(
+        id=context.config.raft.node_id,
+        time=rfc3339(now_ms),
+        version=version(),
+        settings=flat(shared_settings(context.config)),
+        checks=found,
+    )
 
 
 def checks_of_settings(config: Config, reader: Reader) -> Iterator[Check]:

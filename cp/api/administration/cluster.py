@@ -1,18 +1,7 @@
-"""Endpoints that operate the cluster: members, leadership, snapshots, backups.
+"""Endpoints that operate the cluster: members, leadership, snapshots and backups.
 
-    GET    /cluster
-    POST   /cluster/transfer-leader       {"to": "cp-2"}
-    POST   /cluster/members               {"id": "cp-4", "address": "10.0.0.4:5683", "role": "observer"}, or
-                                          {…, "replaces": "cp-2"}
-    POST   /cluster/members/{id}/promote
-    DELETE /cluster/members/{id}
-    POST   /cluster/tokens                {"role": "voter", "node": "cp-4", "replaces": "cp-2", "validFor": "1h"}
-    POST   /cluster/join                  the request of raftstore.membership.join_protocol.make_request
-    POST   /cluster/snapshot
-    GET    /cluster/backup
-
-Any replica serves them, for administrators only, except `join`, which is authenticated by its token. A change
-that is accepted but not complete (a replica is still catching up) returns 202 and what is pending.
+Any replica serves them. A change that is accepted but not complete (a replica is still catching up) returns 202 and
+what is pending.
 """
 
 from __future__ import annotations
@@ -23,13 +12,17 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import Any, Protocol, cast, runtime_checkable
 
+import msgspec
 import orjson
 from aiohttp import web
 
-from cp.api.administration.meta import status_body
 from cp.api.context import Context
-from cp.api.requests.auth import user_of, while_authenticated
+from cp.api.requests.auth import while_authenticated
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, json_response, media_response, obj, one_of, ref
+from cp.auth.rights import Right
 from cp.net.answers import json_answer
+from cp.net.api_types import ClusterMember, ClusterStatus
 from cp.net.request_body import read_json, read_object
 from cp.pki.certificates.kept_certificate import kept_certificate
 from cp.problems import Problem, not_valid
@@ -48,6 +41,10 @@ log = logging.getLogger(__name__)
 TITLE = "Could not change the cluster"
 ROLES = ("observer", "voter")
 TOKEN_VALID_FOR = "1h"
+_CHANGED = {
+    "200": json_response(ref("Cluster")),
+    "202": json_response(ref("Cluster"), "accepted; `pending` describes what is not complete"),
+}
 
 
 @runtime_checkable
@@ -76,133 +73,189 @@ class BackedUp(Protocol):
     def backup(self) -> AsyncIterator[bytes]: ...
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    cluster = _Cluster(context)
-    return [
-        web.get("/cluster", cluster.status),
-        web.get("/cluster/progress", cluster.progress),
-        web.post("/cluster/transfer-leader", cluster.transfer),
-        web.post("/cluster/members", cluster.add),
-        web.post("/cluster/members/{id}/promote", cluster.promote),
-        web.delete("/cluster/members/{id}", cluster.remove),
-        web.post("/cluster/tokens", cluster.token),
-        web.post("/cluster/join", cluster.join),
-        web.post("/cluster/snapshot", cluster.snapshot),
-        web.get("/cluster/backup", cluster.backup),
-    ]
-
-
-class _Cluster:
-    def __init__(self, context: Context) -> None:
-        self._context = context
-
-    async def status(self, request: web.Request) -> web.Response:
-        """The state of the cluster as this replica sees it."""
-        return await self._status_after("")
-
-    async def progress(self, request: web.Request) -> web.Response:
-        context = self._context
-        return json_answer(
-            {"indexes": await view_indexes(context.workers, context.live, context.config.raft.node_id)}
+@route("GET /cluster", right=Right.READ, tag="cluster", response=ref("Cluster"))
+async def get_cluster(context: Context) -> ClusterStatus:
+    """The members of the cluster, as this replica sees them."""
+    status = await context.store.status()
+    members = [
+        ClusterMember(
+            id=member.id,
+            address=member.address,
+            role=member.role,
+            connected=member.connected,
+            match_index=member.match_index,
+            wanted=member.wanted,
+            release=member.release or None,
+            version=member.version or None,
         )
+        for member in status.members
+    ]
+    return ClusterStatus(
+        id=status.id,
+        cluster_id=status.cluster_id,
+        role=status.role,
+        leader=status.leader,
+        term=status.term,
+        commit_index=status.commit_index,
+        applied_index=status.applied_index,
+        durable_index=status.durable_index,
+        has_quorum=status.has_quorum,
+        read_only_reason=status.read_only_reason,
+        stale_reason=context.live.stale_reason,
+        members=members,
+        version=cluster_version(context.live.view),
+    )
 
-    async def transfer(self, request: web.Request) -> web.Response:
-        operable = self._operable(request)
-        (to,) = _strings(await read_object(request), "to")
-        await operable.transfer(to)
-        return await self.status(request)
 
-    async def add(self, request: web.Request) -> web.Response:
-        operable = self._operable(request)
-        body = await read_object(request)
-        node_id, address = _strings(body, "id", "address")
-        replaces = _string(body, "replaces")
-        voter = _is_voter(body, "voter") or bool(replaces)
-        return await self._status_after(await operable.add(node_id, address, voter, replaces))
+@route("GET /cluster/progress", right=Right.READ, tag="summaries", response=obj({"indexes": ANYTHING}))
+async def get_progress(context: Context) -> Json:
+    """The index of the view of each replica."""
+    return {"indexes": await view_indexes(context.workers, context.live, context.config.raft.node_id)}
 
-    async def promote(self, request: web.Request) -> web.Response:
-        return await self._status_after(await self._operable(request).promote(request.match_info["id"]))
 
-    async def remove(self, request: web.Request) -> web.Response:
-        return await self._status_after(await self._operable(request).remove(request.match_info["id"]))
+@route(
+    "POST /cluster/transfer-leader",
+    right=Right.OPERATE,
+    tag="cluster",
+    response=ref("Cluster"),
+    body=obj({"to": TEXT}),
+)
+async def transfer_leader(request: web.Request, context: Context) -> ClusterStatus:
+    """Make another replica the leader."""
+    operable = _operable(context)
+    (to,) = _strings(await read_object(request), "to")
+    await operable.transfer(to)
+    return await get_cluster(context)
 
-    async def token(self, request: web.Request) -> web.Response:
-        operable = self._operable(request)
-        body = await read_object(request)
-        node_id, replaces = _string(body, "node"), _string(body, "replaces")
-        voter = _is_voter(body, "observer") or bool(replaces)
-        try:
-            valid_s = parse_lifetime_s(_string(body, "validFor") or TOKEN_VALID_FOR)
-        except ValueError as error:
-            raise not_valid(TITLE, [FieldError("validFor", str(error))]) from error
-        return json_answer({"token": await operable.token(voter, node_id, valid_s, replaces)})
 
-    async def join(self, request: web.Request) -> web.Response:
-        """Needs no user: the request is authenticated by the join token (raftstore/membership/join_protocol.py)."""
-        body = await read_json(request, MESSAGE_BYTES_MAX)
-        return json_answer(orjson.loads(await self._store().join(orjson.dumps(body).decode())))
+@route(
+    "POST /cluster/members",
+    right=Right.OPERATE,
+    tag="cluster",
+    responses=_CHANGED,
+    body=obj({"id": TEXT, "address": TEXT}, {"role": one_of("voter", "observer"), "replaces": TEXT}),
+)
+async def add_member(request: web.Request, context: Context) -> web.Response:
+    """Add a replica."""
+    operable = _operable(context)
+    body = await read_object(request)
+    node_id, address = _strings(body, "id", "address")
+    replaces = _string(body, "replaces")
+    voter = _is_voter(body, "voter") or bool(replaces)
+    return await _status_after(context, await operable.add(node_id, address, voter, replaces))
 
-    async def snapshot(self, request: web.Request) -> web.Response:
-        return json_answer({"index": await self._operable(request).snapshot()})
 
-    async def backup(self, request: web.Request) -> web.StreamResponse:
-        """Stream the whole store, secrets included, as one file. Its checksums reveal a truncated download."""
-        self._need_admin(request)
-        store = self._context.store.inner
-        if not isinstance(store, BackedUp):
-            raise Problem(
-                405,
-                "Method not Allowed",
-                "the log is kept in memory only; set raft.dataDir to make backups possible",
-            )
-        await self._keep_certificate()
-        async with (
-            while_authenticated(request, self._context),
-            aclosing(cast(AsyncGenerator[bytes], store.backup())) as chunks,
-        ):
-            first = await anext(chunks)  # an error before the first chunk still gets an error response
-            response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
-            await response.prepare(request)
-            await response.write(first)
-            async for chunk in chunks:
-                await response.write(chunk)
-        await response.write_eof()
-        return response
+@route("POST /cluster/members/{id}/promote", right=Right.OPERATE, tag="cluster", responses=_CHANGED)
+async def promote_member(context: Context, id: str) -> web.Response:
+    """Make an observer a voter."""
+    return await _status_after(context, await _operable(context).promote(id))
 
-    async def _keep_certificate(self) -> None:
-        """Write the replica's self-signed certificate to the log, so that the backup contains it. Without a quorum, a
-        backup is made all the same."""
-        document = await asyncio.to_thread(kept_certificate, self._context.config)
-        if document is None or self._context.live.view.get("Config", "", document["name"]) is not None:
-            return
-        try:
-            origin = Origin(actor=ACTOR, cause="a backup contains the certificate that proxies trust")
-            await self._context.resources.write([PutOp(document)], origin)
-        except (StoreError, Problem) as error:
-            log.warning("backup: without the server's certificate, which proxies trust: %s", error)
 
-    async def _status_after(self, pending: str) -> web.Response:
-        body = status_body(await self._context.store.status(), self._context.live.stale_reason)
-        body["version"] = cluster_version(self._context.live.view)
-        return json_answer(body | {"pending": pending} if pending else body, status=202 if pending else 200)
+@route("DELETE /cluster/members/{id}", right=Right.OPERATE, tag="cluster", responses=_CHANGED)
+async def remove_member(context: Context, id: str) -> web.Response:
+    """Remove a replica."""
+    return await _status_after(context, await _operable(context).remove(id))
 
-    def _operable(self, request: web.Request) -> Operable:
-        self._need_admin(request)
-        return self._store()
 
-    def _need_admin(self, request: web.Request) -> None:
-        self._context.access.authorize_operation(user_of(request, self._context))
+@route(
+    "POST /cluster/tokens",
+    right=Right.OPERATE,
+    tag="cluster",
+    response=obj({"token": TEXT}),
+    body=obj(
+        None, {"role": one_of("voter", "observer"), "node": TEXT, "replaces": TEXT, "validFor": DURATION}
+    ),
+)
+async def create_join_token(request: web.Request, context: Context) -> Json:
+    """Create a join token."""
+    operable = _operable(context)
+    body = await read_object(request)
+    node_id, replaces = _string(body, "node"), _string(body, "replaces")
+    voter = _is_voter(body, "observer") or bool(replaces)
+    try:
+        valid_s = parse_lifetime_s(_string(body, "validFor") or TOKEN_VALID_FOR)
+    except ValueError as error:
+        raise not_valid(TITLE, [FieldError("validFor", str(error))]) from error
+    return {"token": await operable.token(voter, node_id, valid_s, replaces)}
 
-    def _store(self) -> Operable:
-        store = self._context.store.inner
-        if not isinstance(store, Operable):
-            raise Problem(
-                405,
-                "Method not Allowed",
-                "this replica runs store and worker in one process and cannot have peers; to grow, restore its backup "
-                "as the first replica of a cluster with raft.tlsDir",
-            )
-        return store
+
+@route("POST /cluster/join", right=Right.JOIN_TOKEN, tag="cluster", body=ANYTHING)
+async def join_cluster(request: web.Request, context: Context) -> Any:
+    """Get the certificates of a new replica, with a join token.
+
+    The body is the request of raftstore/membership/join_protocol.py, which the join token authenticates.
+    """
+    body = await read_json(request, MESSAGE_BYTES_MAX)
+    return orjson.loads(await _operable(context).join(orjson.dumps(body).decode()))
+
+
+@route("POST /cluster/snapshot", right=Right.OPERATE, tag="cluster", response=obj({"index": NUMBER}))
+async def take_snapshot(context: Context) -> Json:
+    """Take a snapshot of the log now."""
+    return {"index": await _operable(context).snapshot()}
+
+
+@route(
+    "GET /cluster/backup",
+    right=Right.OPERATE,
+    tag="cluster",
+    responses={"200": media_response("application/octet-stream", "the backup")},
+)
+async def download_backup(request: web.Request, context: Context) -> web.StreamResponse:
+    """Download a backup of the whole state, secrets included.
+
+    The store is streamed as one file, whose checksums reveal a truncated download.
+    """
+    store = context.store.inner
+    if not isinstance(store, BackedUp):
+        raise Problem(
+            405,
+            "Method not Allowed",
+            "the log is kept in memory only; set raft.dataDir to make backups possible",
+        )
+    await _keep_certificate(context)
+    async with (
+        while_authenticated(request, context),
+        aclosing(cast(AsyncGenerator[bytes], store.backup())) as chunks,
+    ):
+        first = await anext(chunks)  # an error before the first chunk still gets an error response
+        response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
+        await response.prepare(request)
+        await response.write(first)
+        async for chunk in chunks:
+            await response.write(chunk)
+    await response.write_eof()
+    return response
+
+
+async def _keep_certificate(context: Context) -> None:
+    """Write the replica's self-signed certificate to the log, so that the backup contains it. Without a quorum, a
+    backup is made all the same."""
+    document = await asyncio.to_thread(kept_certificate, context.config)
+    if document is None or context.live.view.get("Config", "", document["name"]) is not None:
+        return
+    try:
+        origin = Origin(actor=ACTOR, cause="a backup contains the certificate that proxies trust")
+        await context.resources.write([PutOp(document)], origin)
+    except (StoreError, Problem) as error:
+        log.warning("backup: without the server's certificate, which proxies trust: %s", error)
+
+
+async def _status_after(context: Context, pending: str) -> web.Response:
+    body = msgspec.to_builtins(await get_cluster(context))
+    return json_answer(body | {"pending": pending} if pending else body, status=202 if pending else 200)
+
+
+def _operable(context: Context) -> Operable:
+    store = context.store.inner
+    if not isinstance(store, Operable):
+        raise Problem(
+            405,
+            "Method not Allowed",
+            "this replica runs store and worker in one process and cannot have peers; to grow, restore its backup "
+            "as the first replica of a cluster with raft.tlsDir",
+        )
+    return store
 
 
 def _is_voter(body: dict[str, Any], default: str) -> bool:
@@ -222,11 +275,11 @@ def _string(body: dict[str, Any], name: str) -> str:
 
 def _strings(body: dict[str, Any], *names: str) -> list[str]:
     """Required strings of the body. Raises Problem with all that are missing."""
-    faults = [
+    errors = [
         FieldError(name, "must be a non-empty string")
         for name in names
         if not isinstance(body.get(name), str) or not body[name]
     ]
-    if faults:
-        raise not_valid(TITLE, faults)
+    if errors:
+        raise not_valid(TITLE, errors)
     return [body[name] for name in names]

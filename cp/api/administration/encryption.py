@@ -1,8 +1,4 @@
-"""Encryption at rest, for administrators. No request or response contains a key.
-
-GET  /cluster/encryption
-POST /cluster/encryption/rotate     {"masterKey": "local:1a2b3c4d5e6f", "force": false}; both are optional
-"""
+"""Encryption at rest, for administrators. No request or response contains a key."""
 
 from __future__ import annotations
 
@@ -14,7 +10,9 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
-from cp.net.answers import json_answer
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING
+from cp.auth.rights import Right
 from cp.net.request_body import read_object
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.rotation import member_ids, rotate
@@ -31,32 +29,32 @@ class _Rotate(msgspec.Struct, rename="camel", forbid_unknown_fields=True):
     force: bool = False
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The routes of this module."""
-    store = context.store
+@route("GET /cluster/encryption", right=Right.OPERATE, tag="cluster")
+async def get_encryption(request: web.Request, context: Context) -> Json:
+    """Show the state of the encryption at rest."""
+    await view_for(request, context)  # a client sees its own rotation on every replica
+    members = member_ids(await context.store.status())
+    return describe(context.store.inventory, members)
 
-    async def status(request: web.Request) -> web.Response:
-        context.access.authorize_operation(user_of(request, context))
-        await view_for(request, context)  # a client sees its own rotation on every replica
-        members = member_ids(await store.status())
-        return json_answer(describe(store.inventory, members))
 
-    async def start_rotation(request: web.Request) -> web.Response:
-        user = user_of(request, context)
-        context.access.authorize_operation(user)
-        try:
-            asked = msgspec.convert(await read_object(request), _Rotate)
-        except msgspec.ValidationError as error:
-            raise bad_request(str(error), TITLE) from None
-        if asked.master_key and not asked.master_key.startswith(("local:", "vault:")):
-            raise bad_request(
-                "masterKey: must be the id of a key, as `raftmesh encryption status` shows it", TITLE
-            )
-        try:
-            await rotate(store, asked.master_key, force=asked.force)
-        except KeyProblem as problem:
-            raise Problem(409, TITLE, str(problem)) from None
-        log.info("%s rotated the keys of the encryption", user.name)
-        return await status(request)
+@route("POST /cluster/encryption/rotate", right=Right.OPERATE, tag="cluster", body=ANYTHING)
+async def rotate_keys(request: web.Request, context: Context) -> Json:
+    """Rotate its keys.
 
-    return [web.get("/cluster/encryption", status), web.post("/cluster/encryption/rotate", start_rotation)]
+    The body is like `{"masterKey": "local:1a2b3c4d5e6f", "force": false}`; both fields are optional.
+    """
+    user = user_of(request, context)
+    try:
+        asked = msgspec.convert(await read_object(request), _Rotate)
+    except msgspec.ValidationError as error:
+        raise bad_request(str(error), TITLE) from None
+    if asked.master_key and not asked.master_key.startswith(("local:", "vault:")):
+        raise bad_request(
+            "masterKey: must be the id of a key, as `raftmesh encryption status` shows it", TITLE
+        )
+    try:
+        await rotate(context.store, asked.master_key, force=asked.force)
+    except KeyProblem as problem:
+        raise Problem(409, TITLE, str(problem)) from None
+    log.info("%s rotated the keys of the encryption", user.name)
+    return await get_encryption(request, context)

@@ -19,6 +19,9 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from cp.api.context import Context
+from cp.api.routing import GUI_PATH, gui_path, route
+from cp.api.schemas import media_response
+from cp.auth.rights import Right
 from cp.problems import not_found
 from cp.version import BASED_ON_KUMA, PRODUCT
 
@@ -40,32 +43,31 @@ DISABLED = """<!doctype html><html lang="en"><meta charset="utf-8"><title>raftme
 <p>The GUI is disabled. Enable it with <code>apiServer.gui.enabled: true</code> or the environment variable
 <code>KUMA_API_SERVER_GUI_ENABLED=true</code>.</p></html>
 """
+_PAGE = {"200": media_response("text/html", "the page")}
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The page, at its path and all below it, and its files."""
-    path, api = path_of(context), urlsplit(context.config.api_server.root_url)
+@route(f"GET {GUI_PATH}", right=Right.NOTHING, responses=_PAGE)
+@route(
+    f"GET {GUI_PATH}/{{path:.*}}",
+    right=Right.NOTHING,
+    summary="The GUI, at any of its paths",
+    responses=_PAGE,
+)
+async def get_gui(request: web.Request, context: Context, path: str | None = None) -> web.Response:
+    """The GUI."""
+    if not context.config.api_server.gui.enabled:
+        text = DISABLED
+    elif path is None:
+        text = page(context, "" if request.path.endswith("/") else gui_path(context).rpartition("/")[2] + "/")
+    elif path.startswith("assets/"):
+        return _asset(path.removeprefix("assets/"))
+    else:
+        text = page(context, "../" * path.count("/"))
+    api = urlsplit(context.config.api_server.root_url)
     policy = f"{POLICY} {api.scheme}://{api.netloc}" if api.netloc else POLICY
-
-    async def gui(request: web.Request) -> web.Response:
-        below = request.match_info.get("path")
-        if not context.config.api_server.gui.enabled:
-            text = DISABLED
-        elif below is None:
-            text = page(context, "" if request.path.endswith("/") else path.rpartition("/")[2] + "/")
-        elif below.startswith("assets/"):
-            return _asset(below.removeprefix("assets/"))
-        else:
-            text = page(context, "../" * below.count("/"))
-        headers = _HEADERS | {"Content-Security-Policy": policy}
-        return web.Response(text=text, content_type="text/html", headers=headers)
-
-    return [web.get(path, gui), web.get(path + "/{path:.*}", gui)]
-
-
-def path_of(context: Context) -> str:
-    """The path of the page, relative to the API's base path."""
-    return "/" + context.config.api_server.gui.base_path.strip("/")
+    return web.Response(
+        text=text, content_type="text/html", headers=_HEADERS | {"Content-Security-Policy": policy}
+    )
 
 
 def page(context: Context, way_up: str) -> str:

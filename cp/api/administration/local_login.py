@@ -7,12 +7,14 @@ import time
 
 from aiohttp import web
 
-from cp.api.administration.gui import path_of as gui_path
 from cp.api.context import Context
 from cp.api.requests.auth import token_of
 from cp.api.requests.local_requests import ends_on_this_machine
+from cp.api.routing import Json, gui_path, route
+from cp.api.schemas import FLAG, NUMBER, TEXT, obj, query
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
-from cp.auth.login.local_token import NONCE_BYTES, PATH, proof
+from cp.auth.login.local_token import NONCE_BYTES, proof
+from cp.auth.rights import Right
 from cp.net.answers import json_answer
 from cp.net.request_body import read_json
 from cp.problems import Problem, bad_request
@@ -23,56 +25,68 @@ BODY_BYTES_MAX = 32 << 10
 _NONCE = re.compile(f"[0-9a-f]{{{2 * NONCE_BYTES}}}")
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    login = _LocalLogin(context)
-    return [
-        web.get(PATH, login.locate),
-        web.post("/login/links", login.link),
-        web.post("/login/session", login.session),
-    ]
+@route(
+    "GET /login/local",
+    right=Right.NOTHING,
+    tag="tokens",
+    response=obj({"path": TEXT, "proof": TEXT}),
+    parameters=[query("nonce", TEXT, "32 random hexadecimal digits")],
+)
+async def locate_local_token(request: web.Request, context: Context) -> Json:
+    """The path of the local token, for clients on the replica's machine, and proof that the server knows it."""
+    ends, nonce = ends_on_this_machine(request), request.query.get("nonce", "")
+    if ends is None or context.local_admin.path is None:
+        raise Problem(404, TITLE, "there is no local token for this client; use a user token")
+    if not _NONCE.fullmatch(nonce):
+        raise bad_request(f"nonce: must be {2 * NONCE_BYTES} hexadecimal digits in lower case", TITLE)
+    return {"path": str(context.local_admin.path), "proof": proof(context.local_admin.token, nonce, *ends)}
 
 
-class _LocalLogin:
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._local = context.local_admin
+@route(
+    "POST /login/links",
+    right=Right.READ,
+    tag="tokens",
+    response=obj({"path": TEXT, "expiresInSeconds": NUMBER}),
+    parameters=[query("reusable", FLAG, "valid repeatedly for 12 hours, instead of once within 2 minutes")],
+)
+async def create_sign_in_link(request: web.Request, context: Context) -> web.Response:
+    """A link that signs a browser in as this request's user.
 
-    async def locate(self, request: web.Request) -> web.Response:
-        ends, nonce = ends_on_this_machine(request), request.query.get("nonce", "")
-        if ends is None or self._local.path is None:
-            raise Problem(404, TITLE, "there is no local token for this client; use a user token")
-        if not _NONCE.fullmatch(nonce):
-            raise bad_request(f"nonce: must be {2 * NONCE_BYTES} hexadecimal digits in lower case", TITLE)
-        return json_answer({"path": str(self._local.path), "proof": proof(self._local.token, nonce, *ends)})
+    The browser gets the request's own user token, or a session in place of the local token.
+    """
+    if not context.config.api_server.gui.enabled:
+        raise bad_request("the GUI is disabled; set apiServer.gui.enabled to true", TITLE)
+    token, reusable = token_of(request), request.query.get("reusable", "false")
+    if reusable not in ("true", "false"):
+        raise bad_request("reusable: must be true or false", TITLE)
+    if not token or token.startswith(SESSION_PREFIX):  # a session must not prolong itself
+        raise bad_request("a sign-in link needs a user token or the local token", TITLE)
+    valid_s = SESSION_S if reusable == "true" else LINK_S
+    code = context.local_admin.new_code(
+        "" if is_local(token) else token, int(time.time()) + valid_s, is_reusable=reusable == "true"
+    )
+    path = f"{gui_path(context)}#/?sign-in={code}"
+    return json_answer({"path": path, "expiresInSeconds": valid_s}, with_keys=True)
 
-    async def link(self, request: web.Request) -> web.Response:
-        """The browser gets the request's own user token, or a session in place of the local token."""
-        if not self._context.config.api_server.gui.enabled:
-            raise bad_request("the GUI is disabled; set apiServer.gui.enabled to true", TITLE)
-        token, reusable = token_of(request), request.query.get("reusable", "false")
-        if reusable not in ("true", "false"):
-            raise bad_request("reusable: must be true or false", TITLE)
-        if not token or token.startswith(SESSION_PREFIX):  # a session must not prolong itself
-            raise bad_request("a sign-in link needs a user token or the local token", TITLE)
-        valid_s = SESSION_S if reusable == "true" else LINK_S
-        code = self._local.new_code(
-            "" if is_local(token) else token, int(time.time()) + valid_s, is_reusable=reusable == "true"
-        )
-        path = f"{gui_path(self._context)}#/?sign-in={code}"
-        return json_answer({"path": path, "expiresInSeconds": valid_s}, with_keys=True)
 
-    async def session(self, request: web.Request) -> web.Response:
-        match await read_json(request, BODY_BYTES_MAX):
-            case {"code": str(code)}:
-                pass
-            case _:
-                raise bad_request("code: must be the code of a sign-in link", TITLE)
-        try:
-            return json_answer({"token": self._local.redeem(code, time.time())}, with_keys=True)
-        except InvalidLink as error:
-            raise Problem(403, TITLE, f"{error}; run `raftmesh gui` for a new link") from None
-        except OSError as error:
-            detail = (
-                f"cannot record the use of the link: {error.strerror or error}; sign in with a user token"
-            )
-            raise Problem(503, TITLE, detail) from error
+@route(
+    "POST /login/session",
+    right=Right.SIGN_IN_CODE,
+    tag="tokens",
+    response=obj({"token": TEXT}),
+    body=obj({"code": TEXT}),
+)
+async def create_session(request: web.Request, context: Context) -> web.Response:
+    """The token for the code of a sign-in link."""
+    match await read_json(request, BODY_BYTES_MAX):
+        case {"code": str(code)}:
+            pass
+        case _:
+            raise bad_request("code: must be the code of a sign-in link", TITLE)
+    try:
+        return json_answer({"token": context.local_admin.redeem(code, time.time())}, with_keys=True)
+    except InvalidLink as error:
+        raise Problem(403, TITLE, f"{error}; run `raftmesh gui` for a new link") from None
+    except OSError as error:
+        detail = f"cannot record the use of the link: {error.strerror or error}; sign in with a user token"
+        raise Problem(503, TITLE, detail) from error

@@ -17,12 +17,16 @@ from aiohttp import web
 from cp.api.administration.tokens import issued_token
 from cp.api.context import Context
 from cp.api.requests.quota import Quota
+from cp.api.routing import Json, route
+from cp.api.schemas import FLAG, NUMBER, TEXT, array, json_response, obj
 from cp.auth.login.identity import LoginRefused
 from cp.auth.login.provider import Pending, Provider, ProviderFailed
+from cp.auth.rights import Right
 from cp.auth.tokens import LOGIN, USER, unverified_claims, user_claims
 from cp.net.answers import json_answer
 from cp.net.request_body import read_documents
 from cp.problems import Problem, bad_request
+from cp.runtime.settings.schema import Oidc
 from raftstore.net.slots import network_of
 
 log = logging.getLogger(__name__)
@@ -34,62 +38,25 @@ REQUESTS_AT_ONCE = 16
 REQUESTS_PER_MINUTE = 120
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    login = _Login(context)
-    return [web.post("/login/device", login.device), web.post("/login/token", login.token)]
+class _Logins:
+    """The client of the provider, and the limits of one worker's requests to it."""
 
-
-class _Login:
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._settings = context.config.api_server.authn.oidc
-        self._provider = Provider(self._settings)
+    def __init__(self, settings: Oidc) -> None:
+        self._settings = settings
+        self._provider = Provider(settings)
         self._quota = Quota(REQUESTS_AT_ONCE, "login requests")
         self._requests: Counter[str] = Counter()
         self._counted_until_s = 0.0
 
-    async def device(self, request: web.Request) -> web.Response:
-        with self._admitted(request):
-            begun = await self._provider.begin()
-        return json_answer(
-            {
-                "deviceCode": begun.device_code,
-                "userCode": begun.user_code,
-                "verificationUri": begun.verification_uri_complete or begun.verification_uri,
-                "expiresInSeconds": begun.expires_in,
-                "intervalSeconds": begun.interval,
-            }
-        )
-
-    async def token(self, request: web.Request) -> web.Response:
-        code = await _device_code(request)
-        try:
-            with self._admitted(request):
-                user = await self._provider.finish(code)
-        except Pending as pending:
-            return json_answer({"slowDown": pending.slow_down}, 202)
-        claims, valid_s = user_claims(user.name, user.groups) | {"iss": LOGIN}, self._settings.token_lifetime
-        token = await issued_token(self._context, USER, claims, valid_s)
-        log.info(
-            "login: %s from %s got the token with id %s",
-            user,
-            request.remote,
-            unverified_claims(token)["jti"],
-        )
-        return json_answer(
-            {"token": token, "name": user.name, "groups": user.groups, "expiresInSeconds": int(valid_s)},
-            with_keys=True,
-        )
-
     @contextlib.contextmanager
-    def _admitted(self, request: web.Request) -> Iterator[None]:
-        """Around the requests to the provider. Raises Problem."""
+    def admit(self, request: web.Request) -> Iterator[Provider]:
+        """Admit a request, and yield the provider, whose errors become responses. Raises Problem."""
         if not self._settings.issuer:
             raise Problem(404, TITLE, "this control plane has no provider; set apiServer.authn.oidc")
         self._count(network_of(request.remote or ""))
         try:
             with self._quota.acquire(request.remote or ""):
-                yield
+                yield self._provider
         except LoginRefused as refused:
             log.info("login: refused for %s: %s", request.remote, refused)
             raise Problem(403, TITLE, str(refused)) from refused
@@ -105,6 +72,63 @@ class _Login:
         if self._requests[client] > REQUESTS_PER_MINUTE:
             detail = f"this client has made more than {REQUESTS_PER_MINUTE} login requests in a minute; retry later"
             raise Problem(429, "Too many requests", detail, headers={"Retry-After": "60"})
+
+
+@route(
+    "POST /login/device",
+    right=Right.LOGIN,
+    tag="tokens",
+    response=obj(
+        {"deviceCode": TEXT, "userCode": TEXT, "verificationUri": TEXT}
+        | {"expiresInSeconds": NUMBER, "intervalSeconds": NUMBER}
+    ),
+)
+async def begin_login(request: web.Request, context: Context) -> Json:
+    """Begin a login at the OpenID Connect provider."""
+    with context.state(_Logins, context.config.api_server.authn.oidc).admit(request) as provider:
+        begun = await provider.begin()
+    return {
+        "deviceCode": begun.device_code,
+        "userCode": begun.user_code,
+        "verificationUri": begun.verification_uri_complete or begun.verification_uri,
+        "expiresInSeconds": begun.expires_in,
+        "intervalSeconds": begun.interval,
+    }
+
+
+@route(
+    "POST /login/token",
+    right=Right.LOGIN,
+    tag="tokens",
+    responses={
+        "200": json_response(
+            obj({"token": TEXT, "name": TEXT, "groups": array(TEXT), "expiresInSeconds": NUMBER})
+        ),
+        "202": json_response(obj({"slowDown": FLAG}), "not confirmed yet; ask again after the interval"),
+    },
+    body=obj({"deviceCode": TEXT}),
+)
+async def finish_login(request: web.Request, context: Context) -> web.Response:
+    """A short-lived token for the person who has confirmed a login."""
+    code = await _device_code(request)
+    try:
+        with context.state(_Logins, context.config.api_server.authn.oidc).admit(request) as provider:
+            user = await provider.finish(code)
+    except Pending as pending:
+        return json_answer({"slowDown": pending.slow_down}, 202)
+    claims = user_claims(user.name, user.groups) | {"iss": LOGIN}
+    valid_s = context.config.api_server.authn.oidc.token_lifetime
+    token = await issued_token(context, USER, claims, valid_s)
+    log.info(
+        "login: %s from %s got the token with id %s",
+        user,
+        request.remote,
+        unverified_claims(token)["jti"],
+    )
+    return json_answer(
+        {"token": token, "name": user.name, "groups": user.groups, "expiresInSeconds": int(valid_s)},
+        with_keys=True,
+    )
 
 
 async def _device_code(request: web.Request) -> str:

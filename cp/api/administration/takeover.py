@@ -1,8 +1,5 @@
 """Taking over another global control plane (`raftmesh migrate kuma --global`): what only that one can know.
 
-    PUT /cluster/id                {"id": "…"}: the id that Global shares with its zones
-    PUT /zone-links/{zone}/copies  {"kind": "MeshService", "resources": […], "removed": [{"mesh": …, "name": …}]}
-
 Zones move one by one. Until a zone is connected here, the other zones need its services, so its resources are taken
 from the previous Global. They are stored by the rules for what the zone itself sends (kds/rules), which then replaces
 them. A connected zone is the only source of its resources.
@@ -18,6 +15,9 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import informed
 from cp.api.resources.crud import origin_of
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, NUMBER, TEXT, array, obj
+from cp.auth.rights import Right
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
@@ -42,65 +42,63 @@ ID_CHARS_MAX = 100
 TIMEOUT_S = 30.0
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The routes of this module."""
-    takeover = _Takeover(context)
-    return [
-        web.put("/cluster/id", takeover.set_id),
-        web.put("/zone-links/{zone}/copies", takeover.store_copies),
+@route(
+    "PUT /cluster/id", right=Right.OPERATE, tag="zones", response=obj({"id": TEXT}), body=obj({"id": TEXT})
+)
+async def set_cluster_id(request: web.Request, context: Context) -> web.Response:
+    """Set the id that Global shares with its zones, as `GET /` returns it."""
+    _require_global(context)
+    given = (await read_object(request)).get("id")
+    if not isinstance(given, str) or not given.isprintable() or not 0 < len(given) <= ID_CHARS_MAX:
+        fault = FieldError("id", f"must be a string of 1 to {ID_CHARS_MAX} printable characters")
+        raise not_valid("Could not change the id", [fault])
+    document = {"type": "Config", "name": CLUSTER_ID, "config": given}
+    written = await context.resources.write([PutOp(document)], origin_of(request, context))
+    return json_answer({"id": given}, 200, {INDEX_HEADER: str(written.index)})
+
+
+@route(
+    "PUT /zone-links/{zone}/copies",
+    right=Right.OPERATE,
+    tag="zones",
+    response=obj({"changed": NUMBER, "refused": array(ANYTHING)}),
+    body=obj({"kind": TEXT}, {"resources": array(ANYTHING), "removed": array(ANYTHING)}),
+)
+async def store_copies(request: web.Request, context: Context, zone: str) -> Json:
+    """Store what a previous Global has of a zone that is not connected here yet.
+
+    The response says how many resources changed, and which were refused and why.
+    """
+    _require_global(context)
+    message, refused = _message(await read_documents(request, TRANSACTION_BYTES_MAX))
+    link = link_of(informed(context).view, zone)
+    if link is not None and link.connected:
+        raise Problem(409, TITLE, f"zone {zone} is connected here, and sends its resources itself")
+    origin = origin_of(request, context)
+    to = Destination(
+        store=context.store,
+        live=context.live,
+        actor=origin.actor,
+        cause=origin.cause,
+        via=context.config.raft.node_id,
+    )
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            judgement = await CopyWriter(zone, FromZone(zone, any_name=True), to).write(message)
+    except TimeoutError:
+        raise Problem(503, TITLE, f"the log did not accept the resources within {TIMEOUT_S:g} s") from None
+    except CallRefused as error:
+        raise Problem(413, TITLE, str(error)) from None
+    problems = [
+        {"mesh": each.mesh, "name": each.name, "reason": each.reason}
+        for each in (*refused, *judgement.refused)
     ]
+    return {"changed": len(judgement.changes), "refused": problems}
 
 
-class _Takeover:
-    def __init__(self, context: Context) -> None:
-        self._context = context
-
-    async def set_id(self, request: web.Request) -> web.Response:
-        """Store the id of the clusters under this Global."""
-        self._require_global()
-        given = (await read_object(request)).get("id")
-        if not isinstance(given, str) or not given.isprintable() or not 0 < len(given) <= ID_CHARS_MAX:
-            fault = FieldError("id", f"must be a string of 1 to {ID_CHARS_MAX} printable characters")
-            raise not_valid("Could not change the id", [fault])
-        document = {"type": "Config", "name": CLUSTER_ID, "config": given}
-        written = await self._context.resources.write([PutOp(document)], origin_of(request, self._context))
-        return json_answer({"id": given}, 200, {INDEX_HEADER: str(written.index)})
-
-    async def store_copies(self, request: web.Request) -> web.Response:
-        """Store what the previous Global has of a zone. The response says how many resources changed, and which were
-        refused and why."""
-        self._require_global()
-        message, refused = _message(await read_documents(request, TRANSACTION_BYTES_MAX))
-        context, zone = self._context, request.match_info["zone"]
-        link = link_of(informed(context).view, zone)
-        if link is not None and link.connected:
-            raise Problem(409, TITLE, f"zone {zone} is connected here, and sends its resources itself")
-        origin = origin_of(request, context)
-        to = Destination(
-            store=context.store,
-            live=context.live,
-            actor=origin.actor,
-            cause=origin.cause,
-            via=context.config.raft.node_id,
-        )
-        try:
-            async with asyncio.timeout(TIMEOUT_S):
-                judgement = await CopyWriter(zone, FromZone(zone, any_name=True), to).write(message)
-        except TimeoutError:
-            raise Problem(
-                503, TITLE, f"the log did not accept the resources within {TIMEOUT_S:g} s"
-            ) from None
-        except CallRefused as error:
-            raise Problem(413, TITLE, str(error)) from None
-        problems = [
-            {"mesh": each.mesh, "name": each.name, "reason": each.reason}
-            for each in (*refused, *judgement.refused)
-        ]
-        return json_answer({"changed": len(judgement.changes), "refused": problems})
-
-    def _require_global(self) -> None:
-        if self._context.config.mode != "global":
-            raise Problem(405, "Method not Allowed", "only a global control plane can take over another one")
+def _require_global(context: Context) -> None:
+    if context.config.mode != "global":
+        raise Problem(405, "Method not Allowed", "only a global control plane can take over another one")
 
 
 def _message(documents: list[Any]) -> tuple[Message, tuple[Refused, ...]]:

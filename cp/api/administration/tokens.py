@@ -14,9 +14,12 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import informed
+from cp.api.routing import Json, route
+from cp.api.schemas import DURATION, FLAG, TEXT, array, media_response, obj, one_of
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.ready_roles import group_errors, is_limited
+from cp.auth.rights import Right
 from cp.auth.tokens import (
     CLAIMS_BYTES_MAX,
     TEN_YEARS_S,
@@ -42,7 +45,6 @@ from cp.enrollment.join_tokens import (
     join_claims,
 )
 from cp.limits import INDEX_WAIT_S
-from cp.net.answers import json_answer
 from cp.net.request_body import read_object
 from cp.problems import Problem
 from cp.runtime.settings.federation import is_federated
@@ -62,119 +64,172 @@ DISABLED = Problem(400, TITLE, "issuing tokens using the control plane is disabl
 PROXY_TYPES = ("", *KIND_OF_TYPE, GATEWAY)
 CP_SCOPE = "cp"  # for a zone's control plane, not its proxies
 SCOPES = (*ZONE_PROXY_TYPES, CP_SCOPE)
+_TOKEN = media_response("text/plain", "the signed token")
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    tokens = _Tokens(context)
-    return [
-        web.post("/tokens/dataplane", tokens.dataplane),
-        web.post("/tokens/join", tokens.join),
-        web.post("/tokens/zone", tokens.zone),
-        web.post("/tokens/user", tokens.user),
-        web.get("/who-am-i", tokens.who_am_i),
-    ]
+@route(
+    "POST /tokens/dataplane",
+    right=Right.GENERATE_DATAPLANE_TOKEN,
+    tag="tokens",
+    responses={"200": _TOKEN},
+    body=obj(
+        {},
+        {
+            "dataplane": {"type": "object", "description": "Binds the token to this Dataplane."},
+            "anyName": FLAG,
+            "unbound": FLAG,
+            "mesh": TEXT,
+            "name": TEXT,
+            "tags": {"type": "object", "additionalProperties": array(TEXT)},
+            "type": one_of(*KIND_OF_TYPE, "gateway"),
+            "workload": TEXT,
+            "zone": TEXT,
+            "validFor": DURATION,
+        },
+    ),
+)
+async def issue_dataplane_token(request: web.Request, context: Context) -> web.Response:
+    """A token for proxies."""
+    config = context.config
+    if not config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
+        raise DISABLED
+    user = user_of(request, context)
+    body = _Body(await read_object(request, INVALID))
+    valid_s = body.duration("validFor")
+    claims = requested_claims(body, user, context)
+    return await _token_response(context, of_dataplanes(claims["Mesh"]), claims, valid_s or TEN_YEARS_S)
 
 
-class _Tokens:
-    def __init__(self, context: Context) -> None:
-        self._context = context
+@route(
+    "POST /tokens/join",
+    right=Right.GENERATE_DATAPLANE_TOKEN,
+    tag="tokens",
+    responses={"200": _TOKEN},
+    body=obj(
+        {},
+        {
+            "dataplane": {"type": "object", "description": "Binds the tokens to it, except its name."},
+            "mesh": TEXT,
+            "tags": {"type": "object", "additionalProperties": array(TEXT)},
+            "workload": TEXT,
+            "uses": {"type": "integer", "minimum": 1, "description": "The number of machines; 1 by default."},
+            "namePrefix": TEXT,
+            "validFor": DURATION,
+            "tokenValidFor": DURATION,
+        },
+    ),
+)
+async def issue_join_token(request: web.Request, context: Context) -> web.Response:
+    """A join token, with which machines of a service obtain dataplane tokens of their own."""
+    config = context.config
+    if not config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
+        raise DISABLED
+    user = user_of(request, context)
+    if config.mode == "global":
+        raise Problem(400, TITLE, "a zone counts the uses of a join token; generate it in the proxies' zone")
+    _require(Feature.JOIN_TOKENS, context)
+    body = _Body(await read_object(request, INVALID))
+    valid_s, token_valid_s = body.duration("validFor"), body.duration("tokenValidFor")
+    uses, prefix = body.count("uses", USES_MAX), body.matching("namePrefix", NAME_PREFIX)
+    for field, seconds in (("validFor", valid_s), ("tokenValidFor", token_valid_s)):
+        if seconds < 1 and body.text(field):
+            body.add_error(field, "must be at least 1s")
+    if valid_s > VALID_S_MAX:
+        body.add_error("validFor", f"must be at most {VALID_S_MAX // 3600}h")
+    if body.text("name") or body.flag("unbound"):
+        body.add_error("name" if body.text("name") else "unbound", "is not allowed for a join token")
+    claims = requested_claims(body, user, context) | {"Name": ""}
+    if not services_of(claims) and claims["Binding"] != "dataplane":
+        body.add_error("dataplane", "must be set, unless tags or workload name a service")
+    body.check()
+    prefix = default_prefix(claims) if prefix is None else prefix
+    context.access.authorize_token(
+        user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), f"{prefix}*"
+    )
+    join = Join(claims, token_valid_s or TOKEN_VALID_S, uses, prefix, config.multizone.zone.name)
+    return await _token_response(
+        context, of_dataplanes(claims["Mesh"]), join_claims(join), valid_s or VALID_S
+    )
 
-    async def dataplane(self, request: web.Request) -> web.Response:
-        config = self._context.config
-        if not config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
-            raise DISABLED
-        user = user_of(request, self._context)
-        body = _Body(await read_object(request, INVALID))
-        valid_s = body.duration("validFor")
-        claims = requested_claims(body, user, self._context)
-        return await self._issued(of_dataplanes(claims["Mesh"]), claims, valid_s or TEN_YEARS_S)
 
-    async def join(self, request: web.Request) -> web.Response:
-        config = self._context.config
-        if not config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
-            raise DISABLED
-        user = user_of(request, self._context)
-        if config.mode == "global":
-            raise Problem(
-                400, TITLE, "a zone counts the uses of a join token; generate it in the proxies' zone"
-            )
-        _require(Feature.JOIN_TOKENS, self._context)
-        body = _Body(await read_object(request, INVALID))
-        valid_s, token_valid_s = body.duration("validFor"), body.duration("tokenValidFor")
-        uses, prefix = body.count("uses", USES_MAX), body.matching("namePrefix", NAME_PREFIX)
-        for field, seconds in (("validFor", valid_s), ("tokenValidFor", token_valid_s)):
-            if seconds < 1 and body.text(field):
-                body.fault(field, "must be at least 1s")
-        if valid_s > VALID_S_MAX:
-            body.fault("validFor", f"must be at most {VALID_S_MAX // 3600}h")
-        if body.text("name") or body.flag("unbound"):
-            body.fault("name" if body.text("name") else "unbound", "is not allowed for a join token")
-        claims = requested_claims(body, user, self._context) | {"Name": ""}
-        if not services_of(claims) and claims["Binding"] != "dataplane":
-            body.fault("dataplane", "must be set, unless tags or workload name a service")
-        body.check()
-        prefix = default_prefix(claims) if prefix is None else prefix
-        self._context.access.authorize_token(
-            user, "GENERATE_DATAPLANE_TOKEN", claims["Mesh"], grants(claims), f"{prefix}*"
+@route(
+    "POST /tokens/zone",
+    right=Right.GENERATE_ZONE_TOKEN,
+    tag="tokens",
+    responses={"200": _TOKEN},
+    body=obj({}, {"scope": array(one_of(*ZONE_PROXY_TYPES, "cp")), "zone": TEXT, "validFor": DURATION}),
+)
+async def issue_zone_token(request: web.Request, context: Context) -> web.Response:
+    """A token for zone proxies, or for a zone's control plane."""
+    config = context.config
+    for_proxies = config.dp_server.authn.zone_proxy.zone_token.enable_issuer
+    for_zones = config.multizone.global_.kds.auth.zone_token.enable_issuer
+    user = user_of(request, context)
+    body = _Body(await read_object(request, INVALID))
+    zone, scope, valid_s = body.text("zone"), body.texts("scope"), body.duration("validFor")
+    if scope is None:  # as clients of Kuma 3.0, whose zone tokens are for control planes only
+        scope = [CP_SCOPE]
+    for unknown in [each for each in scope if each not in SCOPES]:
+        body.add_error("scope", f"unknown scope {unknown[:40]!r}; allowed: {', '.join(SCOPES)}")
+    body.check()
+    if not (for_proxies or set(scope) == {CP_SCOPE}) or not (for_zones or CP_SCOPE not in scope):
+        raise DISABLED
+    if CP_SCOPE in scope and is_federated(config, context.live.view):
+        raise Problem(
+            400, TITLE, "scope: only Global issues tokens for the scope cp; send this request there"
         )
-        join = Join(claims, token_valid_s or TOKEN_VALID_S, uses, prefix, config.multizone.zone.name)
-        return await self._issued(of_dataplanes(claims["Mesh"]), join_claims(join), valid_s or VALID_S)
+    if set(scope) != {CP_SCOPE}:
+        context.access.authorize_token(user, "GENERATE_ZONE_TOKEN")
+    if CP_SCOPE in scope:
+        context.access.authorize_token(user, "GENERATE_ZONE_CP_TOKEN")
+    return await _token_response(context, ZONE, zone_claims(zone, scope), valid_s or TEN_YEARS_S)
 
-    async def zone(self, request: web.Request) -> web.Response:
-        config = self._context.config
-        for_proxies = config.dp_server.authn.zone_proxy.zone_token.enable_issuer
-        for_zones = config.multizone.global_.kds.auth.zone_token.enable_issuer
-        user = user_of(request, self._context)
-        body = _Body(await read_object(request, INVALID))
-        zone, scope, valid_s = body.text("zone"), body.texts("scope"), body.duration("validFor")
-        if scope is None:  # as clients of Kuma 3.0, whose zone tokens are for control planes only
-            scope = [CP_SCOPE]
-        for unknown in [each for each in scope if each not in SCOPES]:
-            body.fault("scope", f"unknown scope {unknown[:40]!r}; allowed: {', '.join(SCOPES)}")
-        body.check()
-        if not (for_proxies or set(scope) == {CP_SCOPE}) or not (for_zones or CP_SCOPE not in scope):
-            raise DISABLED
-        if CP_SCOPE in scope and is_federated(config, self._context.live.view):
-            raise Problem(
-                400, TITLE, "scope: only Global issues tokens for the scope cp; send this request there"
-            )
-        if set(scope) != {CP_SCOPE}:
-            self._context.access.authorize_token(user, "GENERATE_ZONE_TOKEN")
-        if CP_SCOPE in scope:
-            self._context.access.authorize_token(user, "GENERATE_ZONE_CP_TOKEN")
-        return await self._issued(ZONE, zone_claims(zone, scope), valid_s or TEN_YEARS_S)
 
-    async def user(self, request: web.Request) -> web.Response:
-        config = self._context.config
-        if not config.api_server.authn.tokens.enable_issuer:
-            raise DISABLED
-        user = user_of(request, self._context)
-        body = _Body(await read_object(request, INVALID))
-        name, groups, valid_s = body.text("name"), body.texts("groups"), body.duration("validFor")
-        if not name:
-            body.fault("name", "cannot be empty")
-        if valid_s == 0:
-            body.fault("validFor", "cannot be empty or nil")
-        for reason in group_errors(groups or ()):
-            body.fault("groups", reason)
-        body.check()
-        holder = User(name, (*(groups or ()), AUTHENTICATED))
-        self._context.access.authorize_user_token(user, holder)
-        if is_limited(holder):
-            _require(Feature.READY_ROLES, self._context)
-        return await self._issued(USER, user_claims(name, groups or ()), valid_s)
+@route(
+    "POST /tokens/user",
+    right=Right.GENERATE_USER_TOKEN,
+    tag="tokens",
+    responses={"200": _TOKEN},
+    body=obj({"name": TEXT, "validFor": DURATION}, {"groups": array(TEXT)}),
+)
+async def issue_user_token(request: web.Request, context: Context) -> web.Response:
+    """A token for a user of this API."""
+    config = context.config
+    if not config.api_server.authn.tokens.enable_issuer:
+        raise DISABLED
+    user = user_of(request, context)
+    body = _Body(await read_object(request, INVALID))
+    name, groups, valid_s = body.text("name"), body.texts("groups"), body.duration("validFor")
+    if not name:
+        body.add_error("name", "cannot be empty")
+    if valid_s == 0:
+        body.add_error("validFor", "cannot be empty or nil")
+    for reason in group_errors(groups or ()):
+        body.add_error("groups", reason)
+    body.check()
+    holder = User(name, (*(groups or ()), AUTHENTICATED))
+    context.access.authorize_user_token(user, holder)
+    if is_limited(holder):
+        _require(Feature.READY_ROLES, context)
+    return await _token_response(context, USER, user_claims(name, groups or ()), valid_s)
 
-    async def who_am_i(self, request: web.Request) -> web.Response:
-        user = user_of(request, self._context)
-        return json_answer({"name": user.name, "groups": list(user.groups)})
 
-    async def _issued(self, keys: Keys, claims: dict[str, Any], valid_s: float) -> web.Response:
-        token = await issued_token(self._context, keys, claims, valid_s)
-        return web.Response(text=token, content_type="text/plain")
+@route("GET /who-am-i", right=Right.READ, response=obj({"name": TEXT, "groups": array(TEXT)}))
+async def who_am_i(request: web.Request, context: Context) -> Json:
+    """The user of the request."""
+    user = user_of(request, context)
+    return {"name": user.name, "groups": list(user.groups)}
+
+
+async def _token_response(
+    context: Context, keys: Keys, claims: dict[str, Any], valid_s: float
+) -> web.Response:
+    token = await issued_token(context, keys, claims, valid_s)
+    return web.Response(text=token, content_type="text/plain")
 
 
 def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any]:
-    """The claims of the dataplane token that a request asks for. Raises Problem if the request has any fault, or the
+    """The claims of the dataplane token that a request asks for. Raises Problem if the request is invalid, or the
     user may not generate that token."""
     mesh, name = body.text("mesh"), body.text("name")
     tags, kind = body.tags("tags"), body.one_of("type", PROXY_TYPES)
@@ -183,20 +238,20 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
         claims = bound_claims(dataplane, any_name=any_name)
         given = {"name": name, "tags": tags, "type": kind, "workload": workload, "unbound": is_unbound}
         for field in filter(given.get, given):
-            body.fault(field, "cannot be combined with dataplane")
+            body.add_error(field, "cannot be combined with dataplane")
         if mesh not in ("", dataplane.mesh):
-            body.fault("mesh", "must be that of dataplane")
+            body.add_error("mesh", "must be that of dataplane")
     else:
         claims = dataplane_claims(name, mesh, tags, kind or SIDECAR, workload)
         claims["Binding"] = "none" if is_unbound else "claims"
         if any_name:
-            body.fault("anyName", "requires dataplane")
+            body.add_error("anyName", "requires dataplane")
         if not mesh:
-            body.fault("mesh", "cannot be empty")
+            body.add_error("mesh", "cannot be empty")
     if zone := body.text("zone"):
         claims[IN_ZONE] = zone
     if len(orjson.dumps(claims)) > CLAIMS_BYTES_MAX:
-        body.fault(
+        body.add_error(
             "dataplane" if dataplane else "tags", f"the token's claims exceed {CLAIMS_BYTES_MAX} bytes"
         )
     body.check()
@@ -253,18 +308,18 @@ async def _wait_for_key(context: Context, keys: Keys) -> None:
 
 
 class _Body:
-    """The typed fields of a request; `check` raises one Problem with all faults."""
+    """The typed fields of a request; `check` raises one Problem with all validation errors."""
 
     def __init__(self, given: dict[str, Any]) -> None:
         self._given = given
-        self._faults: list[FieldError] = []
+        self._errors: list[FieldError] = []
 
-    def fault(self, field: str, reason: str) -> None:
-        self._faults.append(FieldError(field, reason))
+    def add_error(self, field: str, reason: str) -> None:
+        self._errors.append(FieldError(field, reason))
 
     def check(self) -> None:
-        if self._faults:
-            raise Problem(400, INVALID, "Resource is not valid", self._faults)
+        if self._errors:
+            raise Problem(400, INVALID, "Resource is not valid", self._errors)
 
     def text(self, name: str) -> str:
         return self._read(name, "", lambda value: isinstance(value, str), "must be a string")
@@ -279,12 +334,12 @@ class _Body:
         try:
             if isinstance(document, dict):
                 return decode(document, kind="Dataplane")
-            self.fault(name, "must be an object")
+            self.add_error(name, "must be an object")
         except Invalid as invalid:
             for error in invalid.errors:
-                self.fault(f"{name}.{error.field}", error.reason)
+                self.add_error(f"{name}.{error.field}", error.reason)
         except BadRequest as error:
-            self.fault(name, error.detail)
+            self.add_error(name, error.detail)
         self.check()
         return None
 
@@ -314,12 +369,12 @@ class _Body:
         )
 
     def duration(self, name: str) -> float:
-        """Seconds; 0 if absent; NaN, and a fault, if invalid."""
+        """Seconds; 0 if absent; NaN, and a validation error, if invalid."""
         text = self.text(name)
         try:
             return parse_lifetime_s(text) if text else 0.0
         except ValueError as error:
-            self.fault(name, str(error))
+            self.add_error(name, str(error))
             return math.nan
 
     def _read(self, name: str, default: T, fits: Callable[[Any], bool], reason: str) -> T:
@@ -331,7 +386,7 @@ class _Body:
                 return cast(T, value)
         except TypeError:
             reason = f"{reason}, not {type(value).__name__}"
-        self.fault(name, reason)
+        self.add_error(name, reason)
         return default
 
 

@@ -1,12 +1,4 @@
-"""The links between zones and Global, as any replica of either side knows them (kds/link_status.py).
-
-GET /zone-links
-GET /zone-links/{zone}
-PUT /zone-links/{zone}/confirmation        release what is held: {"plan": "ID", "kinds": ["MeshTimeout"]}, both optional
-PUT /zone-links/{zone}/allowed-deletions   its former name
-PUT /zone-links/{zone}/permissions         the fields of kds/permissions.py that are to change
-PUT /zone-links/{zone}/takeover            Global may serve a zone that waits (kds/takeover.py, cp/zones/claims.py)
-"""
+"""The links between zones and Global, as any replica of either side knows them (kds/link_status.py)."""
 
 from __future__ import annotations
 
@@ -20,6 +12,9 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.resources.crud import origin_of
+from cp.api.routing import Json, route
+from cp.api.schemas import READ, TEXT, array, obj, page, ref
+from cp.auth.rights import Right
 from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
@@ -61,117 +56,132 @@ TITLE = "Could not change the link"
 LISTED_MAX = 256
 OWN_SECRETS_MAX = 5_000
 MESH_CHARS_MAX = 253
+_CONFIRMATION = obj(None, {"plan": TEXT, "kinds": array(TEXT)})
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    zone_links = _ZoneLinks(context)
-    return [
-        web.get("/zone-links", zone_links.list),
-        web.get("/zone-links/{zone}", zone_links.get),
-        web.put("/zone-links/{zone}/confirmation", zone_links.confirm),
-        web.put("/zone-links/{zone}/allowed-deletions", zone_links.confirm),
-        web.put("/zone-links/{zone}/permissions", zone_links.change_permissions),
-        web.put("/zone-links/{zone}/takeover", zone_links.take_over),
-    ]
+@route("GET /zone-links", right=Right.READ, tag="zones", response=page(ref("ZoneLink")), parameters=READ)
+async def list_zone_links(request: web.Request, context: Context) -> Json:
+    """The links between zones and Global: state, positions, and what is not copied."""
+    view = await view_for(request, context)
+    found = [document_of(link, view) for link in known_links(context.config, view)]
+    return {"total": len(found), "items": found, "next": None}
 
 
-class _ZoneLinks:
-    def __init__(self, context: Context) -> None:
-        self._context = context
+@route("GET /zone-links/{zone}", right=Right.READ, tag="zones", response=ref("ZoneLink"), parameters=READ)
+async def get_zone_link(request: web.Request, context: Context, zone: str) -> Json:
+    """The link of one zone."""
+    view = await view_for(request, context)
+    return document_of(_link(context, view, zone), view)
 
-    async def list(self, request: web.Request) -> web.Response:
-        view = await view_for(request, self._context)
-        found = [document_of(link, view) for link in known_links(self._context.config, view)]
-        return json_answer({"total": len(found), "items": found, "next": None})
 
-    async def get(self, request: web.Request) -> web.Response:
-        view = await view_for(request, self._context)
-        return json_answer(document_of(self._link(view, request.match_info["zone"]), view))
-
-    async def confirm(self, request: web.Request) -> web.Response:
-        zone, body = request.match_info["zone"], await read_object(request)
-        view = await view_for(request, self._context)
-        link = self._link(view, zone)
-        if body.get("plan", plan_of(link)) != plan_of(link):
-            raise Problem(
-                409, TITLE, f"the differences have changed; see `raftmesh zone status {zone}`, and retry"
-            )
-        sides = {ALLOWED: link.held}
-        if self._context.config.mode == "global":
-            sides[CONFIRMED_FOR] = link.held_by_peer
-        known = sorted({each.kind for held in sides.values() for each in held})
-        kinds = body.get("kinds", known)
-        if not isinstance(kinds, list) or not all(isinstance(kind, str) for kind in kinds):
-            raise not_valid(TITLE, [FieldError("kinds", "must be a list of strings")])
-        if unknown := [kind for kind in kinds if kind not in known]:
-            reason = f"no differences of {unknown[0][:40]} are held; held: {', '.join(known) or 'none'}"
-            raise not_valid(TITLE, [FieldError("kinds", reason)])
-        if not kinds:
-            raise Problem(409, TITLE, f"the link of {zone} holds nothing that can be confirmed here")
-        operations = [
-            PutOp(record(prefix + zone, allowed(view, zone, prefix).with_all(chosen)))
-            for prefix, held in sides.items()
-            if (chosen := [each for each in held if each.kind in kinds])
-        ]
-        return await self._write(request, *operations)
-
-    async def change_permissions(self, request: web.Request) -> web.Response:
-        zone, body = self._zone_of_global(request), await read_object(request)
-        view = await view_for(request, self._context)
-        before, stored = permissions_of(view, zone), view.get("Config", "", PERMISSIONS + zone)
-        refusal = Feature.ZONE_LIMITS.refusal(view)
-        after = _changed(before, body, needs_networks=not refusal)
-        operations: list[Operation] = []
-        if after != before:
-            if refusal and after.is_unknown_to_first_release(before):
-                raise Problem(409, TITLE, refusal)
-            # Older replicas know only the former record, so it stays the one that admits without a token.
-            written = msgspec.structs.replace(after, without_token=False) if refusal else after
-            expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
-            operations.append(PutOp(record(PERMISSIONS + zone, written), expect=expect))
-            if written == after and view.get("Config", "", WITHOUT_TOKEN + zone) is not None:
-                operations.append(DeleteOp(ResourceKey("Config", "", WITHOUT_TOKEN + zone)))
-        return await self._write(request, *operations, answer=msgspec.to_builtins(after))
-
-    async def take_over(self, request: web.Request) -> web.Response:
-        zone = self._zone_of_global(request)
-        view = await view_for(request, self._context)
-        operations: list[Operation] = []
-        wanted, is_stale = (
-            confirmed(view, zone),
-            epoch_of(view.index) and not is_current(view, TAKEOVER + zone),
+@route("PUT /zone-links/{zone}/confirmation", right=Right.OPERATE, tag="zones", body=_CONFIRMATION)
+@route(
+    "PUT /zone-links/{zone}/allowed-deletions",
+    right=Right.OPERATE,
+    tag="zones",
+    summary="The former name of `confirmation`",
+    body=_CONFIRMATION,
+)
+async def confirm_differences(request: web.Request, context: Context, zone: str) -> web.Response:
+    """Confirm the differences that are held; without `kinds`, all of them."""
+    body = await read_object(request)
+    view = await view_for(request, context)
+    link = _link(context, view, zone)
+    if body.get("plan", plan_of(link)) != plan_of(link):
+        raise Problem(
+            409, TITLE, f"the differences have changed; see `raftmesh zone status {zone}`, and retry"
         )
-        known = takeover_of(view, zone)
-        if known is None or known.state != "confirmed" or known.restored or is_stale:
-            operations.append(PutOp(record(TAKEOVER + zone, wanted)))
-        holder, stored = holder_of(view, zone), view.get("Config", "", HOLDER + zone)
-        if stored is not None and holder.key_hash and not is_connected(view, zone):
-            successor = holder.rival or Holder(holder.address)  # without a rival, the next that connects
-            operations.append(PutOp(record(HOLDER + zone, successor), expect=Expect(version=stored.version)))
-        return await self._write(request, *operations)
+    sides = {ALLOWED: link.held}
+    if context.config.mode == "global":
+        sides[CONFIRMED_FOR] = link.held_by_peer
+    known = sorted({each.kind for held in sides.values() for each in held})
+    kinds = body.get("kinds", known)
+    if not isinstance(kinds, list) or not all(isinstance(kind, str) for kind in kinds):
+        raise not_valid(TITLE, [FieldError("kinds", "must be a list of strings")])
+    if unknown := [kind for kind in kinds if kind not in known]:
+        reason = f"no differences of {unknown[0][:40]} are held; held: {', '.join(known) or 'none'}"
+        raise not_valid(TITLE, [FieldError("kinds", reason)])
+    if not kinds:
+        raise Problem(409, TITLE, f"the link of {zone} holds nothing that can be confirmed here")
+    operations = [
+        PutOp(record(prefix + zone, allowed(view, zone, prefix).with_all(chosen)))
+        for prefix, held in sides.items()
+        if (chosen := [each for each in held if each.kind in kinds])
+    ]
+    return await _write(request, context, *operations)
 
-    def _zone_of_global(self, request: web.Request) -> str:
-        """The zone that the path names. Raises Problem if it cannot be one of this control plane."""
-        if self._context.config.mode != "global":
-            raise Problem(
-                405, "Method not Allowed", "zones connect to Global: send this to a replica of Global"
-            )
-        if not is_zone_name(zone := request.match_info["zone"]):
-            reason = "must consist of at most 63 lower case alphanumeric characters or '-'"
-            raise not_valid(TITLE, [FieldError("zone", reason)])
-        return zone
 
-    async def _write(self, request: web.Request, *operations: Operation, answer: Any = None) -> web.Response:
-        if not operations:
-            return json_answer(answer or {})
-        written = await self._context.resources.write(operations, origin_of(request, self._context))
-        return json_answer(answer or {}, 200, {INDEX_HEADER: str(written.index)})
+@route(
+    "PUT /zone-links/{zone}/permissions",
+    right=Right.OPERATE,
+    tag="zones",
+    response=ref("ZonePermissions"),
+    body=ref("ZonePermissions"),
+)
+async def change_permissions(request: web.Request, context: Context) -> web.Response:
+    """Change what a zone may do; fields that are left out stay as they are."""
+    zone, body = _zone_of_global(request, context), await read_object(request)
+    view = await view_for(request, context)
+    before, stored = permissions_of(view, zone), view.get("Config", "", PERMISSIONS + zone)
+    refusal = Feature.ZONE_LIMITS.refusal(view)
+    after = _changed(before, body, needs_networks=not refusal)
+    operations: list[Operation] = []
+    if after != before:
+        if refusal and after.is_unknown_to_first_release(before):
+            raise Problem(409, TITLE, refusal)
+        # Older replicas know only the former record, so it stays the one that admits without a token.
+        written = msgspec.structs.replace(after, without_token=False) if refusal else after
+        expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
+        operations.append(PutOp(record(PERMISSIONS + zone, written), expect=expect))
+        if written == after and view.get("Config", "", WITHOUT_TOKEN + zone) is not None:
+            operations.append(DeleteOp(ResourceKey("Config", "", WITHOUT_TOKEN + zone)))
+    return await _write(request, context, *operations, answer=msgspec.to_builtins(after))
 
-    def _link(self, view: View, zone: str) -> LinkStatus:
-        for link in known_links(self._context.config, view):
-            if link.zone == zone:
-                return link
-        raise not_found(f"There is no link with the zone {zone[:80]}")
+
+@route("PUT /zone-links/{zone}/takeover", right=Right.OPERATE, tag="zones")
+async def take_over(request: web.Request, context: Context) -> web.Response:
+    """Let Global serve a zone that waits, or give its name to another cluster."""
+    zone = _zone_of_global(request, context)
+    view = await view_for(request, context)
+    operations: list[Operation] = []
+    wanted, is_stale = (
+        confirmed(view, zone),
+        epoch_of(view.index) and not is_current(view, TAKEOVER + zone),
+    )
+    known = takeover_of(view, zone)
+    if known is None or known.state != "confirmed" or known.restored or is_stale:
+        operations.append(PutOp(record(TAKEOVER + zone, wanted)))
+    holder, stored = holder_of(view, zone), view.get("Config", "", HOLDER + zone)
+    if stored is not None and holder.key_hash and not is_connected(view, zone):
+        successor = holder.rival or Holder(holder.address)  # without a rival, the next that connects
+        operations.append(PutOp(record(HOLDER + zone, successor), expect=Expect(version=stored.version)))
+    return await _write(request, context, *operations)
+
+
+def _zone_of_global(request: web.Request, context: Context) -> str:
+    """The zone that the path names. Raises Problem if it cannot be one of this control plane."""
+    if context.config.mode != "global":
+        raise Problem(405, "Method not Allowed", "zones connect to Global: send this to a replica of Global")
+    if not is_zone_name(zone := request.match_info["zone"]):
+        reason = "must consist of at most 63 lower case alphanumeric characters or '-'"
+        raise not_valid(TITLE, [FieldError("zone", reason)])
+    return zone
+
+
+async def _write(
+    request: web.Request, context: Context, *operations: Operation, answer: Any = None
+) -> web.Response:
+    if not operations:
+        return json_answer(answer or {})
+    written = await context.resources.write(operations, origin_of(request, context))
+    return json_answer(answer or {}, 200, {INDEX_HEADER: str(written.index)})
+
+
+def _link(context: Context, view: View, zone: str) -> LinkStatus:
+    for link in known_links(context.config, view):
+        if link.zone == zone:
+            return link
+    raise not_found(f"There is no link with the zone {zone[:80]}")
 
 
 def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
@@ -199,7 +209,7 @@ def why_waiting(view: View, zone: str) -> str:
 def _changed(before: Permissions, body: dict[str, Any], *, needs_networks: bool) -> Permissions:
     """The permissions with the fields of a request. needs_networks: if it has no token. Raises Problem."""
     fields = msgspec.to_builtins(before)
-    faults = [
+    errors = [
         FieldError(name[:80], f"unknown field; known: {', '.join(fields)}")
         for name in body
         if name not in fields
@@ -212,24 +222,26 @@ def _changed(before: Permissions, body: dict[str, Any], *, needs_networks: bool)
     for name, items in (("from", after.networks), ("meshes", after.meshes)):
         if len(items) > LISTED_MAX:
             raise not_valid(TITLE, [FieldError(name, f"must have at most {LISTED_MAX} items")])
-    faults += [FieldError("from", fault) for network in after.networks if (fault := _network_fault(network))]
+    errors += [
+        FieldError("from", reason) for network in after.networks if (reason := _network_error(network))
+    ]
     if not all(0 < len(mesh) <= MESH_CHARS_MAX and mesh.isprintable() for mesh in after.meshes):
-        faults.append(FieldError("meshes", "must be names of meshes"))
+        errors.append(FieldError("meshes", "must be names of meshes"))
     if len(after.own_secrets) > OWN_SECRETS_MAX or any(each.count("/") != 2 for each in after.own_secrets):
-        faults.append(
+        errors.append(
             FieldError("ownSecrets", f"must be at most {OWN_SECRETS_MAX} names of the form KIND/MESH/NAME")
         )
     if needs_networks and after.without_token and not after.networks:
         reason = (
             "is required for a zone without a token: the networks that it connects from, such as 10.1.0.0/24"
         )
-        faults.append(FieldError("from", reason))
-    if faults:
-        raise not_valid(TITLE, faults)
+        errors.append(FieldError("from", reason))
+    if errors:
+        raise not_valid(TITLE, errors)
     return after
 
 
-def _network_fault(text: str) -> str:
+def _network_error(text: str) -> str:
     try:
         network = ipaddress.ip_network(text)
     except ValueError:

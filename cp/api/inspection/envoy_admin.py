@@ -13,7 +13,10 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
+from cp.api.routing import route
+from cp.api.schemas import FLAG, READ, one_of, query
 from cp.auth.access import Look
+from cp.auth.rights import Right
 from cp.problems import bad_parameter, not_found
 from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.zones.inspection import inspect
@@ -44,67 +47,97 @@ ASPECTS = {
     ),
     "clusters": Aspect("/clusters", "VIEW_CLUSTERS", {"format": ("format", ("text", "json"))}),
 }
-# kind -> path of its proxies
-_PATHS = {
-    "Dataplane": "/meshes/{mesh}/dataplanes/{name}",
-    "ZoneIngress": "/zoneingresses/{name}",
-    "ZoneEgress": "/zoneegresses/{name}",
+PROXY_PATHS = {
+    "/meshes/{mesh}/dataplanes/{name}": "Dataplane",
+    "/zoneingresses/{name}": "ZoneIngress",
+    "/zoneegresses/{name}": "ZoneEgress",
 }
+_UNCHANGED = {"200": {"description": "Envoy's response, unchanged"}}
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """A route for each aspect of each kind of proxy."""
-    admin = EnvoyAdmin()
-    return [
-        web.get(f"{path}/{name}", _Handler(context, admin, kind, name).answer)
-        for kind, path in _PATHS.items()
-        for name in ASPECTS
-    ]
+@route(
+    *(f"GET {path}/xds" for path in PROXY_PATHS),
+    right=Right.VIEW_CONFIG_DUMP,
+    tag="inspection",
+    responses=_UNCHANGED,
+    parameters=(*READ, query("include_eds", FLAG, "include endpoints")),
+)
+async def get_config_dump(request: web.Request, context: Context) -> web.StreamResponse:
+    """From the proxy's Envoy: its configuration."""
+    return await _forward(request, context, "xds")
 
 
-class _Handler:
-    """The handler of one aspect of one kind."""
-
-    def __init__(self, context: Context, admin: EnvoyAdmin, kind: str, name: str) -> None:
-        self._context = context
-        self._admin = admin
-        self._kind = kind
-        self._name = name
-        self._aspect = ASPECTS[name]
-
-    async def answer(self, request: web.Request) -> web.StreamResponse:
-        context, aspect = self._context, self._aspect
-        key = ResourceKey(self._kind, request.match_info.get("mesh", ""), request.match_info["name"])
-        context.access.authorize_inspection(user_of(request, context), aspect.right, key)
-        query = _query(request, aspect)
-        view = await view_for(request, context)
-        if key.mesh and view.get("Mesh", "", key.mesh) is None:
-            raise not_found("Failed to retrieve Mesh")
-        proxy = view.get(*key)
-        if proxy is None:
-            raise not_found(f"Could not retrieve {self._kind}")
-        if context.config.mode == "global":
-            if query.get("format") == "prometheus":
-                raise bad_parameter("format", "'prometheus' is only available in the proxy's zone")
-            return _answer(await inspect(context.config, context.store, view, proxy, self._name, query))
-        target = target_of(view, proxy)
-        async with self._admin.get(view, target, aspect.path, query) as answer:
-            response = web.StreamResponse(status=answer.status, headers={"X-Content-Type-Options": "nosniff"})
-            # A proxy must not be able to serve an HTML page under this origin.
-            response.content_type = answer.content_type if answer.content_type in _TYPES else "text/plain"
-            response.charset = "utf-8"
-            await response.prepare(request)
-            passed, hiding = 0, CredentialFilter()
-            async for chunk in answer.content.iter_chunked(CHUNK_BYTES):
-                passed += len(chunk)
-                if passed > RESPONSE_BYTES_MAX:
-                    break
-                await response.write(hiding.feed(chunk))
-            await response.write_eof(hiding.end())
-            return response
+@route(
+    *(f"GET {path}/stats" for path in PROXY_PATHS),
+    right=Right.VIEW_STATS,
+    tag="inspection",
+    responses=_UNCHANGED,
+    parameters=(
+        *READ,
+        query("format", one_of("text", "json", "prometheus"), "(default: text)"),
+        query("usedonly", FLAG, "only statistics that were ever updated (default: true)"),
+    ),
+)
+async def get_stats(request: web.Request, context: Context) -> web.StreamResponse:
+    """From the proxy's Envoy: its statistics."""
+    return await _forward(request, context, "stats")
 
 
-def _answer(found: bytes) -> web.Response:
+@route(
+    *(f"GET {path}/clusters" for path in PROXY_PATHS),
+    right=Right.VIEW_CLUSTERS,
+    tag="inspection",
+    responses=_UNCHANGED,
+    parameters=(*READ, query("format", one_of("text", "json"), "(default: text)")),
+)
+async def get_clusters(request: web.Request, context: Context) -> web.StreamResponse:
+    """From the proxy's Envoy: its clusters."""
+    return await _forward(request, context, "clusters")
+
+
+def proxy_key(request: web.Request) -> ResourceKey:
+    """Return the key of the proxy in the path of a request to a route below one of PROXY_PATHS."""
+    resource = request.match_info.route.resource
+    assert resource is not None
+    kind = next(kind for path, kind in PROXY_PATHS.items() if f"{path}/" in resource.canonical)
+    return ResourceKey(kind, request.match_info.get("mesh", ""), request.match_info["name"])
+
+
+async def _forward(request: web.Request, context: Context, aspect_name: str) -> web.StreamResponse:
+    """Ask the proxy's Envoy, and stream its response without credentials."""
+    aspect, key = ASPECTS[aspect_name], proxy_key(request)
+    context.access.authorize_inspection(user_of(request, context), aspect.right, key)
+    query = _query(request, aspect)
+    view = await view_for(request, context)
+    if key.mesh and view.get("Mesh", "", key.mesh) is None:
+        raise not_found("Failed to retrieve Mesh")
+    proxy = view.get(*key)
+    if proxy is None:
+        raise not_found(f"Could not retrieve {key.kind}")
+    if context.config.mode == "global":
+        if query.get("format") == "prometheus":
+            raise bad_parameter("format", "'prometheus' is only available in the proxy's zone")
+        return _relayed_response(
+            await inspect(context.config, context.store, view, proxy, aspect_name, query)
+        )
+    target = target_of(view, proxy)
+    async with context.state(EnvoyAdmin).get(view, target, aspect.path, query) as upstream:
+        response = web.StreamResponse(status=upstream.status, headers={"X-Content-Type-Options": "nosniff"})
+        # A proxy must not be able to serve an HTML page under this origin.
+        response.content_type = upstream.content_type if upstream.content_type in _TYPES else "text/plain"
+        response.charset = "utf-8"
+        await response.prepare(request)
+        passed, hiding = 0, CredentialFilter()
+        async for chunk in upstream.content.iter_chunked(CHUNK_BYTES):
+            passed += len(chunk)
+            if passed > RESPONSE_BYTES_MAX:
+                break
+            await response.write(hiding.feed(chunk))
+        await response.write_eof(hiding.end())
+        return response
+
+
+def _relayed_response(found: bytes) -> web.Response:
     """The response of an Envoy in another zone."""
     hiding = CredentialFilter()
     body = hiding.feed(found) + hiding.end()

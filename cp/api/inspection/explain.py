@@ -24,7 +24,9 @@ from cp.api.encoding.events import event_body
 from cp.api.inspection.proxy_config import shadow_of
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
-from cp.net.answers import json_answer
+from cp.api.routing import Json, route
+from cp.api.schemas import NUMBER, READ, SHADOW, TEXT, obj, one_of, query
+from cp.auth.rights import Right
 from cp.problems import Problem, bad_parameter, not_found
 from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
@@ -45,7 +47,6 @@ from xds.envoy.proxies.node_metadata import client_of
 from xds.envoy.proxies.plan_queries import plan_of
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 
-Json = dict[str, Any]
 TYPES = {"cluster": CLUSTER, "endpoint": ENDPOINT, "listener": LISTENER, "route": ROUTE, "secret": SECRET}
 # Explanations use a processor that serves proxies, too, so they run one after the other, and the queue is short.
 EXPLANATIONS_AT_ONCE = 1
@@ -67,23 +68,35 @@ class _Question:
     commits: Mapping[int, Commit]
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The explanation of one proxy."""
-    queue = Queue()
-
-    async def explain(request: web.Request) -> web.Response:
-        proxy = ResourceKey("Dataplane", request.match_info["mesh"], request.match_info["name"])
-        context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
-        if context.config.mode == "global":
-            raise Problem(
-                405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
-            )
-        view = effective(await view_for(request, context))
-        question = _question(request, context, view)
-        async with queue.next():
-            return json_answer(await asyncio.to_thread(_answer, question))
-
-    return [web.get("/meshes/{mesh}/dataplanes/{name}/_explain", explain)]
+@route(
+    "GET /meshes/{mesh}/dataplanes/{name}/_explain",
+    right=Right.VIEW_CONFIG_DUMP,
+    tag="inspection",
+    response=obj({"mesh": TEXT, "name": TEXT, "index": NUMBER}),
+    parameters=(
+        *READ,
+        SHADOW,
+        query(
+            "type",
+            one_of("cluster", "endpoint", "listener", "route", "secret"),
+            "the type of the Envoy resource",
+        ),
+        query("resource", TEXT, "the name of the Envoy resource"),
+        query("path", TEXT, "a field of the resource, as a JSON pointer"),
+    ),
+)
+async def explain_proxy(request: web.Request, context: Context, mesh: str, name: str) -> Json:
+    """Which policies and resources determine a proxy's configuration."""
+    proxy = ResourceKey("Dataplane", mesh, name)
+    context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
+    if context.config.mode == "global":
+        raise Problem(
+            405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
+        )
+    view = effective(await view_for(request, context))
+    question = _question(request, context, view)
+    async with context.state(Queue).next():
+        return await asyncio.to_thread(_answer, question)
 
 
 class Queue:

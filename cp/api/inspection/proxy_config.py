@@ -7,13 +7,15 @@ policies in shadow mode, and `?include=diff` shows what they would change.
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, READ, SHADOW, TEXT, array, obj, one_of, query
+from cp.auth.rights import Right
 from cp.net.answers import json_answer
 from cp.pki.certificates.placeholders import Placeholders
 from cp.problems import Problem, bad_parameter, not_found
@@ -26,29 +28,30 @@ from xds.envoy.explain.config_dump import render
 from xds.envoy.explain.json_diff import diff
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
-Json = dict[str, Any]
 INCLUDES = ("diff",)
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The configuration of one proxy."""
-
-    async def config(request: web.Request) -> web.Response:
-        mesh, name = request.match_info["mesh"], request.match_info["name"]
-        proxy = ResourceKey("Dataplane", mesh, name)
-        context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
-        if context.config.mode == "global":
-            raise Problem(
-                405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
-            )
-        shadow, includes = shadow_of(request), _includes(request)
-        view = effective(await view_for(request, context))
-        node = _node(view, context, mesh, name)
-        # In a thread: deriving a proxy of a large mesh must not block the event loop.
-        found = await asyncio.to_thread(_answer, view, node, context.config, shadow, "diff" in includes)
-        return json_answer(found, indented=True)
-
-    return [web.get("/meshes/{mesh}/dataplanes/{name}/_config", config)]
+@route(
+    "GET /meshes/{mesh}/dataplanes/{name}/_config",
+    right=Right.VIEW_CONFIG_DUMP,
+    tag="inspection",
+    response=obj({"xds": ANYTHING}, {"diff": array(obj({"op": TEXT, "path": TEXT}))}),
+    parameters=(*READ, SHADOW, query("include", one_of("diff"), "what policies in shadow mode would change")),
+)
+async def get_proxy_config(request: web.Request, context: Context, mesh: str, name: str) -> web.Response:
+    """The Envoy configuration of a proxy."""
+    proxy = ResourceKey("Dataplane", mesh, name)
+    context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
+    if context.config.mode == "global":
+        raise Problem(
+            405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
+        )
+    shadow, includes = shadow_of(request), _includes(request)
+    view = effective(await view_for(request, context))
+    node = _node(view, context, mesh, name)
+    # In a thread: deriving a proxy of a large mesh must not block the event loop.
+    found = await asyncio.to_thread(_answer, view, node, context.config, shadow, "diff" in includes)
+    return json_answer(found, indented=True)
 
 
 def _answer(view: View, node: NodeInfo, config: Config, shadow: bool, with_diff: bool) -> Json:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from aiohttp import web
-
 from cp.api.context import Context
-from cp.net.answers import json_answer
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, TEXT, array, obj
+from cp.auth.rights import Right
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    async def streams(request: web.Request) -> web.Response:
-        documents = [connection.document() for connection in context.connections]
-        return json_answer(sorted(documents, key=lambda document: str(document["proxy"])))
-
-    return [web.get("/xds/streams", streams)]
+@route(
+    "GET /xds/streams",
+    right=Right.READ,
+    tag="inspection",
+    response=array(obj({"proxy": TEXT, "rejections": array(ANYTHING)})),
+)
+async def list_streams(context: Context) -> list[Json]:
+    """The proxies connected to this worker."""
+    documents = [connection.document() for connection in context.connections]
+    return sorted(documents, key=lambda document: str(document["proxy"]))

@@ -14,7 +14,9 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
-from cp.net.answers import json_answer
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
+from cp.auth.rights import Right
 from cp.observability.traffic.coverage import coverage_document, gaps
 from cp.observability.traffic.documents import by_importance, call_documents, traffic_document
 from cp.observability.traffic.edges import Query, timestamp
@@ -29,94 +31,131 @@ from mesh.resource import ResourceKey
 from mesh.view import View
 
 HOUR_S = STEPS * STEP_S
+_EDGE = obj({"mesh": TEXT, "source": ANYTHING, "destination": ANYTHING, "protocol": TEXT, "lastSeen": TIME})
+_COVERAGE = obj({"requestedSeconds": NUMBER, "observedSeconds": NUMBER})
+_WARNED = {"warnings": array(TEXT)}
+_OF_SERVICE = (query("mesh", TEXT, "only this mesh"), query("service", TEXT, "only calls from and to it"))
+_SINCE = query("since", TEXT, "how far to look back, at most 31d (default: 7d)")
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    handlers = _Handlers(context)
-    return [
-        web.get("/traffic", handlers.rates),
-        web.get("/traffic/calls", handlers.calls),
-        web.get("/traffic/suggestions", handlers.suggestions),
-    ]
+class _DerivationLock(asyncio.Lock):
+    """Lets one worker derive one suggestion at a time."""
 
 
-class _Handlers:
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._traffic = context.traffic
-        self._zone = context.config.multizone.zone.name
-        self._deriving = asyncio.Lock()
-
-    async def rates(self, request: web.Request) -> web.Response:
-        now = self._traffic.clock()
-        at, window_s = _at(request, now), seconds(request, "window", otherwise=STEP_S, at_most=HOUR_S)
-        if window_s < STEP_S:
-            window_s = 0 if at is None else STEP_S
-        live, with_series = (flag(request, name, otherwise=False) for name in ("live", "series"))
-        query = Query(now - HOUR_S, self._mesh(request), request.query.get("service", ""), window_s, at, live)
-        summary = await self._summary(request, query)
-        body: dict[str, object] = {"windowSeconds": window_s, "latency": self._context.config.traffic.latency}
-        counted_since, start = max(summary.restarted, now - HOUR_S), (at or now) - window_s
-        if start < counted_since and any(
-            span[0] < counted_since for each in summary.observed.values() for span in each
-        ):
-            summary.warnings.append(
-                f"rates are too low: counts before {timestamp(counted_since)} are incomplete, "
-                "because a worker restarted or they have expired"
-            )
-        if with_series:
-            first = int(now // STEP_S) - STEPS + 1
-            body["series"] = {"start": timestamp(first * STEP_S), "stepSeconds": STEP_S, "length": STEPS}
-            if edges := tuple(by_importance(summary)[:SERIES_MAX]):
-                more = await self._traffic.summary(Query(now, series=edges, first_step=first))
-                summary.series = more.series
-                summary.warnings = list(dict.fromkeys(summary.warnings + more.warnings))
-        return json_answer(body | await asyncio.to_thread(traffic_document, summary, self._zone, at))
-
-    async def calls(self, request: web.Request) -> web.Response:
-        view, mesh = self._context.live.view, self._mesh(request)
-        summary = await self._summary(
-            request, Query(self._since(request), mesh, request.query.get("service", ""))
+@route(
+    "GET /traffic",
+    right=Right.READ,
+    tag="inspection",
+    response=obj(
+        {"time": TIME, "proxies": NUMBER, "edges": array(_EDGE), "inbounds": array(ANYTHING)} | _WARNED
+    ),
+    parameters=(
+        *_OF_SERVICE,
+        query("window", DURATION, "of the means, at most 1h (default: 1m); below 1m: the newest reports"),
+        query("at", TIME, "the end of the window, within the last hour"),
+        query("series", FLAG, "add the rates of each minute of the last hour"),
+        query("live", FLAG, "make proxies report more often for a minute"),
+    ),
+)
+async def get_rates(request: web.Request, context: Context) -> Json:
+    """Requests, errors and connections per second between services, from all replicas."""
+    now = context.traffic.clock()
+    at, window_s = _at(request, now), seconds(request, "window", otherwise=STEP_S, at_most=HOUR_S)
+    if window_s < STEP_S:
+        window_s = 0 if at is None else STEP_S
+    live, with_series = (flag(request, name, otherwise=False) for name in ("live", "series"))
+    wanted = Query(
+        now - HOUR_S, _mesh(request, context), request.query.get("service", ""), window_s, at, live
+    )
+    summary = await _summary(request, context, wanted)
+    body: dict[str, object] = {"windowSeconds": window_s, "latency": context.config.traffic.latency}
+    counted_since, start = max(summary.restarted, now - HOUR_S), (at or now) - window_s
+    if start < counted_since and any(
+        span[0] < counted_since for each in summary.observed.values() for span in each
+    ):
+        summary.warnings.append(
+            f"rates are too low: counts before {timestamp(counted_since)} are incomplete, "
+            "because a worker restarted or they have expired"
         )
-        meshes = [each.name for each in view.list("Mesh") if mesh in ("", each.name)]
-        meshes = [each for each in meshes if may_see_proxies(request, self._context, each)]
-        calls = await asyncio.to_thread(call_documents, summary, self._zone)
-        warnings = list(gaps(summary, view, meshes, self._zone))
-        return json_answer({"calls": calls, "coverage": coverage_document(summary), "warnings": warnings})
+    if with_series:
+        first = int(now // STEP_S) - STEPS + 1
+        body["series"] = {"start": timestamp(first * STEP_S), "stepSeconds": STEP_S, "length": STEPS}
+        if edges := tuple(by_importance(summary)[:SERIES_MAX]):
+            more = await context.traffic.summary(Query(now, series=edges, first_step=first))
+            summary.series = more.series
+            summary.warnings = list(dict.fromkeys(summary.warnings + more.warnings))
+    return body | await asyncio.to_thread(traffic_document, summary, context.config.multizone.zone.name, at)
 
-    async def suggestions(self, request: web.Request) -> web.Response:
-        what = request.query.get("type", "")
-        if what not in SUGGESTIONS:
-            raise bad_parameter("type", f"{what[:40]!r} is not allowed; allowed: {', '.join(SUGGESTIONS)}")
-        view, mesh = self._context.live.view, self._mesh(request, "default")
-        summary = await self._summary(request, Query(self._since(request), mesh))
-        found = Suggestion([], [])
-        if summary.observed_s():
-            async with self._deriving:
-                found = await asyncio.to_thread(self._suggest, what, summary, view, mesh)
-        warnings = list(gaps(summary, view, [mesh], self._zone))
-        return json_answer(found._asdict() | {"coverage": coverage_document(summary), "warnings": warnings})
 
-    def _suggest(self, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:
-        paths = Derivation(view, self._context.config).paths([mesh])
-        return SUGGESTIONS[what](summary, Reachability(view, paths, self._zone), mesh)
+@route(
+    "GET /traffic/calls",
+    right=Right.READ,
+    tag="inspection",
+    response=obj({"calls": array(_EDGE), "coverage": _COVERAGE} | _WARNED),
+    parameters=(*_OF_SERVICE, _SINCE),
+)
+async def list_calls(request: web.Request, context: Context) -> Json:
+    """Which services called which in the last days."""
+    view, mesh = context.live.view, _mesh(request, context)
+    summary = await _summary(
+        request, context, Query(_since(request, context), mesh, request.query.get("service", ""))
+    )
+    meshes = [each.name for each in view.list("Mesh") if mesh in ("", each.name)]
+    meshes = [each for each in meshes if may_see_proxies(request, context, each)]
+    calls = await asyncio.to_thread(call_documents, summary, context.config.multizone.zone.name)
+    warnings = list(gaps(summary, view, meshes, context.config.multizone.zone.name))
+    return {"calls": calls, "coverage": coverage_document(summary), "warnings": warnings}
 
-    async def _summary(self, request: web.Request, query: Query) -> Summary:
-        summary = await self._traffic.summary(query)
-        summary.keep_meshes(partial(may_see_proxies, request, self._context))
-        return summary
 
-    def _since(self, request: web.Request) -> float:
-        return self._traffic.clock() - seconds(
-            request, "since", otherwise=CALLS_DEFAULT_S, at_most=CALLS_KEPT_S
-        )
+@route(
+    "GET /traffic/suggestions",
+    right=Right.READ,
+    tag="inspection",
+    response=obj({"items": array(ANYTHING), "notes": array(TEXT), "coverage": _COVERAGE} | _WARNED),
+    parameters=(
+        query("type", one_of("reachable-backends", "permissions"), "what to suggest") | {"required": True},
+        query("mesh", TEXT, "the mesh (default: default)"),
+        _SINCE,
+    ),
+)
+async def list_suggestions(request: web.Request, context: Context) -> Json:
+    """Documents that allow the calls of the last days, and no others."""
+    what = request.query.get("type", "")
+    if what not in SUGGESTIONS:
+        raise bad_parameter("type", f"{what[:40]!r} is not allowed; allowed: {', '.join(SUGGESTIONS)}")
+    view, mesh = context.live.view, _mesh(request, context, "default")
+    summary = await _summary(request, context, Query(_since(request, context), mesh))
+    found = Suggestion([], [])
+    if summary.observed_s():
+        async with context.state(_DerivationLock):
+            found = await asyncio.to_thread(_suggest, context, what, summary, view, mesh)
+    warnings = list(gaps(summary, view, [mesh], context.config.multizone.zone.name))
+    return found._asdict() | {"coverage": coverage_document(summary), "warnings": warnings}
 
-    def _mesh(self, request: web.Request, otherwise: str = "") -> str:
-        if mesh := request.query.get("mesh") or otherwise:
-            allowed_for(request, self._context)(KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
-            if self._context.live.view.get("Mesh", "", mesh) is None:
-                raise not_found("Failed to retrieve Mesh")
-        return mesh
+
+def _suggest(context: Context, what: str, summary: Summary, view: View, mesh: str) -> Suggestion:
+    paths = Derivation(view, context.config).paths([mesh])
+    return SUGGESTIONS[what](summary, Reachability(view, paths, context.config.multizone.zone.name), mesh)
+
+
+async def _summary(request: web.Request, context: Context, wanted: Query) -> Summary:
+    summary = await context.traffic.summary(wanted)
+    summary.keep_meshes(partial(may_see_proxies, request, context))
+    return summary
+
+
+def _since(request: web.Request, context: Context) -> float:
+    return context.traffic.clock() - seconds(
+        request, "since", otherwise=CALLS_DEFAULT_S, at_most=CALLS_KEPT_S
+    )
+
+
+def _mesh(request: web.Request, context: Context, otherwise: str = "") -> str:
+    if mesh := request.query.get("mesh") or otherwise:
+        allowed_for(request, context)(KINDS["Dataplane"], ResourceKey("Dataplane", mesh, ""))
+        if context.live.view.get("Mesh", "", mesh) is None:
+            raise not_found("Failed to retrieve Mesh")
+    return mesh
 
 
 def _at(request: web.Request, now: float) -> float | None:

@@ -17,6 +17,23 @@ from cp.api.requests.consistency import informed, view_for
 from cp.api.requests.failures import REQUEST_ID
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.resources.watch import wants_watch, watch
+from cp.api.routing import Operation, route
+from cp.api.schemas import (
+    ANYTHING,
+    ETAG,
+    IF_NONE_MATCH,
+    NOT_MODIFIED,
+    READ,
+    TEXT,
+    WATCH,
+    WRITE,
+    json_response,
+    obj,
+    one_of,
+    query,
+    ref,
+)
+from cp.auth.rights import Right
 from cp.limits import REASON_BYTES_MAX, REQUEST_ID_BYTES_MAX
 from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
@@ -35,71 +52,98 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
 RETRIEVE = "Could not retrieve a resource"
+_PATHS = ("/meshes/{mesh}/{plural}/{name}", "/{plural}/{name}")
+_MANIFEST = obj({"apiVersion": TEXT, "kind": TEXT, "metadata": ANYTHING})
+_FORMAT = query("format", one_of("universal", "kubernetes", "k8s"), "kubernetes: as a Kubernetes manifest")
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The routes of single resources, for kinds of global and of mesh scope."""
-    crud = _Crud(context)
-    found: list[web.RouteDef] = [web.get("/_kri/{kri}", crud.get_by_kri)]
-    for path in ("/meshes/{mesh}/{plural}/{name}", "/{plural}/{name}"):
-        found += [
-            web.get(path, crud.get),
-            web.put(path, crud.put),
-            web.delete(path, crud.delete),
-        ]
-    return found
+def _describe_get(kind: Kind) -> Operation:
+    response = json_response({"anyOf": [ref(kind.name), _MANIFEST]}, headers=ETAG)
+    response["content"]["text/event-stream"] = {"schema": TEXT}
+    return Operation(
+        f"One {kind.name}",
+        responses={"200": response, "304": NOT_MODIFIED},
+        parameters=(*READ, *WATCH, _FORMAT, IF_NONE_MATCH),
+    )
 
 
-class _Crud:
-    def __init__(self, context: Context) -> None:
-        self._context = context
+@route(*(f"GET {path}" for path in _PATHS), right=Right.READ_RESOURCES, for_kind=_describe_get)
+async def get_resource(request: web.Request, context: Context) -> web.StreamResponse:
+    """One resource, or a stream of its changes."""
+    kind, key = key_of(request)
+    allowed_for(request, context)(kind, key)
+    view = await view_for(request, context)
+    if wants_watch(request):
+        return await watch(request, context, key.__eq__, key.kind, key.mesh)
+    if kind.scope == "mesh" and view.get("Mesh", "", key.mesh) is None:
+        raise not_found("Failed to retrieve Mesh")
+    return _resource_response(request, context, view.get(*key), view)
 
-    async def get(self, request: web.Request) -> web.StreamResponse:
-        kind, key = key_of(request)
-        allowed_for(request, self._context)(kind, key)
-        view = await view_for(request, self._context)
-        if wants_watch(request):
-            return await watch(request, self._context, key.__eq__, key.kind, key.mesh)
-        if kind.scope == "mesh" and view.get("Mesh", "", key.mesh) is None:
-            raise not_found("Failed to retrieve Mesh")
-        return _answer(request, self._context, view.get(*key), view)
 
-    async def get_by_kri(self, request: web.Request) -> web.Response:
-        view = await view_for(request, self._context)
-        resource = find_by_kri(view, request.match_info["kri"])
-        if resource is not None:
-            allowed_for(request, self._context)(KINDS[resource.kind], resource.key)
-        return _answer(request, self._context, resource, view)
+@route(
+    "GET /_kri/{kri}",
+    right=Right.READ_RESOURCES,
+    tag="inspection",
+    responses={"200": json_response(obj({"type": TEXT, "name": TEXT})), "304": NOT_MODIFIED},
+    parameters=(*READ, IF_NONE_MATCH),
+)
+async def get_by_kri(request: web.Request, context: Context, kri: str) -> web.Response:
+    """A resource by its identifier."""
+    view = await view_for(request, context)
+    resource = find_by_kri(view, kri)
+    if resource is not None:
+        allowed_for(request, context)(KINDS[resource.kind], resource.key)
+    return _resource_response(request, context, resource, view)
 
-    async def put(self, request: web.Request) -> web.Response:
-        kind, key = key_of(request)
-        context, allowed = self._context, allowed_for(request, self._context)
-        if kind.read_only and not context.config.api_server.read_only and await _states(request, key):
-            allowed(kind, key)
-            return json_answer(
-                {"warnings": [f"{kind.name} has no effect: the control plane computes it itself"]}
-            )
-        origin = origin_of(request, context)
-        await context.resources.judged(lambda view: check_target(view, context.config, key, allowed))
-        operation = PutOp(
-            await read_object(request), kind.name, key.mesh or None, key.name, expectation(request)
-        )
-        written = await context.resources.write([operation], origin, allowed)
-        result = written.results[0]
-        return json_answer(
-            {"warnings": list(result.warnings)} if result.warnings else {},
-            201 if result.created else 200,
-            {INDEX_HEADER: str(written.index), "ETag": f'"{written.index}"'},
-        )
 
-    async def delete(self, request: web.Request) -> web.Response:
-        _, key = key_of(request)
-        written = await self._context.resources.write(
-            [DeleteOp(key, expectation(request))],
-            origin_of(request, self._context),
-            allowed_for(request, self._context),
-        )
-        return json_answer({}, 200, {INDEX_HEADER: str(written.index)})
+def _describe_put(kind: Kind) -> Operation | bool:
+    return not kind.read_only and Operation(
+        f"Create or replace a {kind.name}",
+        responses={
+            "200": json_response(ref("Written"), "replaced", ETAG),
+            "201": json_response(ref("Written"), "created", ETAG),
+        },
+        parameters=WRITE,
+        body=ref(kind.name),
+        body_types=("application/json", "application/yaml"),
+    )
+
+
+@route(*(f"PUT {path}" for path in _PATHS), right=Right.WRITE, for_kind=_describe_put)
+async def put_resource(request: web.Request, context: Context) -> web.Response:
+    """Create or replace a resource."""
+    kind, key = key_of(request)
+    allowed = allowed_for(request, context)
+    if kind.read_only and not context.config.api_server.read_only and await _states(request, key):
+        allowed(kind, key)
+        return json_answer({"warnings": [f"{kind.name} has no effect: the control plane computes it itself"]})
+    origin = origin_of(request, context)
+    await context.resources.judged(lambda view: check_target(view, context.config, key, allowed))
+    operation = PutOp(await read_object(request), kind.name, key.mesh or None, key.name, expectation(request))
+    written = await context.resources.write([operation], origin, allowed)
+    result = written.results[0]
+    return json_answer(
+        {"warnings": list(result.warnings)} if result.warnings else {},
+        201 if result.created else 200,
+        {INDEX_HEADER: str(written.index), "ETag": f'"{written.index}"'},
+    )
+
+
+def _describe_delete(kind: Kind) -> Operation | bool:
+    parameters = [each for each in WRITE if each["name"] != "If-None-Match"]
+    return not kind.read_only and Operation(f"Delete a {kind.name}", ANYTHING, parameters=parameters)
+
+
+@route(*(f"DELETE {path}" for path in _PATHS), right=Right.WRITE, for_kind=_describe_delete)
+async def delete_resource(request: web.Request, context: Context) -> web.Response:
+    """Delete a resource."""
+    _, key = key_of(request)
+    written = await context.resources.write(
+        [DeleteOp(key, expectation(request))],
+        origin_of(request, context),
+        allowed_for(request, context),
+    )
+    return json_answer({}, 200, {INDEX_HEADER: str(written.index)})
 
 
 async def _states(request: web.Request, key: ResourceKey) -> bool:
@@ -173,7 +217,9 @@ def origin_of(request: web.Request, context: Context) -> Origin:
     return Origin(user_of(request, context).name, reason, request[REQUEST_ID], retry=bool(request_id))
 
 
-def _answer(request: web.Request, context: Context, resource: Resource | None, view: View) -> web.Response:
+def _resource_response(
+    request: web.Request, context: Context, resource: Resource | None, view: View
+) -> web.Response:
     if resource is None:
         raise not_found(RETRIEVE)
     resource = with_status(resource, view)

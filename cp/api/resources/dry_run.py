@@ -18,7 +18,6 @@ from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, may_see, may_see_proxies
 from cp.api.requests.parameters import flag
 from cp.limits import DRY_RUN_PROXIES_MAX, DRY_RUN_RESOURCES_MAX
-from cp.net.answers import json_answer
 from cp.observability.traffic.coverage import gaps
 from cp.observability.traffic.edges import Query
 from cp.observability.traffic.ended_calls import ended_calls
@@ -42,77 +41,80 @@ Json = dict[str, Any]
 ON_GLOBAL = "on Global, the configuration of proxies is unknown; their zones derive it"
 
 
-class DryRuns:
-    """The dry runs of one worker."""
-
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._impacts = Impacts(context.live, context.config)
-
-    async def answer(self, request: web.Request, operations: list[Operation]) -> web.Response:
-        """The response with what `operations` would change. Raises the Problem that writing them would."""
-        context = self._context
-        with_proxies = flag(request, "proxies", otherwise=True)
-        view = await view_for(request, context)
-        allowed = allowed_for(request, context)
-        made = await checked(lambda base: plan(base, operations, context.config, allowed=allowed), view)
-        changes = list(changes_of(view, made))
-        body: Json = {
-            "dryRun": True,
-            "index": view.index,
-            "results": list(self._results(request, view, made, changes)),
+async def dry_run(request: web.Request, context: Context, operations: list[Operation]) -> Json:
+    """The response with what `operations` would change. Raises the Problem that writing them would."""
+    with_proxies = flag(request, "proxies", otherwise=True)
+    view = await view_for(request, context)
+    allowed = allowed_for(request, context)
+    made = await checked(lambda base: plan(base, operations, context.config, allowed=allowed), view)
+    changes = list(changes_of(view, made))
+    body: Json = {
+        "dryRun": True,
+        "index": view.index,
+        "results": list(_results(request, context, view, made, changes)),
+    }
+    if unidentified := [
+        {"mesh": proxy.mesh, "name": proxy.name, "plainText": gap.is_plain, "reason": gap.reason}
+        for proxy, gap, _ in made.unidentified
+        if may_see(request, context, KINDS[proxy.kind], proxy.key)
+    ]:
+        body |= {
+            "withoutIdentity": unidentified[:DRY_RUN_PROXIES_MAX],
+            "withoutIdentityTotal": len(unidentified),
         }
-        if unidentified := [
-            {"mesh": proxy.mesh, "name": proxy.name, "plainText": gap.is_plain, "reason": gap.reason}
-            for proxy, gap, _ in made.unidentified
-            if may_see(request, context, KINDS[proxy.kind], proxy.key)
-        ]:
-            body |= {
-                "withoutIdentity": unidentified[:DRY_RUN_PROXIES_MAX],
-                "withoutIdentityTotal": len(unidentified),
-            }
-        if with_proxies:
-            body |= await self._proxies(
-                request, view, made.view, [change for change in changes if _differs(view, change)]
-            )
-        return json_answer(body)
+    if with_proxies:
+        body |= await _proxies(
+            request, context, view, made.view, [change for change in changes if _differs(view, change)]
+        )
+    return body
 
-    def _results(self, request: web.Request, view: View, made: Plan, changes: list[Change]) -> Iterable[Json]:
-        """One item per operation, then implied ones: default policies, the resources of a deleted mesh."""
-        after = dict(changes)
-        asked = dict.fromkeys(result.key for result in made.results)
-        warned = {result.key: result.warnings for result in with_warnings(made.results, made.view)}
-        for key in dict.fromkeys([*asked, *(key for key in after if not is_arrival_record(key))]):
-            item = _result(key, view.get(*key), after[key], warned.get(key, ()), implied=key not in asked)
-            if may_see(request, self._context, KINDS[key.kind], key):
-                yield item
-            elif key in asked:  # the right to write without that to read: the outcome, without the content
-                yield item | {"changes": []}
 
-    async def _proxies(self, request: web.Request, view: View, after: View, changes: list[Change]) -> Json:
-        if self._context.config.mode == "global":
-            return {"proxies": [], "proxiesTotal": 0, "proxiesReason": ON_GLOBAL}
-        if not changes:
-            return {"proxies": [], "proxiesTotal": 0}
-        context, traffic = self._context, self._context.traffic
-        seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0))
-        meshes = meshes_of(view, (key for key, _ in changes))
-        meshes = {mesh for mesh in meshes if may_see_proxies(request, context, mesh)}
-        seen.keep_meshes(meshes.__contains__)
-        impact = await self._impacts.of(view, changes, with_paths=bool(seen.edges))
-        return _impact(impact) | await asyncio.to_thread(self._calls, seen, meshes, impact, view, after)
+def _results(
+    request: web.Request, context: Context, view: View, made: Plan, changes: list[Change]
+) -> Iterable[Json]:
+    """One item per operation, then implied ones: default policies, the resources of a deleted mesh."""
+    after = dict(changes)
+    asked = dict.fromkeys(result.key for result in made.results)
+    warned = {result.key: result.warnings for result in with_warnings(made.results, made.view)}
+    for key in dict.fromkeys([*asked, *(key for key in after if not is_arrival_record(key))]):
+        item = _result(key, view.get(*key), after[key], warned.get(key, ()), implied=key not in asked)
+        if may_see(request, context, KINDS[key.kind], key):
+            yield item
+        elif key in asked:  # the right to write without that to read: the outcome, without the content
+            yield item | {"changes": []}
 
-    def _calls(self, seen: Summary, meshes: set[str], impact: Impact, view: View, after: View) -> Json:
-        zone, ended = self._context.config.multizone.zone.name, []
-        if impact.paths is not None:
-            old, new = impact.paths
-            ended = ended_calls(seen, Reachability(view, old, zone), Reachability(after, new, zone), zone)
-        body: Json = {"endedCalls": ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(ended)}
-        if any(each.op != "add" for each in impact.proxies) and (
-            why := "; ".join(gaps(seen, view, meshes, zone))
-        ):
-            body["endedCallsReason"] = why
-        return body
+
+async def _proxies(
+    request: web.Request, context: Context, view: View, after: View, changes: list[Change]
+) -> Json:
+    if context.config.mode == "global":
+        return {"proxies": [], "proxiesTotal": 0, "proxiesReason": ON_GLOBAL}
+    if not changes:
+        return {"proxies": [], "proxiesTotal": 0}
+    traffic = context.traffic
+    seen = await traffic.summary(Query(traffic.clock() - CALLS_DEFAULT_S, window_s=0))
+    meshes = meshes_of(view, (key for key, _ in changes))
+    meshes = {mesh for mesh in meshes if may_see_proxies(request, context, mesh)}
+    seen.keep_meshes(meshes.__contains__)
+    impact = await context.state(Impacts, context.live, context.config).of(
+        view, changes, with_paths=bool(seen.edges)
+    )
+    return _impact(impact) | await asyncio.to_thread(_calls, context, seen, meshes, impact, view, after)
+
+
+def _calls(
+    context: Context, seen: Summary, meshes: set[str], impact: Impact, view: View, after: View
+) -> Json:
+    zone, ended = context.config.multizone.zone.name, []
+    if impact.paths is not None:
+        old, new = impact.paths
+        ended = ended_calls(seen, Reachability(view, old, zone), Reachability(after, new, zone), zone)
+    body: Json = {"endedCalls": ended[:ENDED_CALLS_MAX], "endedCallsTotal": len(ended)}
+    if any(each.op != "add" for each in impact.proxies) and (
+        why := "; ".join(gaps(seen, view, meshes, zone))
+    ):
+        body["endedCallsReason"] = why
+    return body
 
 
 def changes_of(view: View, made: Plan) -> Iterable[Change]:

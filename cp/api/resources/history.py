@@ -23,6 +23,9 @@ from cp.api.requests.consistency import INDEX, moment, view_for
 from cp.api.requests.kinds import may_see
 from cp.api.resources.lists import next_page, page_of
 from cp.api.resources.watch import wants_watch, watch
+from cp.api.routing import route
+from cp.api.schemas import MOMENT, PAGES, READ, TEXT, WATCH, one_of, page, query, ref
+from cp.auth.rights import Right
 from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
 from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER, OLDEST_HEADER
@@ -42,120 +45,142 @@ _FILTERS: dict[str, Callable[[Event], str]] = {
 }
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The route of this module."""
-    return [web.get("/history", _History(context).get)]
-
-
-class _History:
-    def __init__(self, context: Context) -> None:
-        self._context = context
-
-    async def get(self, request: web.Request) -> web.StreamResponse:
-        form, with_changes = _format(request), with_changes_of(request)
-        if "type" in request.query and request.query["type"] not in KINDS:
-            raise bad_parameter("type", f"unknown kind {request.query['type'][:60]!r}")
-        if wants_watch(request):
-            user_of(request, self._context)
-            return await watch(
-                request,
-                self._context,
-                lambda key: _visible(request, self._context, key),
-                None,
-                None,
-                matches=filter_of(request),
-                with_changes=with_changes,
-            )
-        await view_for(request, self._context)  # waits for the index that the client requires
-        if form == "jsonl":
-            async with while_authenticated(request, self._context):
-                return await self._export(request, with_changes)
-        return await self._page(request, with_changes)
-
-    # --- pages ----------------------------------------------------------------------------
-
-    async def _page(self, request: web.Request, with_changes: bool) -> web.Response:
-        """One page, which never splits a commit, and the total number of events.
-
-        `next` is pinned to the index of the first page, so `total` is the same on all pages.
-        """
-        offset, size = page_of(request.query)
-        since, until = self._bounds(request)
-        found: list[dict[str, Any]] = []
-        total = 0
-        async for before, event in self._newest_first(since, until, filter_of(request)):
-            if total >= offset and (len(found) < size or event.index == found[-1]["index"]):
-                found.append(self._body(request, event, before, with_changes))
-            total += 1
-        following = next_page(request, self._context, offset + len(found), total, until=str(until))
-        return json_answer(
-            {
-                "total": total,
-                "items": found,
-                "next": following if found else None,
-                "oldestIndex": self._context.live.history.base_index,
-            }
+@route(
+    "GET /history",
+    right=Right.READ_RESOURCES,
+    tag="history",
+    responses={
+        "200": {
+            "description": "done",
+            "content": {
+                "application/json": {"schema": page(ref("Event"))},
+                "application/x-ndjson": {"schema": TEXT},
+                "text/event-stream": {"schema": TEXT},
+            },
+        }
+    },
+    parameters=(
+        query("type", TEXT, "only resources of this kind"),
+        query("mesh", TEXT, "only resources of this mesh"),
+        query("name", TEXT, "only resources with this name"),
+        query("actor", TEXT, "only changes by this user"),
+        query("until", MOMENT, "only changes up to this index or time"),
+        query("format", one_of("json", "jsonl"), "jsonl: one event per line, oldest first"),
+        query("include", one_of("changes"), "list the changed fields"),
+        *WATCH,
+        *PAGES,
+        *READ[1:],
+    ),
+)
+async def get_history(request: web.Request, context: Context) -> web.StreamResponse:
+    """Who changed what, when and why; newest first, or as a stream or JSON lines."""
+    form, with_changes = _format(request), with_changes_of(request)
+    if "type" in request.query and request.query["type"] not in KINDS:
+        raise bad_parameter("type", f"unknown kind {request.query['type'][:60]!r}")
+    if wants_watch(request):
+        user_of(request, context)
+        return await watch(
+            request,
+            context,
+            lambda key: _visible(request, context, key),
+            None,
+            None,
+            matches=filter_of(request),
+            with_changes=with_changes,
         )
+    await view_for(request, context)  # waits for the index that the client requires
+    if form == "jsonl":
+        async with while_authenticated(request, context):
+            return await _export(request, context, with_changes)
+    return await _page(request, context, with_changes)
 
-    async def _newest_first(
-        self, since: int, until: int, wanted: Callable[[Event], bool]
-    ) -> AsyncIterator[tuple[View, Event]]:
-        """Matching events, each with the view before it. Yields to the event loop in between."""
-        history = self._context.live.history
-        scanned = 0
-        for before, entry in reversed(list(history.oldest_first(max(since, history.base_index)))):
-            if entry.commit.index > until:
-                continue
-            for event in reversed(entry.commit.events):
-                if wanted(event):
-                    yield before, event
-            scanned += len(entry.commit.events)
-            if scanned > HISTORY_SLICE:
-                scanned = 0
-                await asyncio.sleep(0)
 
-    def _bounds(self, request: web.Request) -> tuple[int, int]:
-        """The range of indexes: (exclusive lower bound, inclusive upper bound)."""
-        live, query = self._context.live, request.query
-        since = moment(query["since"], live, "since") if "since" in query else 0
-        until = moment(query["until"], live, "until") if "until" in query else live.index
-        return since, min(until, request[INDEX])
+async def _page(request: web.Request, context: Context, with_changes: bool) -> web.Response:
+    """One page, which never splits a commit, and the total number of events.
 
-    # --- the export -----------------------------------------------------------------------
+    `next` is pinned to the index of the first page, so `total` is the same on all pages.
+    """
+    offset, size = page_of(request.query)
+    since, until = _bounds(request, context)
+    found: list[dict[str, Any]] = []
+    total = 0
+    async for before, event in _newest_first(context, since, until, filter_of(request)):
+        if total >= offset and (len(found) < size or event.index == found[-1]["index"]):
+            found.append(_body(request, context, event, before, with_changes))
+        total += 1
+    following = next_page(request, context, offset + len(found), total, until=str(until))
+    return json_answer(
+        {
+            "total": total,
+            "items": found,
+            "next": following if found else None,
+            "oldestIndex": context.live.history.base_index,
+        }
+    )
 
-    async def _export(self, request: web.Request, with_changes: bool) -> web.StreamResponse:
-        """Stream all events as JSON lines, without holding them in memory."""
-        history = self._context.live.history
-        since, until = self._bounds(request)
-        if "since" not in request.query:
-            since = history.base_index
-        wanted, entries = filter_of(request), history.oldest_first(since)
-        first = next(entries, None)  # raises a 410 before the response begins
-        response = web.StreamResponse(
-            headers={
-                "Content-Type": "application/x-ndjson",
-                INDEX_HEADER: str(until),
-                OLDEST_HEADER: str(history.base_index),
-            }
-        )
-        await response.prepare(request)
-        lines = bytearray()
-        while first is not None and first[1].commit.index <= until:
-            before, entry = first
-            for event in entry.commit.events:
-                if wanted(event):
-                    lines += orjson.dumps(self._body(request, event, before, with_changes)) + b"\n"
-            if len(lines) > HISTORY_CHUNK:
-                await response.write(bytes(lines))
-                lines.clear()
-                await asyncio.sleep(0)
-            first = next(entries, None)
-        await response.write_eof(bytes(lines))
-        return response
 
-    def _body(self, request: web.Request, event: Event, before: View, with_changes: bool) -> dict[str, Any]:
-        shown = _visible(request, self._context, ResourceKey(*event.key))
-        return event_body(event, with_resource=shown, before=before if shown and with_changes else None)
+async def _newest_first(
+    context: Context, since: int, until: int, wanted: Callable[[Event], bool]
+) -> AsyncIterator[tuple[View, Event]]:
+    """Matching events, each with the view before it. Yields to the event loop in between."""
+    history = context.live.history
+    scanned = 0
+    for before, entry in reversed(list(history.oldest_first(max(since, history.base_index)))):
+        if entry.commit.index > until:
+            continue
+        for event in reversed(entry.commit.events):
+            if wanted(event):
+                yield before, event
+        scanned += len(entry.commit.events)
+        if scanned > HISTORY_SLICE:
+            scanned = 0
+            await asyncio.sleep(0)
+
+
+def _bounds(request: web.Request, context: Context) -> tuple[int, int]:
+    """The range of indexes: (exclusive lower bound, inclusive upper bound)."""
+    live, query = context.live, request.query
+    since = moment(query["since"], live, "since") if "since" in query else 0
+    until = moment(query["until"], live, "until") if "until" in query else live.index
+    return since, min(until, request[INDEX])
+
+
+async def _export(request: web.Request, context: Context, with_changes: bool) -> web.StreamResponse:
+    """Stream all events as JSON lines, without holding them in memory."""
+    history = context.live.history
+    since, until = _bounds(request, context)
+    if "since" not in request.query:
+        since = history.base_index
+    wanted, entries = filter_of(request), history.oldest_first(since)
+    first = next(entries, None)  # raises a 410 before the response begins
+    response = web.StreamResponse(
+        headers={
+            "Content-Type": "application/x-ndjson",
+            INDEX_HEADER: str(until),
+            OLDEST_HEADER: str(history.base_index),
+        }
+    )
+    await response.prepare(request)
+    lines = bytearray()
+    while first is not None and first[1].commit.index <= until:
+        before, entry = first
+        for event in entry.commit.events:
+            if wanted(event):
+                lines += orjson.dumps(_body(request, context, event, before, with_changes)) + b"\n"
+        if len(lines) > HISTORY_CHUNK:
+            await response.write(bytes(lines))
+            lines.clear()
+            await asyncio.sleep(0)
+        first = next(entries, None)
+    await response.write_eof(bytes(lines))
+    return response
+
+
+def _body(
+    request: web.Request, context: Context, event: Event, before: View, with_changes: bool
+) -> dict[str, Any]:
+    shown = _visible(request, context, ResourceKey(*event.key))
+    return event_body(event, with_resource=shown, before=before if shown and with_changes else None)
 
 
 def with_changes_of(request: web.Request) -> bool:

@@ -12,6 +12,9 @@ from cp.api.context import Context
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.resources.watch import wants_watch, watch
+from cp.api.routing import Operation, route
+from cp.api.schemas import FILTERS, PAGES, PROXY_FILTERS, READ, TEXT, WATCH, Spec, json_response, page, ref
+from cp.auth.rights import Right
 from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from cp.net.answers import json_answer
 from cp.problems import Problem, bad_parameter, not_found, not_valid
@@ -30,50 +33,55 @@ Filter = Callable[[Resource], bool]
 _LABEL_FILTER = re.compile(r"filter\[labels\.([^\]]+)\](.*)", re.DOTALL)
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The routes of lists. `/meshes` is the list of the kind Mesh."""
-    lists = _Lists(context)
-    return [web.get("/meshes/{mesh}/{plural}", lists.of_mesh), web.get("/{plural}", lists.of_all)]
+def filter_parameters(kind: Kind) -> tuple[Spec, ...]:
+    """Return the descriptions of the query parameters that `filters_of` reads."""
+    return (*FILTERS, *PROXY_FILTERS) if kind.name == "Dataplane" else FILTERS
 
 
-class _Lists:
-    def __init__(self, context: Context) -> None:
-        self._context = context
+def _describe(kind: Kind) -> Operation:
+    response = json_response(page(ref(kind.name)))
+    response["content"]["text/event-stream"] = {"schema": TEXT}
+    parameters = (*READ, *PAGES, *filter_parameters(kind), *WATCH)
+    return Operation(f"List of {kind.name}", responses={"200": response}, parameters=parameters)
 
-    async def of_mesh(self, request: web.Request) -> web.StreamResponse:
-        if removed_kind(request.match_info["plural"]):
-            return json_answer(NONE)
-        mesh = request.match_info["mesh"]
-        kind = expect_kind(request.match_info["plural"], "mesh", request.path)
-        allowed_for(request, self._context)(kind, ResourceKey(kind.name, mesh, ""))
-        view = await view_for(request, self._context)
-        if view.get("Mesh", "", mesh) is None:
-            raise not_found("Failed to retrieve Mesh")
-        if wants_watch(request):
-            return await watch(
-                request, self._context, lambda key: key[:2] == (kind.name, mesh), kind.name, mesh
-            )
-        return self._page(request, kind, view.list(kind.name, mesh), view)
 
-    async def of_all(self, request: web.Request) -> web.StreamResponse:
-        if removed_kind(request.match_info["plural"]):
-            return json_answer(NONE)
-        kind = expect_kind_of_any_scope(request.match_info["plural"], request.path)
-        allowed_for(request, self._context)(kind, ResourceKey(kind.name, "", ""))
-        view = await view_for(request, self._context)
-        if wants_watch(request):
-            return await watch(request, self._context, lambda key: key.kind == kind.name, kind.name, None)
-        return self._page(request, kind, view.list(kind.name), view)
+@route("GET /meshes/{mesh}/{plural}", right=Right.READ_RESOURCES, for_kind=_describe)
+async def list_in_mesh(request: web.Request, context: Context, mesh: str, plural: str) -> web.StreamResponse:
+    """The resources of a kind in one mesh."""
+    if removed_kind(plural):
+        return json_answer(NONE)
+    kind = expect_kind(plural, "mesh", request.path)
+    allowed_for(request, context)(kind, ResourceKey(kind.name, mesh, ""))
+    view = await view_for(request, context)
+    if view.get("Mesh", "", mesh) is None:
+        raise not_found("Failed to retrieve Mesh")
+    if wants_watch(request):
+        return await watch(request, context, lambda key: key[:2] == (kind.name, mesh), kind.name, mesh)
+    return _page(request, context, kind, view.list(kind.name, mesh), view)
 
-    def _page(self, request: web.Request, kind: Kind, found: Sequence[Resource], view: View) -> web.Response:
-        offset, size = page_of(request.query)
-        if keep := filters_of(request, kind):
-            found = [resource for resource in found if all(accept(resource) for accept in keep)]
-        following = next_page(request, self._context, offset + size, len(found))
-        shown = [with_status(resource, view) for resource in found[offset : offset + size]]
-        return self._context.documents.page(
-            len(found), shown, following, sees_keys(request, self._context), failures(view)
-        )
+
+@route("GET /{plural}", right=Right.READ_RESOURCES, for_kind=_describe)
+async def list_all(request: web.Request, context: Context, plural: str) -> web.StreamResponse:
+    """The resources of a kind in all meshes, or those of global scope, such as the meshes themselves."""
+    if removed_kind(plural):
+        return json_answer(NONE)
+    kind = expect_kind_of_any_scope(plural, request.path)
+    allowed_for(request, context)(kind, ResourceKey(kind.name, "", ""))
+    view = await view_for(request, context)
+    if wants_watch(request):
+        return await watch(request, context, lambda key: key.kind == kind.name, kind.name, None)
+    return _page(request, context, kind, view.list(kind.name), view)
+
+
+def _page(
+    request: web.Request, context: Context, kind: Kind, found: Sequence[Resource], view: View
+) -> web.Response:
+    offset, size = page_of(request.query)
+    if keep := filters_of(request, kind):
+        found = [resource for resource in found if all(accept(resource) for accept in keep)]
+    following = next_page(request, context, offset + size, len(found))
+    shown = [with_status(resource, view) for resource in found[offset : offset + size]]
+    return context.documents.page(len(found), shown, following, sees_keys(request, context), failures(view))
 
 
 def next_page(request: web.Request, context: Context, offset: int, total: int, **pinned: str) -> str | None:

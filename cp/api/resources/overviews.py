@@ -14,14 +14,16 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
-from cp.api.resources.lists import filters_of, next_page, page_of
-from cp.net.answers import json_answer
+from cp.api.resources.lists import filter_parameters, filters_of, next_page, page_of
+from cp.api.routing import Json, Operation, route
+from cp.api.schemas import PAGES, READ, TEXT, TIME, Spec, obj, page, query
+from cp.auth.rights import Right
 from cp.problems import bad_request, not_found
 from mesh.documents.codec import rfc3339
 from mesh.insights import service_insight
 from mesh.kinds.observability.insights import Service
 from mesh.overview import insight_of, to_overview
-from mesh.registry import KINDS, kind_by_path
+from mesh.registry import KINDS, Kind, kind_by_path
 from mesh.resource import DISPLAY_NAME, Resource
 from mesh.view import View
 
@@ -29,109 +31,153 @@ SERVICE_TYPES = ("internal", "external", "gateway_delegated", "gateway_builtin")
 OBSERVED = tuple(kind for kind in KINDS.values() if kind.has_insight and kind.path and kind.name != "Mesh")
 # Kuma's older paths for the same responses.
 OLDER = {"zoneingressoverviews": "zoneingresses", "zoneegressoverviews": "zoneegresses"}
+_SERVICE = obj(
+    {"type": TEXT, "mesh": TEXT, "name": TEXT}, {"status": TEXT, "serviceType": TEXT, "addressPort": TEXT}
+)
+_SERVICES = (
+    *READ,
+    *PAGES,
+    query("name", TEXT, "a part of the name"),
+    query("type", TEXT, "internal, external, gateway_delegated, gateway_builtin; several with commas"),
+)
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    overviews = _Overviews(context)
-    found = [
-        web.get("/service-insights", overviews.services),
-        web.get("/meshes/{mesh}/service-insights", overviews.services),
-        web.get("/meshes/{mesh}/service-insights/{service}", overviews.service),
-    ]
+def _collections() -> Iterator[str]:
+    """The paths of the kinds that have insights."""
     for kind in OBSERVED:
         prefix = "/meshes/{mesh}" if kind.scope == "mesh" else ""
-        for plural in (kind.path, *kind.path_aliases):
-            base = f"{prefix}/{{plural:{plural}}}"
-            found += [
-                web.get(f"{base}/_overview", overviews.page),
-                web.get(f"{base}/{{name}}/_overview", overviews.one),
-                web.get(f"{prefix}/{{plural:{plural}}}+insights", overviews.page),
-                web.get(f"{prefix}/{{plural:{plural}}}+insights/{{name}}", overviews.one),
-            ]
-        if kind.scope == "mesh":
-            found.append(web.get(f"/{{plural:{kind.path}}}/_overview", overviews.page))
-            found.append(web.get(f"/{{plural:{kind.path}}}+insights", overviews.page))
-    for older in OLDER:
-        found += [
-            web.get(f"/{{plural:{older}}}", overviews.page),
-            web.get(f"/{{plural:{older}}}/{{name}}", overviews.one),
-        ]
-    return found
+        yield from (f"{prefix}/{{plural:{plural}}}" for plural in (kind.path, *kind.path_aliases))
 
 
-class _Overviews:
-    def __init__(self, context: Context) -> None:
-        self._context = context
+_OF_ALL_MESHES = [f"/{{plural:{kind.path}}}" for kind in OBSERVED if kind.scope == "mesh"]
 
-    async def page(self, request: web.Request) -> web.Response:
-        view, kind = await self._kind(request)
-        mesh = request.match_info.get("mesh")
-        found = view.list(kind.name, mesh)
-        keep = filters_of(request, kind)
-        kept = [resource for resource in found if all(accept(resource) for accept in keep)]
-        offset, size = page_of(request.query)
-        items = [to_overview(each, insight_of(each, view)) for each in kept[offset : offset + size]]
-        return json_answer(
-            {
-                "total": len(kept),
-                "items": items,
-                "next": next_page(request, self._context, offset + size, len(kept)),
-            }
-        )
 
-    async def one(self, request: web.Request) -> web.Response:
-        view, kind = await self._kind(request)
-        mesh = request.match_info.get("mesh", "")
-        resource = view.get(kind.name, mesh, request.match_info["name"])
-        if resource is None:
-            raise not_found("Could not retrieve a resource")
-        return json_answer(to_overview(resource, insight_of(resource, view)))
+def _schema(kind: Kind) -> Spec:
+    always = {"type": TEXT, "name": TEXT, "creationTime": TIME, "modificationTime": TIME}
+    return obj(always | ({"mesh": TEXT} if kind.scope == "mesh" else {}))
 
-    async def _kind(self, request: web.Request) -> tuple[View, Any]:
-        plural = request.match_info["plural"]
-        kind = kind_by_path(OLDER.get(plural, plural))
-        assert kind is not None, "the routes name paths of kinds only"
-        return await self._view(request), kind
 
-    # --- services -------------------------------------------------------------------------
+def _describe_list(kind: Kind) -> Operation:
+    return Operation(response=page(_schema(kind)), parameters=(*READ, *PAGES, *filter_parameters(kind)))
 
-    async def services(self, request: web.Request) -> web.Response:
-        wanted = _types(request)
-        offset, size = page_of(request.query)
-        name = request.query.get("name", "")
-        found = [each for each in await self._services(request) if name in each["name"]]
-        if wanted:
-            found = [each for each in found if each.get("serviceType", "internal") in wanted]
-        return json_answer(
-            {
-                "total": len(found),
-                "items": found[offset : offset + size],
-                "next": next_page(request, self._context, offset + size, len(found)),
-            }
-        )
 
-    async def service(self, request: web.Request) -> web.Response:
-        """One service; an unknown name is a service without proxies, not an error."""
-        [insight] = await self._insights(request)
-        name = request.match_info["service"]
-        return json_answer(service_of(insight, name, (insight.spec.services or {}).get(name)))
+def _describe_one(kind: Kind) -> Operation:
+    return Operation(response=_schema(kind), parameters=READ)
 
-    async def _services(self, request: web.Request) -> Any:
-        return [item for insight in await self._insights(request) for item in services_of(insight)]
 
-    async def _insights(self, request: web.Request) -> list[Resource]:
-        """The services of one mesh or of all; in a thread, since it iterates over all their proxies."""
-        view = await self._view(request)
-        mesh = request.match_info.get("mesh")
-        meshes = [mesh] if mesh is not None else [each.name for each in view.list("Mesh")]
-        return await asyncio.to_thread(lambda: [service_insight(view, each) for each in meshes])
+@route(
+    *(
+        f"GET {path}{end}"
+        for path in (*_collections(), *_OF_ALL_MESHES)
+        for end in ("/_overview", "+insights")
+    ),
+    right=Right.READ,
+    for_kind=_describe_list,
+)
+@route(*(f"GET /{{plural:{older}}}" for older in OLDER), right=Right.READ_RESOURCES, for_kind=_describe_list)
+async def list_overviews(request: web.Request, context: Context) -> Json:
+    """List of resources with their insights."""
+    view, kind = await _kind(request, context)
+    mesh = request.match_info.get("mesh")
+    found = view.list(kind.name, mesh)
+    keep = filters_of(request, kind)
+    kept = [resource for resource in found if all(accept(resource) for accept in keep)]
+    offset, size = page_of(request.query)
+    items = [to_overview(each, insight_of(each, view)) for each in kept[offset : offset + size]]
+    return {
+        "total": len(kept),
+        "items": items,
+        "next": next_page(request, context, offset + size, len(kept)),
+    }
 
-    async def _view(self, request: web.Request) -> View:
-        view = await view_for(request, self._context)
-        mesh = request.match_info.get("mesh")
-        if mesh is not None and view.get("Mesh", "", mesh) is None:
-            raise not_found("Failed to retrieve Mesh")
-        return view
+
+@route(
+    *(f"GET {path}{end}" for path in _collections() for end in ("/{name}/_overview", "+insights/{name}")),
+    right=Right.READ,
+    for_kind=_describe_one,
+)
+@route(
+    *(f"GET /{{plural:{older}}}/{{name}}" for older in OLDER),
+    right=Right.READ_RESOURCES,
+    for_kind=_describe_one,
+)
+async def get_overview(request: web.Request, context: Context, name: str) -> Json:
+    """A resource with its insight."""
+    view, kind = await _kind(request, context)
+    mesh = request.match_info.get("mesh", "")
+    resource = view.get(kind.name, mesh, name)
+    if resource is None:
+        raise not_found("Could not retrieve a resource")
+    return to_overview(resource, insight_of(resource, view))
+
+
+async def _kind(request: web.Request, context: Context) -> tuple[View, Any]:
+    plural = request.match_info["plural"]
+    kind = kind_by_path(OLDER.get(plural, plural))
+    assert kind is not None, "the routes name paths of kinds only"
+    return await _view(request, context), kind
+
+
+@route(
+    "GET /service-insights", right=Right.READ, tag="inspection", response=page(_SERVICE), parameters=_SERVICES
+)
+@route(
+    "GET /meshes/{mesh}/service-insights",
+    right=Right.READ,
+    tag="inspection",
+    summary="The services of a mesh",
+    response=page(_SERVICE),
+    parameters=_SERVICES,
+)
+async def list_services(request: web.Request, context: Context) -> Json:
+    """The services of all meshes."""
+    wanted = _types(request)
+    offset, size = page_of(request.query)
+    name = request.query.get("name", "")
+    found = [each for each in await _services(request, context) if name in each["name"]]
+    if wanted:
+        found = [each for each in found if each.get("serviceType", "internal") in wanted]
+    return {
+        "total": len(found),
+        "items": found[offset : offset + size],
+        "next": next_page(request, context, offset + size, len(found)),
+    }
+
+
+@route(
+    "GET /meshes/{mesh}/service-insights/{service}",
+    right=Right.READ,
+    tag="inspection",
+    response=_SERVICE,
+    parameters=READ,
+)
+async def get_service(request: web.Request, context: Context, service: str) -> Json:
+    """One service.
+
+    An unknown name is a service without proxies, not an error.
+    """
+    [insight] = await _insights(request, context)
+    return service_of(insight, service, (insight.spec.services or {}).get(service))
+
+
+async def _services(request: web.Request, context: Context) -> Any:
+    return [item for insight in await _insights(request, context) for item in services_of(insight)]
+
+
+async def _insights(request: web.Request, context: Context) -> list[Resource]:
+    """The services of one mesh or of all; in a thread, since it iterates over all their proxies."""
+    view = await _view(request, context)
+    mesh = request.match_info.get("mesh")
+    meshes = [mesh] if mesh is not None else [each.name for each in view.list("Mesh")]
+    return await asyncio.to_thread(lambda: [service_insight(view, each) for each in meshes])
+
+
+async def _view(request: web.Request, context: Context) -> View:
+    view = await view_for(request, context)
+    mesh = request.match_info.get("mesh")
+    if mesh is not None and view.get("Mesh", "", mesh) is None:
+        raise not_found("Failed to retrieve Mesh")
+    return view
 
 
 def services_of(insight: Resource) -> Iterator[dict[str, Any]]:

@@ -17,6 +17,9 @@ from cp.api.context import Context
 from cp.api.requests.consistency import moment, read_number, view_at, view_for
 from cp.api.requests.kinds import allowed_for, sees_keys
 from cp.api.resources.restoration import Selection, differs, in_transition, to_restore, to_undo
+from cp.api.routing import route
+from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
+from cp.auth.rights import Right
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.answers import json_answer
 from cp.problems import Problem, bad_parameter
@@ -32,25 +35,34 @@ _OF_TRANSITIONS = ("Mesh", "MeshIdentity", "MeshTrust", "Secret")
 _WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort if it is still under way"
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The route of this module."""
-
-    async def rollback(request: web.Request) -> web.Response:
-        now = await view_for(request, context)
-        then, keys, warnings = await (_undo if "undo" in request.query else _restore)(request, context, now)
-        if len(keys) > TRANSACTION_DOCUMENTS_MAX:
-            reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
-            raise Problem(400, TITLE, f"{reason}; select fewer")
-        allowed, with_keys = allowed_for(request, context), sees_keys(request, context)
-        operations = []
-        for key in keys:
-            allowed(KINDS[key.kind], key)
-            old = then.get(*key)
-            shown = old if old is None or with_keys(old) else redacted(old)
-            operations.append(_operation(key, shown, now.get(*key)))
-        return json_answer({"operations": operations, "warnings": warnings}, with_keys=True)
-
-    return [web.get("/history/rollback", rollback)]
+@route(
+    "GET /history/rollback",
+    right=Right.READ_RESOURCES,
+    tag="summaries",
+    response=obj({"operations": array(ANYTHING), "warnings": array(TEXT)}),
+    parameters=[
+        query("to", MOMENT, "the moment to restore"),
+        query("labels", TEXT, "only resources with these labels: a=1,b=2"),
+        *SELECTION,
+        query("undo", NUMBER, "instead of the above: the index of one commit to undo"),
+        *READ[1:],
+    ],
+)
+async def plan_rollback(request: web.Request, context: Context) -> web.Response:
+    """The transaction that would restore an earlier state."""
+    now = await view_for(request, context)
+    then, keys, warnings = await (_undo if "undo" in request.query else _restore)(request, context, now)
+    if len(keys) > TRANSACTION_DOCUMENTS_MAX:
+        reason = f"{len(keys)} resources changed since; the limit is {TRANSACTION_DOCUMENTS_MAX}"
+        raise Problem(400, TITLE, f"{reason}; select fewer")
+    allowed, with_keys = allowed_for(request, context), sees_keys(request, context)
+    operations = []
+    for key in keys:
+        allowed(KINDS[key.kind], key)
+        old = then.get(*key)
+        shown = old if old is None or with_keys(old) else redacted(old)
+        operations.append(_operation(key, shown, now.get(*key)))
+    return json_answer({"operations": operations, "warnings": warnings}, with_keys=True)
 
 
 Found = tuple[View, list[ResourceKey], list[str]]

@@ -22,7 +22,10 @@ from cp.api.requests.consistency import moment, view_at
 from cp.api.requests.kinds import allowed_for
 from cp.api.requests.parameters import flag
 from cp.api.resources.crud import origin_of
-from cp.api.resources.dry_run import DryRuns
+from cp.api.resources.dry_run import dry_run
+from cp.api.routing import route
+from cp.api.schemas import ANYTHING, FLAG, MOMENT, NUMBER, TEXT, WRITE, array, obj, one_of, query
+from cp.auth.rights import Right
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
@@ -37,31 +40,53 @@ from mesh.resource import ResourceKey
 from mesh.view import View
 
 TITLE = "Could not process a transaction"
+_OPERATION = obj(
+    {"op": one_of("put", "delete")},
+    {
+        "resource": ANYTHING,
+        "type": TEXT,
+        "mesh": TEXT,
+        "name": TEXT,
+        "ifVersion": {"type": "integer", "minimum": 0},
+        "initialPolicies": FLAG,
+        "addLabels": FLAG,
+    },
+)
+_RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT}, {"warnings": array(TEXT)})
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    dry_runs = DryRuns(context)
-
-    async def transact(request: web.Request) -> web.Response:
-        dry = flag(request, "dryRun", otherwise=False)
-        documents = await read_documents(request, TRANSACTION_BYTES_MAX)
-        operations = operations_of(documents)
-        if since := request.query.get("ifUnchangedSince"):
-            then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
-            operations = [_if_unchanged(operation, then) for operation in operations]
-        if dry:
-            return await dry_runs.answer(request, operations)
-        written = await context.resources.write(
-            operations, origin_of(request, context), allowed_for(request, context)
-        )
-        results = with_warnings(written.results, context.live.view)
-        return json_answer(
-            {"index": written.index, "results": [_result(each) for each in results]},
-            200,
-            {INDEX_HEADER: str(written.index)},
-        )
-
-    return [web.post("/transactions", transact)]
+@route(
+    "POST /transactions",
+    right=Right.WRITE,
+    tag="history",
+    response=obj({"index": NUMBER, "results": array(_RESULT)}),
+    parameters=(
+        query("dryRun", FLAG, "return what would change, without writing"),
+        query("ifUnchangedSince", MOMENT, "fail with 412 if one of the resources has changed since"),
+        query("proxies", FLAG, "with dryRun: include the proxies whose configuration would change"),
+        *WRITE[2:],
+    ),
+    body={"anyOf": [obj({"operations": array(_OPERATION)}), array(ANYTHING)]},
+)
+async def commit_transaction(request: web.Request, context: Context) -> web.Response:
+    """Many writes, all or none."""
+    dry = flag(request, "dryRun", otherwise=False)
+    documents = await read_documents(request, TRANSACTION_BYTES_MAX)
+    operations = operations_of(documents)
+    if since := request.query.get("ifUnchangedSince"):
+        then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
+        operations = [_if_unchanged(operation, then) for operation in operations]
+    if dry:
+        return json_answer(await dry_run(request, context, operations))
+    written = await context.resources.write(
+        operations, origin_of(request, context), allowed_for(request, context)
+    )
+    results = with_warnings(written.results, context.live.view)
+    return json_answer(
+        {"index": written.index, "results": [_result(each) for each in results]},
+        200,
+        {INDEX_HEADER: str(written.index)},
+    )
 
 
 def operations_of(documents: list[Any]) -> list[Operation]:
@@ -79,42 +104,42 @@ def operations_of(documents: list[Any]) -> list[Operation]:
     if not 1 <= len(listed) <= TRANSACTION_DOCUMENTS_MAX:
         reason = f"operations: must have 1 to {TRANSACTION_DOCUMENTS_MAX} items, got {len(listed)}"
         raise Problem(400 if not listed else 413, TITLE, reason)
-    faults: list[FieldError] = []
-    operations = [_operation(each, f"{prefix}[{n}]", faults) for n, each in enumerate(listed)]
-    if faults:
-        raise not_valid(TITLE, faults)
+    errors: list[FieldError] = []
+    operations = [_operation(each, f"{prefix}[{n}]", errors) for n, each in enumerate(listed)]
+    if errors:
+        raise not_valid(TITLE, errors)
     return [operation for operation in operations if operation is not None]
 
 
-def _operation(given: Any, path: str, faults: list[FieldError]) -> Operation | None:
+def _operation(given: Any, path: str, errors: list[FieldError]) -> Operation | None:
     if not isinstance(given, dict):
-        faults.append(FieldError(path, "must be an object"))
+        errors.append(FieldError(path, "must be an object"))
         return None
-    expect = _expect(given.get("ifVersion"), path, faults)
+    expect = _expect(given.get("ifVersion"), path, errors)
     if given.get("op") == "put":
         resource = given.get("resource")
         flags = {name: given.get(name, True) for name in ("initialPolicies", "addLabels")}
         invalid = [name for name, value in flags.items() if not isinstance(value, bool)]
-        faults += [FieldError(f"{path}.{name}", "must be true or false") for name in invalid]
+        errors += [FieldError(f"{path}.{name}", "must be true or false") for name in invalid]
         if not isinstance(resource, dict):
-            faults.append(FieldError(f"{path}.resource", "must be a resource"))
+            errors.append(FieldError(f"{path}.resource", "must be a resource"))
         elif not invalid:
             initial, adds_labels = flags.values()
             return PutOp(resource, expect=expect, initial_policies=initial, adds_labels=adds_labels)
     elif given.get("op") == "delete":
-        return _deletion(given, path, expect, faults)
+        return _deletion(given, path, expect, errors)
     else:
-        faults.append(FieldError(f"{path}.op", "must be put or delete"))
+        errors.append(FieldError(f"{path}.op", "must be put or delete"))
     return None
 
 
-def _deletion(given: dict[str, Any], path: str, expect: Expect, faults: list[FieldError]) -> DeleteOp | None:
+def _deletion(given: dict[str, Any], path: str, expect: Expect, errors: list[FieldError]) -> DeleteOp | None:
     parts = {name: given.get(name, "") for name in ("type", "mesh", "name")}
     invalid = [name for name, value in parts.items() if not isinstance(value, str)]
-    faults += [FieldError(f"{path}.{name}", "must be a string") for name in invalid]
+    errors += [FieldError(f"{path}.{name}", "must be a string") for name in invalid]
     kind = None if "type" in invalid else KINDS.get(parts["type"])
     if kind is None or not kind.path:
-        faults.append(FieldError(f"{path}.type", f"unknown kind {str(parts['type'])[:60]!r}"))
+        errors.append(FieldError(f"{path}.type", f"unknown kind {str(parts['type'])[:60]!r}"))
     if invalid or kind is None:
         return None
     return DeleteOp(
@@ -122,11 +147,11 @@ def _deletion(given: dict[str, Any], path: str, expect: Expect, faults: list[Fie
     )
 
 
-def _expect(version: Any, path: str, faults: list[FieldError]) -> Expect:
+def _expect(version: Any, path: str, errors: list[FieldError]) -> Expect:
     if version is None:
         return Expect()
     if isinstance(version, bool) or not isinstance(version, int) or version < 0:
-        faults.append(
+        errors.append(
             FieldError(f"{path}.ifVersion", "must be a version, or 0 if the resource must not exist")
         )
         return Expect()
@@ -143,7 +168,7 @@ def _if_unchanged(operation: Operation, then: View) -> Operation:
         try:
             key = decode(operation.document).key
         except (BadRequest, Invalid):
-            return operation  # the planner reports its faults
+            return operation  # the planner reports its errors
     found = then.get(*key)
     return replace(operation, expect=Expect(version=found.version) if found else Expect(absent=True))
 

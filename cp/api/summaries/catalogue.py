@@ -12,9 +12,10 @@ from cp.api.context import Context
 from cp.api.requests.auth import user_of
 from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import may_see
+from cp.api.routing import Json, route
+from cp.api.schemas import NUMBER, READ, TEXT, array, obj, query
 from cp.auth.rights import Right
 from cp.limits import INVENTORY_MAX
-from cp.net.answers import json_answer
 from cp.problems import Problem
 from cp.runtime.settings.loader import redacted
 from cp.runtime.settings.schema import Config
@@ -27,46 +28,51 @@ from mesh.registry import KINDS, Kind
 from mesh.resource import ResourceKey
 from mesh.view import View
 
-Json = dict[str, Any]
 
-
-def routes(context: Context) -> list[web.RouteDef]:
-    """The routes of this module."""
-
-    async def inventory(request: web.Request) -> web.Response:
-        view, mesh = await view_for(request, context), request.query.get("mesh", "default")
-        scopes = [(kind, mesh if kind.scope == "mesh" else "") for kind in KINDS.values() if _is_listed(kind)]
-        readable = [
-            (kind, scope)
-            for kind, scope in scopes
-            if may_see(request, context, kind, ResourceKey(kind.name, scope, ""))
-        ]
-        items = await asyncio.to_thread(lambda: [row for each in readable for row in _rows(view, *each)])
-        return json_answer({"total": len(items), "items": items[:INVENTORY_MAX]})
-
-    async def schema(request: web.Request) -> web.Response:
-        kind = KINDS.get(request.match_info["kind"])
-        if kind is None or not kind.path:
-            raise Problem(404, "Not Found", "unknown kind; /_resources lists the kinds")
-        return json_answer(document_schema(kind))
-
-    async def defaults(request: web.Request) -> web.Response:
-        return json_answer(redacted(Config()))
-
-    async def rights(request: web.Request) -> web.Response:
-        user, granted = user_of(request, context), []
-        for right in (each for each in Right if each is not Right.NOTHING and each is not Right.JOIN_TOKEN):
-            with contextlib.suppress(Problem):
-                context.access.authorize_path(user, right)
-                granted.append(right.name)
-        return json_answer({"user": user.name, "rights": granted})
-
-    return [
-        web.get("/_inventory", inventory),
-        web.get("/_schemas/{kind}", schema),
-        web.get("/config/defaults", defaults),
-        web.get("/_rights", rights),
+@route(
+    "GET /_inventory",
+    right=Right.READ_RESOURCES,
+    tag="summaries",
+    response=obj({"total": NUMBER, "items": array(obj({"type": TEXT, "mesh": TEXT, "name": TEXT}))}),
+    parameters=[query("mesh", TEXT, "the mesh; without it: default"), *READ],
+)
+async def get_inventory(request: web.Request, context: Context) -> Json:
+    """The resources of a mesh and those of global scope, except proxies."""
+    view, mesh = await view_for(request, context), request.query.get("mesh", "default")
+    scopes = [(kind, mesh if kind.scope == "mesh" else "") for kind in KINDS.values() if _is_listed(kind)]
+    readable = [
+        (kind, scope)
+        for kind, scope in scopes
+        if may_see(request, context, kind, ResourceKey(kind.name, scope, ""))
     ]
+    items = await asyncio.to_thread(lambda: [row for each in readable for row in _rows(view, *each)])
+    return {"total": len(items), "items": items[:INVENTORY_MAX]}
+
+
+@route("GET /_schemas/{kind}", right=Right.READ, tag="summaries")
+async def get_schema(kind: str) -> Json:
+    """The JSON Schema of a kind."""
+    declared = KINDS.get(kind)
+    if declared is None or not declared.path:
+        raise Problem(404, "Not Found", "unknown kind; /_resources lists the kinds")
+    return document_schema(declared)
+
+
+@route("GET /config/defaults", right=Right.METADATA, tag="summaries")
+async def get_default_settings() -> Json:
+    """The default settings."""
+    return redacted(Config())
+
+
+@route("GET /_rights", right=Right.READ, tag="summaries", response=obj({"user": TEXT, "rights": array(TEXT)}))
+async def get_rights(request: web.Request, context: Context) -> Json:
+    """The rights of the request's user."""
+    user, granted = user_of(request, context), []
+    for right in (each for each in Right if each is not Right.NOTHING and each is not Right.JOIN_TOKEN):
+        with contextlib.suppress(Problem):
+            context.access.authorize_path(user, right)
+            granted.append(right.name)
+    return {"user": user.name, "rights": granted}
 
 
 def _is_listed(kind: Kind) -> bool:

@@ -19,8 +19,10 @@ from cryptography import x509
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
+from cp.api.routing import Json, route
+from cp.api.schemas import FLAG, NUMBER, READ, SELECTION, TEXT, TIME, array, obj, one_of
+from cp.auth.rights import Right
 from cp.limits import TROUBLES_MAX
-from cp.net.answers import json_answer
 from cp.pki.certificates.authorities import ReadFile
 from cp.pki.certificates.issuer import backend_of_issuer
 from cp.pki.certificates.server_tls import existing_files
@@ -42,6 +44,10 @@ TOKEN_NOTICE_S = 14 * 86_400
 OVERDUE_SHARE = 0.25
 _LAST_S = (
     253_402_214_400  # the end of the year 9999; the times of tokens and of other zones can be any number
+)
+_EXPIRATION = obj(
+    {"credential": one_of("certificate", "ca", "token"), "type": TEXT, "mesh": TEXT, "name": TEXT}
+    | {"source": TEXT, "expires": TIME, "renews": FLAG, "announced": FLAG, "message": TEXT}
 )
 
 
@@ -73,28 +79,28 @@ class Expiration(NamedTuple):
         return f"{state} ({end:%Y-%m-%d %H:%M} UTC)"
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The route of this module."""
-
-    async def listed(request: web.Request) -> web.Response:
-        view, now_s = await view_for(request, context), time.time()
-        wanted = {field: request.query[field] for field in ("type", "mesh", "name") if field in request.query}
-        found = sorted(
-            (each for each in expirations(context, view) if wanted.items() <= each._asdict().items()),
-            key=lambda each: (not each.is_announced(now_s), each.expires_s),
-        )
-        items = [
-            {
-                field: getattr(each, field)
-                for field in ("credential", "type", "mesh", "name", "source", "renews")
-            }
-            | {"expires": rfc3339(int(each.expires_s * 1000)), "announced": each.is_announced(now_s)}
-            | {"message": each.describe(now_s)}
-            for each in found[:TROUBLES_MAX]
-        ]
-        return json_answer({"total": len(found), "items": items})
-
-    return [web.get("/expirations", listed)]
+@route(
+    "GET /expirations",
+    right=Right.READ,
+    tag="summaries",
+    response=obj({"total": NUMBER, "items": array(_EXPIRATION)}),
+    parameters=[*SELECTION, *READ],
+)
+async def list_expirations(request: web.Request, context: Context) -> Json:
+    """The certificates, CAs and tokens that expire; first those that need an operator."""
+    view, now_s = await view_for(request, context), time.time()
+    wanted = {field: request.query[field] for field in ("type", "mesh", "name") if field in request.query}
+    found = sorted(
+        (each for each in expirations(context, view) if wanted.items() <= each._asdict().items()),
+        key=lambda each: (not each.is_announced(now_s), each.expires_s),
+    )
+    items = [
+        {field: getattr(each, field) for field in ("credential", "type", "mesh", "name", "source", "renews")}
+        | {"expires": rfc3339(int(each.expires_s * 1000)), "announced": each.is_announced(now_s)}
+        | {"message": each.describe(now_s)}
+        for each in found[:TROUBLES_MAX]
+    ]
+    return {"total": len(found), "items": items}
 
 
 def expirations(context: Context, reader: Reader) -> Iterator[Expiration]:

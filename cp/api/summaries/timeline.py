@@ -20,8 +20,23 @@ from cp.api.requests.parameters import flag
 from cp.api.resources.history import filter_of
 from cp.api.resources.lists import page_of
 from cp.api.resources.restoration import in_transition
+from cp.api.routing import Json, route
+from cp.api.schemas import (
+    ANYTHING,
+    FLAG,
+    MOMENT,
+    NUMBER,
+    PAGES,
+    READ,
+    SELECTION,
+    TEXT,
+    TIME,
+    array,
+    obj,
+    query,
+)
+from cp.auth.rights import Right
 from cp.limits import COMMIT_EVENTS_MAX, DIFF_RESOURCES_MAX, HISTORY_BUCKETS, HISTORY_SLICE
-from cp.net.answers import json_answer
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.history import Entry
 from cp.write.field_diff import field_changes
@@ -32,89 +47,127 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.types import Event
 
-Json = dict[str, Any]
 _SHOWN = frozenset(kind.name for kind in KINDS.values() if kind.path and not kind.name.endswith("Insight"))
+_RESULT = obj({"type": TEXT, "mesh": TEXT, "name": TEXT, "outcome": TEXT, "changes": array(ANYTHING)})
+_RESULTS = {"results": array(_RESULT), "total": NUMBER}
+_COMMIT = obj(
+    {"index": NUMBER, "time": TIME, "actor": TEXT, "reason": TEXT, "via": TEXT, "undoable": FLAG, **_RESULTS}
+)
+_EVENTS = (
+    *SELECTION,
+    query("actor", TEXT, "only changes by this user"),
+    query("search", TEXT, "a part of the kind, name, actor or reason"),
+)
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The routes of this module."""
-    timeline = _Timeline(context)
-    return [
-        web.get("/history/commits", timeline.commits),
-        web.get("/history/summary", timeline.summary),
-        web.get("/history/diff", timeline.diff),
+@route(
+    "GET /history/commits",
+    right=Right.READ_RESOURCES,
+    tag="summaries",
+    response=obj({"items": array(_COMMIT), "older": {"type": ["integer", "null"]}}),
+    parameters=[
+        query("automatic", FLAG, "false: without what the control plane and proxies wrote"),
+        *(each for each in PAGES if each["name"] == "size"),
+        *_EVENTS,
+        *READ,
+    ],
+)
+async def list_commits(request: web.Request, context: Context) -> Json:
+    """The newest commits with their changed fields, without insights.
+
+    `older` is the `at` of the next page, or null.
+    """
+    view, history = await view_for(request, context), context.live.history
+    (_, size), wanted = page_of(request.query), _filter(request)
+    with_automatic = flag(request, "automatic", otherwise=True)
+    base, entries = history.at(history.base_index), history.between(0, view.index)
+    items: list[Json] = []
+    scanned = 0
+    while entries:
+        commit = entries.pop().commit
+        if not commit.events or (not with_automatic and _is_automatic(commit.events[0])):
+            continue
+        if events := [each for each in commit.events if each.key.kind in _SHOWN and wanted(each)]:
+            if len(items) == size:
+                return {"items": items, "older": commit.index}
+            item = _commit(request, context, events, entries[-1].view if entries else base)
+            # The control plane would write again what it wrote.
+            items.append(item | {"undoable": item["actor"] != ACTOR and not in_transition(commit)})
+        scanned += len(commit.events) + 100 * bool(events)  # a listed commit costs as much as 100 events
+        if scanned > HISTORY_SLICE:
+            scanned = 0
+            await asyncio.sleep(0)
+    return {"items": items, "older": None}
+
+
+def _commit(request: web.Request, context: Context, events: Sequence[Event], before: View) -> Json:
+    bodies = []
+    for event in events[:COMMIT_EVENTS_MAX]:
+        shown = _may_see(request, context, ResourceKey(*event.key))
+        bodies.append(event_body(event, with_resource=shown, before=before if shown else None))
+    results = [
+        {name: body[name] for name in ("type", "mesh", "name")}
+        | {"outcome": _outcome(bool(body["previousVersion"]), body["op"] == "put")}
+        | {"changes": body.get("changes", [])}
+        for body in bodies
     ]
+    head = {name: bodies[0][name] for name in ("index", "time", "actor", "reason", "via")}
+    return head | {"results": results, "total": len(events)}
 
 
-class _Timeline:
-    def __init__(self, context: Context) -> None:
-        self._context = context
+@route(
+    "GET /history/summary",
+    right=Right.READ,
+    tag="summaries",
+    response=obj({"firstIndex": NUMBER, "lastIndex": NUMBER, "events": NUMBER, "changes": array(NUMBER)}),
+    parameters=READ,
+)
+async def get_history_summary(request: web.Request, context: Context) -> Json:
+    """The retained range of the history, and where in it users made changes.
 
-    async def commits(self, request: web.Request) -> web.Response:
-        """The newest commits with matching events. `older`: the `at` of the next page, or null."""
-        view, history = await view_for(request, self._context), self._context.live.history
-        (_, size), wanted = page_of(request.query), _filter(request)
-        with_automatic = flag(request, "automatic", otherwise=True)
-        base, entries = history.at(history.base_index), history.between(0, view.index)
-        items: list[Json] = []
-        scanned = 0
-        while entries:
-            commit = entries.pop().commit
-            if not commit.events or (not with_automatic and _is_automatic(commit.events[0])):
-                continue
-            if events := [each for each in commit.events if each.key.kind in _SHOWN and wanted(each)]:
-                if len(items) == size:
-                    return json_answer({"items": items, "older": commit.index})
-                item = self._commit(request, events, entries[-1].view if entries else base)
-                # The control plane would write again what it wrote.
-                items.append(item | {"undoable": item["actor"] != ACTOR and not in_transition(commit)})
-            scanned += len(commit.events) + 100 * bool(events)  # a listed commit costs as much as 100 events
-            if scanned > HISTORY_SLICE:
-                scanned = 0
-                await asyncio.sleep(0)
-        return json_answer({"items": items, "older": None})
+    `changes` has the number of commits by users for each of the equal parts of the range.
+    """
+    view, history = await view_for(request, context), context.live.history
+    entries = history.between(0, view.index)
+    first = entries[0].commit.index if entries else view.index
+    start = rfc3339(entries[0].time_ms) if entries else None
+    counts = await asyncio.to_thread(_counts, entries, first, view.index)
+    return {"firstIndex": first, "lastIndex": view.index, "firstTime": start} | counts
 
-    def _commit(self, request: web.Request, events: Sequence[Event], before: View) -> Json:
-        bodies = []
-        for event in events[:COMMIT_EVENTS_MAX]:
-            shown = self._may_see(request, ResourceKey(*event.key))
-            bodies.append(event_body(event, with_resource=shown, before=before if shown else None))
-        results = [
-            {name: body[name] for name in ("type", "mesh", "name")}
-            | {"outcome": _outcome(bool(body["previousVersion"]), body["op"] == "put")}
-            | {"changes": body.get("changes", [])}
-            for body in bodies
-        ]
-        head = {name: bodies[0][name] for name in ("index", "time", "actor", "reason", "via")}
-        return head | {"results": results, "total": len(events)}
 
-    async def summary(self, request: web.Request) -> web.Response:
-        """The retained range of indexes, and for each of its equal parts the number of commits by users."""
-        view, history = await view_for(request, self._context), self._context.live.history
-        entries = history.between(0, view.index)
-        first = entries[0].commit.index if entries else view.index
-        start = rfc3339(entries[0].time_ms) if entries else None
-        counts = await asyncio.to_thread(_counts, entries, first, view.index)
-        return json_answer({"firstIndex": first, "lastIndex": view.index, "firstTime": start} | counts)
+@route(
+    "GET /history/diff",
+    right=Right.READ_RESOURCES,
+    tag="summaries",
+    response=obj(_RESULTS),
+    parameters=[
+        query("from", MOMENT, "the moment to compare `at` with") | {"required": True},
+        *_EVENTS,
+        *READ,
+    ],
+)
+async def get_history_diff(request: web.Request, context: Context) -> Json:
+    """The differences between two moments.
 
-    async def diff(self, request: web.Request) -> web.Response:
-        """The resources that differ between the state at `from` and that of the request, with their fields."""
-        after = await view_for(request, self._context)
-        live, wanted = self._context.live, _filter(request)
-        before = await view_at(self._context, moment(request.query.get("from", ""), live, "from"))
-        entries = live.history.between(*sorted((before.index, after.index)))
-        keys = await asyncio.to_thread(_differing, entries, wanted, before, after)
-        results = []
-        for key in keys[:DIFF_RESOURCES_MAX]:
-            old, new = (to_document(each) if each else None for each in (before.get(*key), after.get(*key)))
-            changes = field_changes(old, new) if self._may_see(request, key) else []
-            named = {"type": key.kind, "mesh": key.mesh, "name": key.name}
-            outcome = _outcome(old is not None, new is not None)
-            results.append(named | {"outcome": outcome, "changes": [each.document() for each in changes]})
-        return json_answer({"results": results, "total": len(keys)})
+    The result has the resources that differ between the state at `from` and that of the request, with their fields.
+    """
+    after = await view_for(request, context)
+    live, wanted = context.live, _filter(request)
+    before = await view_at(context, moment(request.query.get("from", ""), live, "from"))
+    entries = live.history.between(*sorted((before.index, after.index)))
+    keys = await asyncio.to_thread(_differing, entries, wanted, before, after)
+    results = []
+    for key in keys[:DIFF_RESOURCES_MAX]:
+        old, new = (to_document(each) if each else None for each in (before.get(*key), after.get(*key)))
+        changes = field_changes(old, new) if _may_see(request, context, key) else []
+        named = {"type": key.kind, "mesh": key.mesh, "name": key.name}
+        outcome = _outcome(old is not None, new is not None)
+        results.append(named | {"outcome": outcome, "changes": [each.document() for each in changes]})
+    return {"results": results, "total": len(keys)}
 
-    def _may_see(self, request: web.Request, key: ResourceKey) -> bool:
-        return may_see(request, self._context, KINDS[key.kind], key)
+
+def _may_see(request: web.Request, context: Context, key: ResourceKey) -> bool:
+    return may_see(request, context, KINDS[key.kind], key)
 
 
 def _filter(request: web.Request) -> Callable[[Event], bool]:

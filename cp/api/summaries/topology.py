@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator
-from typing import Any
 
 from aiohttp import web
 from msgspec import to_builtins
@@ -19,10 +18,12 @@ from msgspec import to_builtins
 from cp.api.administration.zone_links import known_links
 from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, one_of, query
 from cp.api.summaries.expirations import expiration_troubles, of_resources
 from cp.api.summaries.handshakes import HandshakeCheck, Sample
+from cp.auth.rights import Right
 from cp.limits import TROUBLES_MAX
-from cp.net.answers import json_answer
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.write.denied_traffic import denies_everything
@@ -31,6 +32,7 @@ from mesh.documents.codec import rfc3339
 from mesh.health.log_files import unwritten_logs
 from mesh.health.topology import Topology, topology_of
 from mesh.health.troubles import (
+    CODES,
     Trouble,
     by_urgency,
     failed_resources,
@@ -48,108 +50,138 @@ from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
-Json = dict[str, Any]
 _PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each in (kind, insight)}
+_NAMED = {"type": TEXT, "mesh": TEXT, "name": TEXT}
+_TROUBLE = obj(
+    {"severity": one_of("error", "warning"), "code": one_of(*CODES), **_NAMED}
+    | {"zone": TEXT, "message": TEXT, "detail": TEXT, "remedy": TEXT}
+)
+_TROUBLES = obj({"total": NUMBER, "items": array(_TROUBLE)})
+_ROWS = array(obj({**_NAMED, "zone": TEXT, "role": TEXT, "status": TEXT}))
+_MESH = query("mesh", TEXT, "only this mesh")
 
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The routes of this module."""
-    handlers = _Handlers(context)
-    return [
-        web.get("/troubles", handlers.troubles),
-        web.get("/troubles/handshakes", handlers.handshakes),
-        web.get("/topology", handlers.topology),
-    ]
-
-
-class _Handlers:
+class _LatestTopology:
     """Keeps the latest topology: all open pages ask for the same one, and the next reuses most of it."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._zone = "" if context.config.mode == "global" else context.config.multizone.zone.name
+    def __init__(self) -> None:
         self._view: View | None = None
         self._topology = Topology()
         self._computing = asyncio.Lock()
-        self._handshakes = HandshakeCheck()
 
-    async def troubles(self, request: web.Request) -> web.Response:
-        view = await view_for(request, self._context)
-        found = self._troubles(view, await self._topology_of(view), self._time_ms(request, view))
-        if mesh := request.query.get("mesh"):
-            found = [each for each in found if each.mesh in (mesh, "")]
-        return json_answer(_listed(found))
-
-    async def handshakes(self, request: web.Request) -> web.Response:
-        view, sample = self._context.live.view, Sample()
-        if self._zone:
-            sample = await self._handshakes.sample(view, await self._topology_of(view))
-        if mesh := request.query.get("mesh"):
-            sample = sample.of_mesh(mesh)
-        counts = {"read": len(sample.read), "proxies": len(sample.proxies)}
-        return json_answer(_listed(list(sample.troubles.values())) | counts)
-
-    async def topology(self, request: web.Request) -> web.Response:
-        since = read_number("since", request.query["since"]) if "since" in request.query else None
-        view = await view_for(request, self._context)
-        topology, time_ms = await self._topology_of(view), self._time_ms(request, view)
-        history, proxies = self._context.live.history, topology.proxies
-        if since is None or not history.base_index <= since <= view.index:
-            since, keys = None, list(proxies)
-        else:
-            keys = _changed_proxies(history, since, view.index)
-        body = {
-            "index": view.index,
-            "time": rfc3339(time_ms),
-            "zone": self._zone,
-            "since": since,
-            "meshes": [_mesh(view, mesh) for mesh in view.list("Mesh")],
-            "links": list(known_links(self._context.config, view)),
-            "services": topology.services,
-            "proxies": [proxies[key] for key in keys if key in proxies],
-            "removed": [list(key) for key in keys if key not in proxies],
-        }
-        return json_answer(to_builtins(body) | {"troubles": _listed(self._troubles(view, topology, time_ms))})
-
-    async def _topology_of(self, view: View) -> Topology:
+    async def get(self, view: View, zone: str) -> Topology:
         async with self._computing:
             if view is not self._view:
-                self._topology = await asyncio.to_thread(topology_of, view, self._zone, self._topology)
+                self._topology = await asyncio.to_thread(topology_of, view, zone, self._topology)
                 self._view = view
             return self._topology
 
-    def _time_ms(self, request: web.Request, view: View) -> int:
-        """The time by which certificates are judged: that of a past state, or now."""
-        history = self._context.live.history
-        past = (history.time_ms_at(view.index) or history.oldest_time_ms) if "at" in request.query else None
-        return past or time.time_ns() // 1_000_000
 
-    def _troubles(self, view: View, topology: Topology, time_ms: int) -> list[Trouble]:
-        now_s, config = time_ms / 1000, self._context.config
-        holds = bool(self._zone) and config.xds_server.silent_proxies.hold_removals
-        # Certificates are renewed without a quorum too, but that cannot be recorded.
-        unrecorded = (
-            ("certificate-expired", "certificate-expiring") if self._context.live.stale_reason else ()
-        )
-        return by_urgency(
-            [
-                *failed_resources(view),
-                *(each for each in troubles_of(topology, now_s) if each.code not in unrecorded),
-                *(held_removals(view, topology, self._zone) if holds else ()),
-                *missing_identities(view, topology, on_global=config.mode == "global"),
-                *unenforced_policies(view),
-                *untrusted_zones(view, self._zone),
-                *(
-                    unwritten_logs(view, topology, self._zone, config.defaults.access_log_dirs)
-                    if self._zone
-                    else ()
-                ),
-                *expiration_troubles(of_resources(self._context, view), now_s),
-                *unreachable_external_services(view),
-                *unserved_inbounds(view),
-                *_of_cluster(config, view),
-            ]
-        )
+@route("GET /troubles", right=Right.READ, tag="summaries", response=_TROUBLES, parameters=[_MESH, *READ])
+async def list_diagnostics(request: web.Request, context: Context) -> Json:
+    """What is broken, the most urgent first."""
+    view = await view_for(request, context)
+    found = _troubles(context, view, await _topology_of(context, view), _time_ms(request, context, view))
+    if mesh := request.query.get("mesh"):
+        found = [each for each in found if each.mesh in (mesh, "")]
+    return _listed(found)
+
+
+@route(
+    "GET /troubles/handshakes",
+    right=Right.READ,
+    tag="summaries",
+    response=obj({"total": NUMBER, "items": array(_TROUBLE), "read": NUMBER, "proxies": NUMBER}),
+    parameters=[_MESH],
+)
+async def list_handshake_failures(request: web.Request, context: Context) -> Json:
+    """The proxies of a sample that keep turning away clients without a certificate."""
+    view, sample = context.live.view, Sample()
+    if _own_zone(context):
+        sample = await context.state(HandshakeCheck).sample(view, await _topology_of(context, view))
+    if mesh := request.query.get("mesh"):
+        sample = sample.of_mesh(mesh)
+    counts = {"read": len(sample.read), "proxies": len(sample.proxies)}
+    return _listed(list(sample.troubles.values())) | counts
+
+
+@route(
+    "GET /topology",
+    right=Right.READ,
+    tag="summaries",
+    response=obj(
+        {
+            "index": NUMBER,
+            "time": TIME,
+            "zone": TEXT,
+            "since": {"type": ["integer", "null"]},
+            "troubles": _TROUBLES,
+        }
+        | {"meshes": array(ANYTHING), "links": array(ANYTHING), "services": _ROWS, "proxies": _ROWS}
+        | {"removed": array(array(TEXT))}
+    ),
+    parameters=[query("since", NUMBER, "only the proxies that changed after this index"), *READ],
+)
+async def get_topology(request: web.Request, context: Context) -> Json:
+    """All meshes, services and proxies with their state."""
+    since = read_number("since", request.query["since"]) if "since" in request.query else None
+    view = await view_for(request, context)
+    topology, time_ms = await _topology_of(context, view), _time_ms(request, context, view)
+    history, proxies = context.live.history, topology.proxies
+    if since is None or not history.base_index <= since <= view.index:
+        since, keys = None, list(proxies)
+    else:
+        keys = _changed_proxies(history, since, view.index)
+    body = {
+        "index": view.index,
+        "time": rfc3339(time_ms),
+        "zone": _own_zone(context),
+        "since": since,
+        "meshes": [_mesh(view, mesh) for mesh in view.list("Mesh")],
+        "links": list(known_links(context.config, view)),
+        "services": topology.services,
+        "proxies": [proxies[key] for key in keys if key in proxies],
+        "removed": [list(key) for key in keys if key not in proxies],
+    }
+    return {**to_builtins(body), "troubles": _listed(_troubles(context, view, topology, time_ms))}
+
+
+async def _topology_of(context: Context, view: View) -> Topology:
+    return await context.state(_LatestTopology).get(view, _own_zone(context))
+
+
+def _own_zone(context: Context) -> str:
+    """The name of this zone; "" on Global."""
+    return "" if context.config.mode == "global" else context.config.multizone.zone.name
+
+
+def _time_ms(request: web.Request, context: Context, view: View) -> int:
+    """The time by which certificates are judged: that of a past state, or now."""
+    history = context.live.history
+    past = (history.time_ms_at(view.index) or history.oldest_time_ms) if "at" in request.query else None
+    return past or time.time_ns() // 1_000_000
+
+
+def _troubles(context: Context, view: View, topology: Topology, time_ms: int) -> list[Trouble]:
+    now_s, config, zone = time_ms / 1000, context.config, _own_zone(context)
+    holds = bool(zone) and config.xds_server.silent_proxies.hold_removals
+    # Certificates are renewed without a quorum too, but that cannot be recorded.
+    unrecorded = ("certificate-expired", "certificate-expiring") if context.live.stale_reason else ()
+    return by_urgency(
+        [
+            *failed_resources(view),
+            *(each for each in troubles_of(topology, now_s) if each.code not in unrecorded),
+            *(held_removals(view, topology, zone) if holds else ()),
+            *missing_identities(view, topology, on_global=config.mode == "global"),
+            *unenforced_policies(view),
+            *untrusted_zones(view, zone),
+            *(unwritten_logs(view, topology, zone, config.defaults.access_log_dirs) if zone else ()),
+            *expiration_troubles(of_resources(context, view), now_s),
+            *unreachable_external_services(view),
+            *unserved_inbounds(view),
+            *_of_cluster(config, view),
+        ]
+    )
 
 
 def _listed(troubles: list[Trouble]) -> Json:

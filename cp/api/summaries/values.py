@@ -11,7 +11,9 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.consistency import view_for
-from cp.net.answers import json_answer
+from cp.api.routing import Json, route
+from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, array, obj, one_of, query
+from cp.auth.rights import Right
 from cp.problems import bad_parameter, not_found, too_many_rules
 from mesh.health.set_aside import effective
 from mesh.hostnames import SELECTORS
@@ -19,22 +21,34 @@ from mesh.policy.inspection.provenance import Callee, sections_of
 from mesh.policy.merging.subset import TooManySubsets
 from mesh.view import View
 
+_VALUE = obj({"path": TEXT, "from": array(ANYTHING), "overruled": array(ANYTHING)})
 
-def routes(context: Context) -> list[web.RouteDef]:
-    """The route of this module."""
 
-    async def values(request: web.Request) -> web.Response:
-        view = effective(await view_for(request, context))
-        dataplane = view.get("Dataplane", request.match_info["mesh"], request.match_info["name"])
-        if dataplane is None:
-            raise not_found("Could not retrieve Dataplane")
-        callee = _callee(request, view)
-        try:
-            return json_answer({"sections": await asyncio.to_thread(sections_of, view, dataplane, callee)})
-        except TooManySubsets as error:
-            raise too_many_rules(str(error)) from None
-
-    return [web.get("/meshes/{mesh}/dataplanes/{name}/_values", values)]
+@route(
+    "GET /meshes/{mesh}/dataplanes/{name}/_values",
+    right=Right.READ,
+    tag="summaries",
+    response=obj(
+        {"sections": array(obj({"kind": TEXT, "direction": TEXT, "scope": TEXT, "values": array(_VALUE)}))}
+    ),
+    parameters=[
+        query("to", TEXT, "only for calls of this service"),
+        query("toType", one_of(*SELECTORS), "the kind of `to`, unless it is a tag"),
+        query("port", NUMBER, "with toType: the port that is called"),
+        *READ,
+    ],
+)
+async def get_values(request: web.Request, context: Context, mesh: str, name: str) -> Json:
+    """The policy values in force, each with its origin and what it overrules."""
+    view = effective(await view_for(request, context))
+    dataplane = view.get("Dataplane", mesh, name)
+    if dataplane is None:
+        raise not_found("Could not retrieve Dataplane")
+    callee = _callee(request, view)
+    try:
+        return {"sections": await asyncio.to_thread(sections_of, view, dataplane, callee)}
+    except TooManySubsets as error:
+        raise too_many_rules(str(error)) from None
 
 
 def _callee(request: web.Request, view: View) -> Callee | None:

@@ -23,7 +23,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from cp.api.requests.auth import USER
-from cp.auth.rights import pattern_free
+from cp.api.routing import template_of
 from mesh.registry import KINDS
 from mesh.view import Changes, View
 from raftstore.types import Commit, Txn
@@ -57,7 +57,7 @@ class Spans:
     async def request(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """The outermost middleware of the API."""
         matched = request.match_info.route.resource
-        route = pattern_free(matched.canonical) if matched is not None else ""
+        route = template_of(matched.canonical) if matched is not None else ""
         if route.endswith(_PROBES):
             return await handler(request)
         parent = TraceContextTextMapPropagator().extract(request.headers)

@@ -150,7 +150,10 @@ def _of_file(path: Path) -> tuple[str, list[Finding]]:
     except ConfigError as error:
         return "", [Finding(str(path), "settings", "error", each) for each in error.problems]
     found = [Finding(str(path), "settings", "warning", each) for each in loaded.warnings]
-    found += (Finding(str(path), *each) for each in checks_of_settings(loaded.config, View.empty()))
+    found += (
+        Finding(str(path), each.name, each.status, each.message)
+        for each in checks_of_settings(loaded.config, View.empty())
+    )
     http = loaded.config.api_server.http
     host = "localhost" if http.interface in ("", "0.0.0.0", "::") else http.interface
     return f"http://[{host}]:{http.port}" if ":" in host else f"http://{host}:{http.port}", found

@@ -1,0 +1,196 @@
+"""The declaration of a route: its path, the right that it requires, its description and its handler (ADR 90).
+
+    @route("GET /zone-links/{zone}", right=Right.READ, tag="zones", parameters=READ)
+    async def get_zone_link(request: web.Request, context: Context, zone: str) -> LinkStatus:
+        '''The link of one zone.'''
+
+The router, the authorization of requests, `/openapi.json` and docs/rights.md are all derived from these declarations.
+Every module below `cp.api` is searched for them, so there is no list to extend.
+"""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import pkgutil
+import re
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cache
+from types import ModuleType
+from typing import Any, TypeVar
+
+import msgspec
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+import cp.api
+from cp.api.context import Context
+from cp.api.schemas import Spec
+from cp.auth.rights import Right
+from cp.net.answers import json_answer
+from mesh.kinds.base import Kind
+
+Function = Callable[..., Awaitable[Any]]
+F = TypeVar("F", bound=Function)
+Json = dict[str, Any]
+
+GUI_PATH = "/gui"
+PARAMETER = re.compile(r"{(\w+)(?::([^{}]+))?}")
+"""A variable part of a path: its name, and the pattern that restricts it, if it has one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """The description of a route in `/openapi.json`.
+
+    Attributes:
+        summary: One line. The default is the first paragraph of the handler's docstring.
+        response: The schema of the JSON response with status 200. The default is that of the handler's return type.
+        responses: Responses by status, for other statuses or media types. They replace `response`.
+        parameters: The query parameters and headers.
+        body: The schema of the request's body, which may have any of the `body_types`.
+    """
+
+    summary: str = ""
+    response: Spec | None = None
+    responses: Mapping[str, Spec] = field(default_factory=dict)
+    parameters: Sequence[Spec] = ()
+    body: Spec | None = None
+    body_types: Sequence[str] = ("application/json",)
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """One method and path of the API. The path does not include `apiServer.basePath`."""
+
+    method: str
+    path: str
+    right: Right
+    function: Function
+    tag: str
+    operation: Operation
+    for_kind: Callable[[Kind], Operation | bool] | None
+
+    @property
+    def template(self) -> str:
+        """The path without the patterns of its variable parts."""
+        return template_of(self.path)
+
+    def handler(self, context: Context) -> Handler:
+        """Return the handler that aiohttp calls for the requests to one worker."""
+        function, names = self.function, tuple(inspect.signature(self.function).parameters)
+
+        async def handle(request: web.Request) -> web.StreamResponse:
+            available = {"request": request, "context": context, **request.match_info}
+            result = await function(**{name: available[name] for name in names if name in available})
+            if isinstance(result, web.StreamResponse):
+                return result
+            return json_answer(msgspec.to_builtins(result) if isinstance(result, msgspec.Struct) else result)
+
+        return handle
+
+
+def route(
+    *endpoints: str,
+    right: Right,
+    tag: str = "control plane",
+    summary: str = "",
+    response: Spec | None = None,
+    responses: Mapping[str, Spec] | None = None,
+    parameters: Sequence[Spec] = (),
+    body: Spec | None = None,
+    for_kind: Callable[[Kind], Operation | bool] | None = None,
+) -> Callable[[F], F]:
+    """Declare the handler of one or more endpoints. The other arguments are those of `Operation`.
+
+    The handler receives what it names of `request`, `context` and the variable parts of the path. It returns a struct
+    or other JSON value, or a complete response; it reports errors by raising Problem.
+
+    Args:
+        endpoints: Each is `METHOD /path`, in the syntax of aiohttp's router.
+        right: Is checked before the handler runs. The handler checks what depends on the resource (cp/auth/access.py).
+        tag: The group of the operation in `/openapi.json`.
+        for_kind: For a path with `{plural}`, which is described once for each kind. Returns whether the route serves
+            the kind, or the operation if it depends on the kind.
+
+    Raises:
+        TypeError: The handler has a parameter that cannot be supplied, or there is no summary.
+    """
+
+    def declare(function: F) -> F:
+        described = summary or " ".join((inspect.getdoc(function) or "").partition("\n\n")[0].split())
+        if not described:
+            raise TypeError(f"{function.__name__}: a handler needs a docstring, which describes its route")
+        operation = Operation(described.removesuffix("."), response, responses or {}, parameters, body)
+        for endpoint in endpoints:
+            method, path = endpoint.split()
+            _check_parameters(function, path)
+            declared = Route(method, path, right, function, tag, operation, for_kind)
+            vars(function).setdefault("routes", []).append(declared)
+        return function
+
+    return declare
+
+
+def _check_parameters(function: Function, path: str) -> None:
+    available = {"request", "context", *(name for name, _ in PARAMETER.findall(path))}
+    for name, parameter in inspect.signature(function).parameters.items():
+        if name not in available and parameter.default is parameter.empty:
+            raise TypeError(f"{function.__name__}: the parameter {name} is not a part of the path {path}")
+
+
+@cache
+def all_routes() -> tuple[Route, ...]:
+    """Return the routes of all modules of the API, in the order in which the router tries them."""
+    names = [module.name for module in pkgutil.walk_packages(cp.api.__path__, "cp.api.")]
+    return routes_of(map(importlib.import_module, names))
+
+
+def served_routes(context: Context) -> list[Route]:
+    """Return all routes, with those of the GUI at the path that the settings give it."""
+    routes: dict[tuple[str, str], Route] = {}
+    for declared in all_routes():
+        if declared.template in (GUI_PATH, GUI_PATH + "/{path}"):
+            moved = replace(declared, path=gui_path(context) + declared.path.removeprefix(GUI_PATH))
+            routes.setdefault((moved.method, moved.path), moved)  # it must not hide a route of the API
+        else:
+            routes[declared.method, declared.path] = declared
+    return sorted(routes.values(), key=_precedence)
+
+
+def gui_path(context: Context) -> str:
+    """Return the path of the GUI, relative to the API's base path."""
+    return "/" + context.config.api_server.gui.base_path.strip("/")
+
+
+def routes_of(modules: Iterable[ModuleType]) -> tuple[Route, ...]:
+    """Return the routes that some modules declare, the most specific first.
+
+    Raises:
+        TypeError: Two routes have the same method and path.
+    """
+    routes: dict[tuple[str, str], Route] = {}
+    for module in modules:
+        for function in filter(inspect.isfunction, vars(module).values()):
+            for declared in vars(function).get("routes", ()):
+                key = declared.method, PARAMETER.sub(r"{\2}", declared.path)
+                if routes.setdefault(key, declared) is not declared:
+                    raise TypeError(f"{declared.method} {declared.path}: is declared twice")
+    return tuple(sorted(routes.values(), key=_precedence))
+
+
+def _precedence(declared: Route) -> tuple[int, list[int]]:
+    """Order paths segment by segment: a literal precedes a pattern, and a pattern precedes a free variable.
+
+    Paths of different lengths never match the same request. Short ones come first, so that a read of a resource is not
+    compared with the many long paths of inspection.
+    """
+    segments = declared.path.split("/")
+    return len(segments), [2 if re.fullmatch(r"{\w+}", each) else int("{" in each) for each in segments]
+
+
+@cache  # the number of routes is fixed
+def template_of(path: str) -> str:
+    """Return a route's path without the patterns of its parts: `/{plural:zones}` becomes `/{plural}`."""
+    return PARAMETER.sub(r"{\1}", path)
