@@ -118,7 +118,7 @@ judges: setup ## verify that the tests detect deliberately broken builds and ser
 
 .PHONY: renewal
 renewal: setup ## run a mesh with tokens of one minute for ten lifetimes, under load and with restarts
-	TOKEN_LIFETIME_S=60 TOKEN_LIFETIMES=10 $(BIN)/python -m pytest -s tests/process/test_renewal.py
+	TOKEN_LIFETIME_S=60 TOKEN_LIFETIMES=10 $(BIN)/python -m pytest -s tests/integration/process/test_renewal.py
 
 .PHONY: hostile
 hostile: setup ## attack real replicas with hostile proxies, zones and users: [ARGS="proxy --seed 7 --effort 5"]
@@ -126,7 +126,7 @@ hostile: setup ## attack real replicas with hostile proxies, zones and users: [A
 
 .PHONY: largest
 largest: setup ## serve the largest valid resources of every kind, in all shapes, within counted budgets
-	ALL_SHAPES=1 $(BIN)/pytest tests/isolation/test_largest.py $(ARGS)
+	ALL_SHAPES=1 $(BIN)/pytest tests/integration/isolation/test_largest.py $(ARGS)
 
 .PHONY: outages
 outages: setup ## put a live control plane into trouble under traffic: [ARGS="load-balancer-away --keep"]

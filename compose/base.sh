@@ -15,7 +15,7 @@ if (($(awk '/MemAvailable/ {print $2}' /proc/meminfo) > 3000000)); then
     mount -t tmpfs -o size=1g,mode=755 tmpfs "$root" 2>/dev/null || true
 fi
 echo "creating $image with debootstrap"
-# The image also serves as a bare machine, with systemd and SSH, for tests/howto.
+# The image also serves as a bare machine, with systemd and SSH, for tests/e2e/howto.
 packages=python3,python3-venv,ca-certificates,systemd-sysv,iproute2,iptables,openssh-server,procps
 debootstrap --variant=minbase --include=$packages bookworm "$root/rootfs" >"$log" 2>&1 \
     || { tail -20 "$log" >&2; exit 1; }

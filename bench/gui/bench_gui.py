@@ -13,10 +13,10 @@ from statistics import median
 import uvloop
 from playwright.async_api import Browser, Page
 
-from bench.gui import chromium
-from bench.gui.large_mesh import LargeMesh, insight, large_mesh
 from bench.harness import Report
 from cp.process.garbage_collection import configure_worker_gc
+from tests.support.gui import chromium
+from tests.support.gui.large_mesh import LargeMesh, insight, large_mesh
 
 EVENTS_PER_COMMIT = 20
 PAUSE_S = 0.7  # between changes

@@ -20,11 +20,12 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import Report, cpu_s, digits, scratch_directory, timed
-from bench.peers import documents, stopwatch
+from bench.peers import stopwatch
 from bench.peers.bench_peers import sizes
 from bench.peers.race import TIMEOUT_S, Race
 from bench.xds.envoys import open_many_files
 from bench.zones.control_planes import ControlPlane, a_durable_zone, pss_kb
+from tests.support.peers import documents
 
 PROXIES, MINUTES = "1000", "100"
 QUICK_PROXIES, QUICK_S = "20", 3.0

@@ -13,11 +13,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.harness import Report, cpu_s, scratch_directory
-from bench.peers import documents
 from bench.peers.bench_peers import sizes
 from bench.peers.race import Race
 from bench.xds.envoys import open_many_files
 from bench.zones.control_planes import ControlPlane, a_durable_zone, pss_kb
+from tests.support.peers import documents
 
 PROXIES, QUICK = "10000", "20"
 WORKERS = 2

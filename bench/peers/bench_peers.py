@@ -12,10 +12,10 @@ import statistics
 from pathlib import Path
 
 from bench.harness import Report, digits, scratch_directory
-from bench.peers.documents import INSTANCES
 from bench.peers.race import Race, Samples
 from bench.xds.envoys import open_many_files
 from bench.zones.control_planes import a_durable_zone, kuma
+from tests.support.peers.documents import INSTANCES
 
 SIZES, QUICK = "300,1000", "20"
 TURNS = 3

@@ -7,9 +7,9 @@ import ssl
 import time
 from typing import cast
 
-from bench.peers.documents import MESH
 from bench.xds.envoys import Envoy
 from bench.zones.control_planes import HOST
+from tests.support.peers.documents import MESH
 
 
 class Fleet:

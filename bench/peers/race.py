@@ -11,11 +11,11 @@ from functools import partial
 from typing import Any
 
 from bench.harness import timed
-from bench.peers import documents
-from bench.peers.documents import INSTANCES, MESH, UPSTREAMS, Change, Json
 from bench.peers.fleet import Fleet
 from bench.zones.control_planes import ControlPlane
 from mesh.registry import KINDS
+from tests.support.peers import documents
+from tests.support.peers.documents import INSTANCES, MESH, UPSTREAMS, Change, Json
 from xds.types import ENDPOINT, SECRET
 
 TIMEOUT_S = 600.0

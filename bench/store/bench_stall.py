@@ -32,7 +32,7 @@ from cp.runtime.settings.schema import Config
 from raftstore.consensus.raft_config import RaftConfig
 from raftstore.errors import StoreError
 from raftstore.types import Key, Put, Txn
-from tests.process.cluster import Cluster, StoreProcess
+from tests.support.process.cluster import Cluster, StoreProcess
 
 RECORDS = 100_000
 VALUE_BYTES = 1024

@@ -1,7 +1,7 @@
 """Two clients with the same structure, one for each side of the comparison: callbacks on one TCP connection.
 
     Raftmesh   frames of raftstore/service/server.py, to a store process with a TCP port (tcp_store.py)
-    Etcd       hand-written gRPC (bench/wire.py): constant headers, one frame in each direction, and the trailers
+    Etcd       hand-written gRPC: constant headers, one frame in each direction, and the trailers
 
 With client libraries, the libraries would be measured, too, and they have different costs. On a machine
 with few cores this would decide the result. These clients do as little as their protocols allow, in the
@@ -18,12 +18,12 @@ from collections.abc import Callable
 from typing import Protocol, Self, cast
 from uuid import uuid4
 
-from bench import wire
-from bench.wire import field, fields, frame, grpc_message, payload
 from raftstore.codec import encode_txn
 from raftstore.limits import SOCKET_FRAME_BYTES_MAX
 from raftstore.net.frames import FrameDecoder, Value, encode
 from raftstore.types import Key, Put, Txn
+from tests.support.xds import frames as wire
+from tests.support.xds.frames import field, fields, frame, grpc_message, payload
 
 Address = tuple[str, int]
 OnDone = Callable[[bool], None]

@@ -15,9 +15,9 @@ from pathlib import Path
 from types import TracebackType
 
 from bench.store.clients import MEMBER_ADD, STATUS, Address, Etcd
-from bench.wire import field as message_field
-from bench.wire import fields
 from dp.ports import free_ports
+from tests.support.xds.frames import field as message_field
+from tests.support.xds.frames import fields
 
 START_S = 20.0
 

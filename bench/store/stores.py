@@ -16,7 +16,7 @@ from bench.harness import Report
 from bench.store.clients import Address
 from bench.store.etcd import EtcdCluster, installed
 from bench.store.tcp_store import tcp_port_file
-from tests.process.cluster import Cluster, StoreProcess
+from tests.support.process.cluster import Cluster, StoreProcess
 
 
 class Member(Protocol):

@@ -15,15 +15,8 @@ import grpc
 import grpc.aio
 
 from cp.net.grpc_wakeup import unblock
+from tests.support.xds.grpc_options import OPTIONS
 from xds.server.ads_server import DELTA_METHOD, SERVICE
-
-# By default gRPC refuses or cancels streams when thousands wait to be accepted.
-OPTIONS = (
-    ("grpc.max_receive_message_length", -1),
-    ("grpc.server.max_pending_requests", 1_000_000),
-    ("grpc.server.max_pending_requests_hard_limit", 2_000_000),
-    ("grpc.server_max_unrequested_time_in_server", 3600),
-)
 
 
 class BareServer:

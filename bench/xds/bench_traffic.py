@@ -2,7 +2,7 @@
 
 The replicas are real, with TLS and tokens. The proxies are gRPC clients, each with its own connection, that report when
 they are told to: 50 busy clusters, and a node as large as Envoy's. Before that, each only has a health stream.
-It reports on that connection, as Envoy does (tests/process/test_service_health.py).
+It reports on that connection, as Envoy does (tests/integration/process/test_service_health.py).
 """
 
 from __future__ import annotations

@@ -24,27 +24,17 @@ import struct as structs
 import sys
 from collections.abc import Callable, Iterable
 
-from bench import wire
-from bench.wire import Frames, Messages, field, fields, frame, grpc_message, payload
 from chaos.fake_envoy import references
+from tests.support.xds import frames as wire
+from tests.support.xds.ads_frames import HEADERS, SETTINGS
+from tests.support.xds.frames import Frames, Messages, field, fields, frame, grpc_message, payload
 from xds.proto import serialize, struct
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
 
-PATH = b"/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 FEATURES = ["feature-delta-grpc", "feature-dynamic-routes", "feature-strict-inbound-ports"]
 READ_BYTES = 1 << 18
 
 
-def _literal(name: bytes, value: bytes) -> bytes:
-    """A header, without indexing or compression (RFC 7541, 6.2.2)."""
-    return b"\x00" + bytes([len(name)]) + name + bytes([len(value)]) + value
-
-
-_POST, _HTTP = b"\x83", b"\x86"  # :method POST, :scheme http in the static table
-HEADERS = _POST + _HTTP + _literal(b":path", PATH) + _literal(b":authority", b"bench")
-HEADERS += _literal(b"content-type", b"application/grpc") + _literal(b"te", b"trailers")
-_WINDOW, _FRAME_SIZE = 4, 5  # names of settings
-SETTINGS = structs.pack(">HIHI", _WINDOW, wire.WINDOW_MAX, _FRAME_SIZE, wire.FRAME_BYTES_MAX)
 OPENING = (
     wire.PREFACE
     + frame(wire.SETTINGS, 0, 0, SETTINGS)

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from bench.wire import DATA, PREFACE, Frames, Messages, fields, payload
+from tests.support.xds.frames import DATA, PREFACE, Frames, Messages, fields, payload
 
 # DeltaDiscoveryRequest and DeltaDiscoveryResponse (envoy/service/discovery/v3/discovery.proto)
 REQUEST_TYPE_URL, REQUEST_NONCE, REQUEST_ERROR = 2, 6, 7

@@ -20,9 +20,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness import cpu_s
-from bench.zones.postgres import Postgres, binary
 from chaos.commands import cli_module
 from dp.ports import free_ports
+from tests.support.zones.postgres import Postgres, binary
 
 START_S = 120.0  # twelve may start at once
 KUMA_REFRESH_S = 2.0  # its cache of the store, and its interval of reconciling each proxy

@@ -1,4 +1,4 @@
-"""Zones that replay what a real zone of Kuma 2.14.3 said when it joined (tests/kds/recordings/zone-joins.jsonl).
+"""Zones that replay what a real zone of Kuma 2.14.3 said when it joined (tests/fixtures/kds/zone-joins.jsonl).
 
     python -m bench.zones.replay PORT
 
@@ -36,7 +36,7 @@ from kds.kuma.messages import (
     serialize,
 )
 from mesh.naming import hashed_name
-from tests.kds.recordings import Line, story, to_wire  # type: ignore[attr-defined]  # mypy finds the folder
+from tests.support.kds.recordings import Line, story, to_wire  # type: ignore[attr-defined]  # mypy finds the folder
 
 RECORDED_ZONE = "east"
 TIMEOUT_S = 300.0  # a busy machine

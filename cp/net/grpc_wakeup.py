@@ -8,7 +8,7 @@ an iteration. With that socket non-blocking, a byte that does not fit is dropped
 event is queued before the byte is written, and a full socket wakes the loop anyway.
 
 grpcio has no option for this, so three private names of it are used, all of them in `poller` and `sockets_of`. If one
-has changed, `Moved` names it; tests/xds/server/test_grpc_wakeup.py fails with the same message.
+has changed, `Moved` names it; tests/integration/xds/server/test_grpc_wakeup.py fails with the same message.
 """
 
 from __future__ import annotations

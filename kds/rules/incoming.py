@@ -8,7 +8,7 @@
     release(key, reader)        the sender no longer has a resource
 
 `kds.received_copies` applies these rules to what arrived.
-Source: what Kuma 2.14.3 and 3.0 send each other (tests/kds/recordings).
+Source: what Kuma 2.14.3 and 3.0 send each other (tests/fixtures/kds).
 """
 
 from __future__ import annotations

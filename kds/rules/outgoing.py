@@ -5,7 +5,7 @@ or None if it does not travel. `affected(before, after, changes)` returns the ke
 differ after a change. `kds.rules.sent` turns both into what must be sent; so nothing is kept per receiver.
 
 All zones with the same abilities get the same object, whose encoded form they then share, too.
-Source: what Kuma 2.14.3 and 3.0 send each other (tests/kds/recordings).
+Source: what Kuma 2.14.3 and 3.0 send each other (tests/fixtures/kds).
 """
 
 from __future__ import annotations

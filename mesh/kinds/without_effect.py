@@ -2,7 +2,7 @@
 
 This is the only list of them. Whoever writes such a field is told so by the API, `apply`, `plan` and `lint`, and the
 control plane names stored ones when it starts. A test verifies that all other fields have an effect
-(tests/effects/test_fields.py): a new field that is forgotten fails it.
+(tests/unit/effects/test_fields.py): a new field that is forgotten fails it.
 
 A path names a field, or a struct with everything in it; `[]` stands for each item of a list.
 """

@@ -14,9 +14,9 @@ from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.resource import Resource
 from mesh.view import View
 from tests.agreement.worlds import GLOBAL, KUBERNETES, World
-from tests.kds.rules.clusters import kuma_2_14
-from tests.zones.documents import Json
-from tests.zones.linked import Zones
+from tests.support.kds.rules.clusters import kuma_2_14
+from tests.support.zones.documents import Json
+from tests.support.zones.linked import Zones
 from xds import proto
 from xds.config_source import NodeInfo
 from xds.engine import Query

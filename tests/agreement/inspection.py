@@ -19,7 +19,7 @@ from tests.agreement.fleet import Disagreement, Port, Proxy, destinations_of, fi
 from tests.agreement.hops import cluster_stem
 from tests.agreement.policies import is_for_route, markers, markers_in
 from tests.agreement.worlds import World
-from tests.zones.documents import Json
+from tests.support.zones.documents import Json
 from xds.envoy.explain.answer import why
 from xds.envoy.explain.causes import Probe
 from xds.types import CLUSTER, LISTENER, ROUTE

@@ -25,7 +25,7 @@ from tests.agreement.worlds import (
     local,
     service_labels,
 )
-from tests.zones.documents import Json, of
+from tests.support.zones.documents import Json, of
 
 FIRST_MARKER = 51_000
 DENIED = "guest"

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from cp.pki.certificates.x509 import new_authority
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE
-from tests.zones.documents import IDENTITY, TRANSPARENT, Json, of
+from tests.support.zones.documents import IDENTITY, TRANSPARENT, Json, of
 
 T = TypeVar("T")
 GLOBAL, KUBERNETES = "", "kube"

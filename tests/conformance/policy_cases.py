@@ -18,8 +18,8 @@ from mesh.policy.matching.proxy import item_of
 from mesh.policy.values import Item
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, Resource, ResourceKey
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 CASES = (ROOT / os.environ.get("RAFTMESH_CONFORMANCE", "../shared/conformance/cases")).resolve()
 
 LEGACY_KINDS = frozenset(

@@ -11,7 +11,7 @@ import yaml
 
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
-from tests.xds.envoy.worlds import mesh_service, node, rendered, view_of
+from tests.support.xds.envoy.worlds import mesh_service, node, rendered, view_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import LISTENER
 

@@ -26,9 +26,9 @@ from tests.conformance.policy_cases import (
     written_in_zone,
     written_on_global,
 )
+from tests.conformance.rules import golden_subset, subset_json
+from tests.conformance.rules_inbound import golden_inbound, inbound_json
 from tests.conformance.score import Score
-from tests.conformance.test_rules import golden_subset, subset_json
-from tests.conformance.test_rules_inbound import golden_inbound, inbound_json
 
 ZONE = "zone-uni"
 _MODE = re.compile(r"policy-from-(?P<author>global|zone)-uni-zone-uni-on-(?P<where>global|zone)")

@@ -9,38 +9,15 @@ import yaml
 from mesh.policy.merging.inbound import from_entries, inbound_rules
 from mesh.policy.merging.outbound import Rule, outbound_rules
 from mesh.policy.merging.single import single_rule
-from mesh.policy.merging.subset import SubsetRule, expand_routes, from_subset_rules, to_subset_rules
+from mesh.policy.merging.subset import expand_routes, from_subset_rules, to_subset_rules
 from mesh.policy.values import Item
 from mesh.resource import Resource
 from tests.conformance.policy_cases import Store, items, load, policy_kind, suite_folder
+from tests.conformance.rules import golden_subset, subset_json
+from tests.conformance.rules_inbound import golden_inbound, inbound_json
 from tests.conformance.score import Score
-from tests.conformance.test_rules_inbound import golden_inbound, inbound_json
 
 INBOUND = "127.0.0.1:80"
-
-
-def subset_json(rules: list[SubsetRule]) -> list[dict[str, Any]]:
-    """Rules by tags in the shape of the goldens."""
-    return [
-        {
-            "conf": rule.config,
-            "origin": [source.meta.kri for source in rule.rule.origins],
-            "subset": [(tag.key, tag.negated, tag.value) for tag in rule.subset],
-        }
-        for rule in rules
-    ]
-
-
-def golden_subset(rules: list[dict[str, Any]] | None) -> list[dict[str, Any]]:
-    """A golden with origins reduced to KRIs."""
-    return [
-        {
-            "conf": rule["Conf"],
-            "origin": [meta["kri"] for meta in rule["Origin"]],
-            "subset": [(tag["Key"], tag["Not"], tag["Value"]) for tag in rule["Subset"]],
-        }
-        for rule in rules or ()
-    ]
 
 
 def _from(kind: str, policies: list[Item]) -> dict[str, Any]:

@@ -2,33 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import yaml
 
-from mesh.policy.merging.inbound import InboundRules, inbound_rules
+from mesh.policy.merging.inbound import inbound_rules
 from mesh.policy.precedence import sort_policies
 from tests.conformance.policy_cases import items, load, policy_kind, suite_folder
+from tests.conformance.rules_inbound import golden_inbound, inbound_json
 from tests.conformance.score import Score
-
-
-def inbound_json(rules: InboundRules) -> list[dict[str, Any]]:
-    """Rules in the shape of the goldens."""
-    return [
-        {
-            "conf": rule.config,
-            "match": rule.match,
-            "origin": (rule.source.meta.kri, rule.source.rule_index),
-        }
-        for rule in rules.rules
-    ]
-
-
-def golden_inbound(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """A golden with origins reduced to policy and rule index."""
-    return [
-        {**rule, "origin": (rule["origin"]["Resource"]["kri"], rule["origin"]["RuleIndex"])} for rule in rules
-    ]
 
 
 def test_inbound_rules() -> None:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from tests.conformance.api import replay
 from tests.conformance.cases import api_cases
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
 from tests.conformance.seam import running
-from tests.conformance.test_api import replay
 
 
 async def test_service_insights() -> None:

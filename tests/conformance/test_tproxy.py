@@ -17,7 +17,7 @@ from dp.transparent_proxy.model import Family
 from raftmesh.cli.processes import transparent_proxy
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
-from tests.packet_filters import needs_redirection
+from tests.support.packet_filters import needs_redirection
 
 SUITE = "tproxy"
 Chains = dict[str, list[str]]

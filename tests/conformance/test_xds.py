@@ -11,10 +11,9 @@ import base64
 import json
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import aiohttp
 import grpc
@@ -31,6 +30,7 @@ from tests.conformance.cases import legacy_kind, read_documents
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score, differences
 from tests.conformance.seam import Seam, running
+from tests.conformance.xds import Case, cases
 from tests.conformance.xds_differences import stricter
 from tests.conformance.xds_normal import normal_diff, normal_xds
 from tests.conformance.xds_worlds import ZONE, World, features, worlds
@@ -38,24 +38,6 @@ from xds.types import CLUSTER, LISTENER, SECRET
 
 Json = dict[str, Any]
 SETTLE_S = 2.0
-
-
-class Case(NamedTuple):
-    """An input, and the golden of each proxy."""
-
-    name: str
-    given: Path
-    goldens: dict[str, Path]
-
-
-def cases(folder: Path) -> Iterator[Case]:
-    """The cases of one world."""
-    for given in sorted(folder.rglob("*.input.yaml")):
-        stem = given.name.removesuffix(".input.yaml")
-        goldens = sorted(given.parent.glob(f"{stem}.*.golden.json"))
-        names = [golden.name.removeprefix(f"{stem}.").removesuffix(".golden.json") for golden in goldens]
-        name = str(given.parent.relative_to(folder.parent) / stem)
-        yield Case(name, given, dict(zip(names, goldens, strict=True)))
 
 
 async def test_xds() -> None:

@@ -22,11 +22,11 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from tests.conformance.cases import read_documents
 from tests.conformance.policy_cases import load, suite_folder, written_in_zone
-from tests.conformance.test_xds import cases
+from tests.conformance.xds import cases
 from tests.conformance.xds_worlds import ZONE, features, worlds
-from tests.xds.envoy import worlds as documents_of
-from tests.xds.envoy.inputs.test_other_zones import ingress
-from tests.xds.holder import NOTHING, Issued, Snapshots, envoy
+from tests.support.xds.envoy import worlds as documents_of
+from tests.support.xds.holder import NOTHING, Issued, Snapshots, envoy
+from tests.support.xds.model.other_zones import ingress
 from xds.config_source import NodeInfo
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 

@@ -25,7 +25,7 @@ from tests.crossings.builds import BROKEN
 from tests.crossings.dimensions import DIMENSIONS, Case, Value, word_of
 from tests.crossings.limits import RULES
 from tests.crossings.running import Plan, play
-from tests.packet_filters import can_redirect
+from tests.support.packet_filters import can_redirect
 
 RUN_S = 7_200.0
 BROKEN_WITHIN_S, BROKEN_CASES = 30.0, 2

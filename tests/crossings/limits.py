@@ -10,7 +10,7 @@ from tests.crossings.dimensions import Identity as Id
 from tests.crossings.dimensions import Path as Via
 from tests.crossings.rules import Rule, but, fields, impossible, unsupported
 from tests.crossings.services import DOOR, NAME, SERVICE, ZONE, ZONE_PROXIES, Json, resource
-from tests.zones.documents import IDENTITY
+from tests.support.zones.documents import IDENTITY
 
 _KUMA = but(OtherZone.RAFTMESH)
 _INBOUND = fields("from", "rules")

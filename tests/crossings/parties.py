@@ -19,7 +19,7 @@ from dp.envoy.admin import admin_address
 from dp.http.client import requested
 from dp.workdir import BOOTSTRAP
 from tests.crossings.services import SERVICE, Target
-from tests.process.hosts import PROXY_UID, as_user
+from tests.support.process.hosts import PROXY_UID, as_user
 
 BEHIND_NAT = "192.168.0.2"  # the address that a machine behind NAT believes it has
 CONNECT_S = 5.0

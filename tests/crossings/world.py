@@ -36,7 +36,7 @@ from tests.crossings.services import (
     sort_of,
 )
 from tests.crossings.site import Once, Site, program
-from tests.zones.documents import IDENTITY
+from tests.support.zones.documents import IDENTITY
 
 STYLES = {
     **dict.fromkeys((Proxy.DECLARED, Proxy.API_REGISTERED, Proxy.BEHIND_NAT), "a"),

@@ -10,7 +10,7 @@ No I/O, no clock, no tasks: the caller (xds/server/ads_server.py) writes what `S
 timer. The two variants of the protocol, incremental (xds/protocol/delta.py) and state of the world
 (xds/protocol/sotw.py), share everything but how a request is read and how a response is written.
 
-Rules that hold for both, each with a playbook in tests/xds:
+Rules that hold for both, each with a playbook in tests/unit/xds:
 
 - one response in flight per type; a slow client gets the latest state, not the history. Clusters are the exception:
   their next response is sent without the ACK after a short time, because Envoy withholds it until all clusters are

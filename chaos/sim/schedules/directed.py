@@ -2,7 +2,7 @@
 
 Each runs with a given build, and raises a Violation if an invariant is violated. The production build
 passes all of them; the unguarded core and the broken builds fail (chaos/judges.py,
-tests/chaos/sim/schedules/test_directed.py). Many reproduce a fault that an audit of pysyncobj 0.3.17 found.
+tests/unit/chaos/sim/schedules/test_directed.py). Many reproduce a fault that an audit of pysyncobj 0.3.17 found.
 """
 
 from __future__ import annotations

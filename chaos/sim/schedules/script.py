@@ -19,7 +19,7 @@ The commands are those of commands.py, and the following. Some of them also adva
 
 To run a script without comparing its trace: python -m chaos.sim --script FILE.
 
-    python -m chaos.sim.schedules.script tests/raft/scenarios/*.txt       update the golden text
+    python -m chaos.sim.schedules.script tests/fixtures/raft-scenarios/*.txt       update the golden text
 """
 
 from __future__ import annotations

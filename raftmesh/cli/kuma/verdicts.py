@@ -1,6 +1,6 @@
 """What raftmesh does with the commands, flags and variables of kumactl and kuma-dp.
 
-Whatever is recorded and not listed here works under its own name. tests/cp/cli/kuma/test_verdicts.py proves that.
+Whatever is recorded and not listed here works under its own name. A test proves that.
 """
 
 from __future__ import annotations

@@ -1,0 +1,207 @@
+"""The page at control planes without Envoys: rights, logins, concurrent edits, zones and gateways."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+import yaml
+from playwright.async_api import Browser, expect
+
+from chaos.stored_resources import transaction_of
+from raftmesh.demo.scenario import until
+from tests.support.cp.auth.login import glewlwyd
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.cp.worker import make_api as make_api
+from tests.support.gui.chromium import chromium
+from tests.support.gui.visitor import MARKS, visit
+from tests.support.mesh.health.documents import MESH, Json, insight, mesh_service, proxy, timeout
+
+pytestmark = MARKS
+REMOTE = {"X-Forwarded-For": "10.0.0.9"}
+OF_GLOBAL = """
+- {type: Mesh, name: default, meshServices: {mode: Everywhere}}
+- type: MeshExternalService
+  name: payments
+  spec: {match: {port: 443, protocol: tcp}, endpoints: [{address: pay.example.com, port: 443}]}
+- type: MeshGateway
+  name: edge
+  selectors: [{match: {kuma.io/service: edge}}]
+  conf: {listeners: [{port: 8080, protocol: HTTP, hostname: shop.example.com}]}
+- type: MeshHTTPRoute
+  name: shop
+  spec:
+    targetRef: {kind: MeshGateway, name: edge}
+    to:
+    - targetRef: {kind: Mesh}
+      rules:
+      - matches: [{path: {type: PathPrefix, value: /cart}}]
+        default: {backendRefs: [{kind: MeshService, name: web}]}
+- {type: Secret, name: key, data: c2VjcmV0}
+"""
+
+
+@pytest.fixture
+async def browser() -> AsyncIterator[Browser]:
+    async with chromium() as running:
+        yield running
+
+
+async def write(api: Api, *documents: Json, reason: str = "") -> None:
+    answer = await api.call("POST", "/transactions", list(documents), headers={"X-Raftmesh-Reason": reason})
+    assert answer.status == 200, answer.text
+
+
+async def exists(api: Api, path: str) -> None:
+    async def found() -> bool:
+        return (await api.get(path)).status == 200
+
+    await until(path, found)
+
+
+async def test_a_remote_user_needs_a_token_and_is_offered_what_it_allows(
+    make_api: ApiFactory, browser: Browser
+) -> None:
+    api = await make_api(
+        RAFTMESH_ACCESS_TYPE="rbac",
+        RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true",
+        RAFTMESH_API_SERVER_BASE_PATH="/cp",
+    )
+    api.base += "/cp"
+    await exists(api, "/global-secrets/admin-user-token")
+    token = (await api.call("POST", "/tokens/user", {"name": "jane", "validFor": "1h"})).text
+    async with visit(browser, api.base, extra_http_headers=REMOTE) as user:
+        await user.open()
+        await user.page.get_by_label("User token").fill("wrong")
+        await user.click("Sign in")
+        await expect(user.page.get_by_role("alert")).to_be_visible()
+        await user.page.get_by_label("User token").fill(token)
+        await user.click("Sign in")
+        await user.sees(user.page.get_by_role("banner"), "jane")
+        await write(api, MESH, reason="<b>stays text</b>")
+        await user.sees("Latest changes", "<b>stays text</b>")
+        for name in ("Editor", "Undo", "Settings"):
+            await expect(user.control(name)).to_have_count(0)
+        await user.open("change?type=Mesh&name=default")
+        await user.sees("Plan", "Access Denied")
+        await api.call("POST", "/tokens/revocations", {"type": "user", "name": "jane"})
+        await user.sees(user.main, "Sign in.*revoked")
+
+
+async def test_a_sign_in_link_works_once(make_api: ApiFactory, browser: Browser, tmp_path: Path) -> None:
+    api = await make_api(RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN="false")
+    local = api.worker.context.local_admin
+    local.path = tmp_path / "admin.token"
+    answer = await api.call("POST", "/login/links", headers={"Authorization": f"Bearer {local.token}"})
+    link, redirecting = api.base + answer.json["path"], tmp_path / "sign-in.html"
+    redirecting.write_text(f'<meta http-equiv="refresh" content="0;url={link}">')
+    async with visit(browser, api.base) as user:
+        await user.page.goto(redirecting.as_uri())
+        await user.sees(user.page.get_by_role("banner"), "mesh-system:admin")
+        assert "sign-in" not in user.page.url
+        await user.page.reload()
+        await user.sees(user.page.get_by_role("banner"), "mesh-system:admin")
+    async with visit(browser, api.base) as other:
+        await other.open()
+        await other.sees(other.main, "Sign in")
+        await other.page.goto(link)  # pasted into the open tab
+        await other.sees(other.main, "already used")
+
+
+async def test_single_sign_on(make_api: ApiFactory, browser: Browser, tmp_path: Path) -> None:
+    with glewlwyd.running(tmp_path) as provider:
+        api = await make_api(**provider.settings())
+        async with visit(browser, api.base) as user:
+            await user.open()
+            await user.screenshot("sign-in", 660)
+            await user.click("Use single sign-on")
+            address = await user.control("your identity provider").get_attribute("href")
+            await asyncio.to_thread(provider.confirm, "jane", address)
+            await user.sees(user.page.get_by_role("banner"), "oidc:jane")
+            token = await user.page.evaluate("sessionStorage.getItem('raftmesh-token')")
+            await user.click("Sign out")
+            await user.sees(user.main, "Sign in")
+            assert (await api.get("/meshes", headers={"Authorization": f"Bearer {token}"})).status == 401
+
+
+async def test_the_editor_loses_neither_its_draft_nor_the_change_of_another(
+    make_api: ApiFactory, browser: Browser
+) -> None:
+    api = await make_api()
+    await write(api, MESH, timeout("slow", "1s"))
+    async with visit(browser, api.base) as user:
+        await user.open("edit?type=MeshTimeout&name=slow")
+        editor = user.page.get_by_role("textbox", name="YAML")
+        await editor.fill((await editor.input_value()).replace("1s", "2s"))
+        await user.open("map")
+        await user.page.go_back()
+        await user.sees("Plan", "1s2s")
+        await write(api, timeout("slow", "3s"))
+        await user.click("Apply")
+        await user.sees("Plan", "Precondition Failed")
+        await user.click("Plan again")
+        await user.sees("Plan", "3s2s")
+        await user.click("Apply")
+        await user.sees("Plan", "Applied")
+
+
+async def test_global_shows_zones_gateways_and_external_services(
+    make_api: ApiFactory, browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        "cp.proxies.lifecycle.presence.RECONNECT_S", 3600.0
+    )  # the insights have no real streams
+    central = await make_api(RAFTMESH_MODE="global")
+    await write(central, *yaml.safe_load(OF_GLOBAL), {"type": "Zone", "name": "north"})
+    web, edge = proxy("web-1", web="Ready"), proxy("edge-1")
+    outside = {"kind": "MeshExternalService", "name": "payments", "port": 443}
+    web["networking"]["outbound"] = [
+        {"port": 1, "tags": {"kuma.io/service": "db"}},
+        {"port": 2, "backendRef": outside},
+    ]
+    edge["networking"]["gateway"] = {"type": "BUILTIN", "tags": {"kuma.io/service": "edge"}}
+    ingress = {"type": "ZoneIngress", "name": "ingress", "networking": {"address": "10.0.0.2", "port": 10001}}
+    service = mesh_service("db") | {"labels": {"kuma.io/origin": "zone"}}
+    expired = insight("db-1") | {"mTLS": {"certificateExpirationTime": "2020-01-01T00:00:00Z"}}
+    zones = {
+        "east": ([web, edge], [insight("web-1"), insight("edge-1")]),
+        "west": ([proxy("db-1", db="Ready"), service, ingress], [expired]),
+    }
+    address = f"grpc://127.0.0.1:{central.worker.ports['multizone.global.kds.grpcPort']}"
+    for name, (documents, insights) in zones.items():
+        await central.put(f"/zone-links/{name}/permissions", {"withoutToken": True, "from": ["127.0.0.0/8"]})
+        zone = await make_api(
+            RAFTMESH_MULTIZONE_ZONE_NAME=name, RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=address
+        )
+        await exists(zone, "/meshes/default")
+        await write(zone, *documents)
+        await zone.store.submit(transaction_of(*insights))
+
+    async with visit(browser, central.base) as user:
+        await user.open()
+        await user.sees(user.problems, "Zone north is not connected")
+        await user.sees(user.on_map("db"), "certificate expired")
+        await user.sees(user.on_map("web calls payments"), "no traffic")
+        await user.screenshot("zones", 1150)
+        await user.click("zone west")
+        await user.sees("Link to Global", r"events \(raftmesh\)")
+        await user.sees("Proxies", "Certificate expired")
+        await user.screenshot("zone", 1150)
+        await user.click(user.card("Proxies").get_by_role("link", name="ingress"))
+        await user.sees(user.main, "10.0.0.2:10001", "has never connected, so")
+        views = {
+            "cluster": "eastConnected.*northDisconnected",
+            "service?name=payments": "pay.example.com:443",
+            "service?name=db": "Ports80 tcp",
+            "call?from=web&to=db": "connectionTimeout",
+            "resource?type=MeshGateway&name=edge": "shop.example.com.*Routes.*/cart",
+            "resource?type=Secret&name=key": "The secret is hidden",
+        }
+        for view, text in views.items():
+            await user.open(view)
+            await user.sees(user.main, text)
+        await expect(user.main).not_to_contain_text("c2VjcmV0")
+        await user.click("Show")
+        await user.sees("YAML", "c2VjcmV0")

@@ -1,0 +1,316 @@
+"""The page of a real mesh (shop.py), in Chromium. Each test leaves the mesh as it found it."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import AsyncIterator
+
+import pytest
+import pytest_asyncio
+from playwright.async_api import Browser, expect
+
+from raftmesh.demo.scenario import route_to, until
+from raftmesh.demo.traffic import Traffic
+from tests.support.gui.chromium import chromium
+from tests.support.gui.shop import DENIAL, FAULT, NEVER_STARTED, REJECTED, TIMEOUT, Shop, running_shop
+from tests.support.gui.visitor import MARKS, PHONE, SCREENSHOTS, Visitor, visit
+
+pytestmark = [*MARKS, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+shared = pytest_asyncio.fixture(scope="module", loop_scope="module")
+
+
+@shared
+async def shop(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Shop]:
+    async with running_shop(tmp_path_factory.mktemp("shop")) as running:
+        yield running
+
+
+@shared
+async def browser() -> AsyncIterator[Browser]:
+    async with chromium() as running:
+        yield running
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def user(browser: Browser, shop: Shop) -> AsyncIterator[Visitor]:
+    start = (await shop.get("/topology"))["index"]
+    async with visit(browser, shop.url) as visitor:
+        yield visitor
+    for selection in ("mesh=default", "type=Dataplane&labels=stage=planned"):
+        if operations := (await shop.get(f"/history/rollback?to={start}&{selection}"))["operations"]:
+            await shop.api.post(shop.url, "/transactions", {"operations": operations})
+
+
+async def envoy_has(shop: Shop, text: str) -> None:
+    """Wait until the configuration that the Envoy of `web` runs contains a text."""
+
+    async def has() -> bool:
+        return text in json.dumps(await shop.get("/meshes/default/dataplanes/web/xds"))
+
+    await until(f"Envoy has {text}", has)
+
+
+async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, browser: Browser) -> None:
+    await user.open()
+    await user.sees(user.main, "Nothing is broken")
+    await shop.apply(NEVER_STARTED, "ana", "billing starts next week")
+    await shop.apply(REJECTED, "ben", "keep an audit log")
+    await shop.apply(FAULT, "chris", "resilience drill")
+    await user.sees(user.main, "4 problems")
+    for service, tone in {"billing": "error", "backend": "error", "catalog": "error", "web": "ok"}.items():
+        await expect(user.on_map(service)).to_contain_class(tone)
+    await user.sees(user.main, "Proxies connected5 / 6Rejecting config1")
+    await user.screenshot("overview", 1400)
+
+    async with user.asks("Is anything broken, and what?", clicks=0):
+        await user.sees(user.problems, "edge → catalog fails", "billing has no healthy endpoint")
+    async with user.asks("Which proxies refuse their configuration, and why?", clicks=0):
+        await user.sees(user.problems, "backend-2 rejects its configuration.*unable to open file")
+    async with user.asks("Why do calls from A to B fail? What changed before?", clicks=1):
+        await user.click("edge → catalog")
+        await user.sees("Why calls fail", r"injected on purpose \(MeshFaultInjection\)")
+        await user.sees(
+            "Changes before the errors began", "chris.*resilience drill.*MeshFaultInjection drill"
+        )
+    await user.screenshot("call")
+    async with user.asks("Which proxies does this policy hit?", clicks=2):
+        await user.click("Policies")
+        await user.click("drill", user.card("All policies"))
+        await expect(user.card("Proxies that it selects").get_by_role("link")).to_have_text(["catalog"])
+    await user.screenshot("policy")
+    async with user.asks("What changed, who did it, how do I undo it?", clicks=2):
+        await user.click("Timeline")
+        await user.sees(user.main, "Timeline.*chris.*ben.*ana")
+        await user.click("Undo")
+        await user.sees("Plan", "deleted MeshFaultInjection drill")
+
+    await shop.apply(TIMEOUT.replace("backend", "catalog"), "dana", "too late to be the cause")
+    await user.open("call?from=edge&to=catalog")
+    await user.sees("Changes before the errors began", "Later changes.*too late")
+    before = user.card("Changes before the errors began").locator("ol.commits").first
+    await expect(before).not_to_contain_text("too late")
+
+    await user.open("services")
+    await user.sees(user.main.get_by_role("row", name="catalog"), "Calls fail")
+    await user.open("service?name=billing")
+    await user.sees("Is it safe to remove?", "Not certain. No call was seen")
+    await user.open("proxy?name=backend-2&tab=Connections")
+    await user.sees("Rejected configuration", "rejected Listener.*unable to open file")
+    await every_view_fits_a_phone(user, shop, browser)
+
+
+VIEWS = {
+    "map": "edge → web",
+    "services": "gateway",
+    "service?name=backend": "connectionTimeout",
+    "proxies": "Rejects config",
+    "proxy?name=backend-2": r"ca-1.*localhost_\d+inbound",
+    "policies": "Dataplane catalog",
+    "resources": "HostnameGenerator",
+    "cluster": "3 of 3 voters",
+    "settings?changed=traffic": "traffic.latencytruefalse",
+    "search?found=10.0.7": "billing-1",
+}
+
+
+async def every_view_fits_a_phone(user: Visitor, shop: Shop, browser: Browser) -> None:
+    others = {"call?from=web&to=backend": "9s", "timeline": "chris", "edit?example=Retries": "would get"}
+    async with visit(browser, shop.url, color_scheme="dark", **PHONE) as phone:
+        for address, text in (VIEWS | others | {"overview": "4 problems"}).items():
+            await phone.open(address)
+            await phone.sees(phone.main, text)
+            assert await phone.page.evaluate("document.documentElement.scrollWidth") == 390, address
+        await phone.screenshot("phone")
+        await expect(phone.page.locator("body")).to_have_css("background-color", "rgb(14, 17, 23)")
+        await phone.control("Switch between light and dark").tap()
+        await expect(phone.page.locator("body")).to_have_css("background-color", "rgb(245, 246, 249)")
+    for address, text in VIEWS.items() if SCREENSHOTS else ():
+        await user.page.emulate_media(color_scheme="dark" if address == "map" else "light")
+        await user.open(address)
+        await user.sees(user.main, text)
+        name = address.partition("?")[0]
+        await user.screenshot(name, {"service": 1200, "proxy": 1100, "map": 960}.get(name, 660))
+
+
+async def test_the_questions_about_a_healthy_mesh(user: Visitor) -> None:
+    async with user.asks("Who calls backend? Who may? Is it safe to remove?", clicks=1):
+        await user.click(user.on_map("backend"))
+        await expect(user.card("Who calls it").get_by_role("link")).to_have_text(
+            ["catalog → backend", "web → backend"]
+        )
+        await user.sees("Who may call it", r"edgeallowport \d+shop")
+        await user.sees("Is it safe to remove?", "No. It is called by.*web", "backend-timeout")
+    async with user.asks("Which timeout is in force from A to B, and why?", clicks=2):
+        await user.click(user.on_map("web calls backend"))
+        await user.click(user.card("Policies in force").get_by_text("9s", exact=True))
+        await user.sees("Policies in force", "backend-timeout, last written by ben.*reports take up to 8 s")
+        await user.sees("Policies in force", "precedence over 15s in rule 1 of mesh-timeout-all-default")
+    await user.screenshot("why", 1150)
+    async with user.asks("How much traffic, how many errors, how slow?", clicks=0):
+        await user.sees(user.on_map("edge calls web"), r"[\d.]+/s, [\d.]+K? ms")
+    async with user.asks("Which certificates end soon?", clicks=0):
+        await user.sees("Certificates that end next", "backend-1in 24 h")
+    async with user.asks("What would this change do?", clicks=2):
+        await user.click("Policies")
+        await user.click("Edit", user.main.get_by_role("row", name="shop"))
+        editor = user.page.get_by_role("textbox", name="YAML")
+        await editor.fill((await editor.input_value()).replace("name: web", "name: webshop"))
+        await user.sees(
+            "Plan", "1 call would end", "from web to backend would be denied", "~ Listener inbound"
+        )
+    await user.screenshot("editor")
+
+
+async def test_a_change_is_planned_applied_seen_in_the_past_and_rolled_back(
+    user: Visitor, shop: Shop
+) -> None:
+    page, editor = user.page, user.page.get_by_role("textbox", name="YAML")
+    await user.open("resource?type=MeshTimeout&name=backend-timeout")
+    await user.click("Edit")
+    text = await editor.input_value()
+    await editor.fill(text.replace("9s", "soon"))
+    await user.sees(page.locator(".faulty"), "requestTimeout: soon.")
+    await expect(user.control("Apply")).to_be_disabled()
+    await editor.fill(text.replace("9s", "7s"))
+    await user.sees("Plan", "requestTimeout9s7s", "2 proxies would get")
+    await page.get_by_label("Reason").fill("reports are faster → 7 s")
+    await user.click("Apply")
+    await envoy_has(shop, '"timeout": "7s"')
+
+    await user.open("proxy?name=web&tab=Configuration&values=route.timeout")
+    await user.click(user.main.get_by_text("7s", exact=True).first)
+    await user.sees(user.main, "From MeshTimeout backend-timeout.*without it: 15s.*reports are faster → 7 s")
+    await page.get_by_label("Compare").select_option(index=1)
+    await user.sees(user.main, "timeout9s7s")
+
+    await user.open("proxies")
+    slider = page.get_by_role("slider", name="Moment")
+    await slider.drag_to(slider, target_position={"x": 1, "y": 20})
+    await user.sees(user.main, "No proxies")
+    await user.click("Timeline")
+    original = user.main.get_by_role("listitem").filter(has_text="reports take up to 8 s")
+    await user.click("Go here", original)
+    await expect(user.control("Go here", original)).to_have_attribute("aria-current", "true")
+    await user.click("backend-timeout", original)
+    await user.sees("YAML", "requestTimeout: 9s")
+    await user.screenshot("past")
+    await user.click("Compare with now")
+    await user.sees("From index", "requestTimeout9s7s")
+    await user.screenshot("timeline")
+    await user.click(user.main.get_by_role("link", name="Roll back"))
+    await user.sees("Plan", "requestTimeout7s9s")
+    await user.screenshot("rollback", 660)
+    await user.click("Apply")
+    await envoy_has(shop, '"timeout": "9s"')
+
+
+async def test_the_keyboard_alone_writes_a_policy_with_completion_and_undoes_it(
+    user: Visitor, shop: Shop
+) -> None:
+    page, keys = user.page, user.page.keyboard
+
+    async def complete(typed: str, offered: str) -> None:
+        await keys.type(typed)
+        await user.sees(page.get_by_role("listbox").get_by_role("option", selected=True), f"^{offered}")
+        await keys.press("Enter")
+
+    async def activate(name: str) -> None:
+        await expect(user.control(name)).to_be_enabled()
+        await user.tab_to(user.control(name))
+        await keys.press("Enter")
+
+    await user.open()
+    await user.tab_to(user.on_map("web calls backend"))
+    await keys.press("Enter")
+    await user.sees("Policies in force", "9s")
+    await keys.type("/catalog\n")
+    await user.sees("Results", "catalogService")
+    await activate("Editor")
+    await user.tab_to(page.get_by_role("textbox", name="YAML"))
+    await complete("t", "type")
+    await complete("MeshTi", "MeshTimeout")
+    await complete("\nname: by-keys\nsp", "spec")
+    await complete("to", "to")
+    await complete("targetRef: {kind: Mesh}\nd", "default")
+    await complete("conn", "connectionTimeout")
+    await keys.type("4s")
+    await user.sees("Plan", "connectionTimeout: 4s")
+    await activate("Apply")
+    await envoy_has(shop, '"connect_timeout": "4s"')
+    await activate("Undo")
+    await user.sees("Plan", "deleted MeshTimeout by-keys")
+    await activate("Apply")
+    await user.sees("Plan", "Applied")
+    assert "by-keys" not in str(await shop.get("/meshes/default/meshtimeouts"))
+    await user.tab_to(page.get_by_role("slider"))
+    await keys.press("ArrowLeft")
+    await user.sees(page.get_by_role("contentinfo"), "As of")
+
+
+async def test_envoys_own_pages_and_the_examples(user: Visitor) -> None:
+    tabs = {
+        "Statistics&lines=^server.live": "server.live: 1",
+        "Clusters": "backend::",
+        "Dump": "BootstrapConfigDump",
+    }
+    for tab, text in (
+        tabs | {"Policies": "mesh-gateways-timeout", "YAML&format=kubernetes": "apiVersion"}
+    ).items():
+        await user.open(f"proxy?name=web&tab={tab}")
+        await user.sees(user.main, text)
+    async with user.page.expect_download() as download:
+        await user.click("Download bundle")
+    bundle = json.loads((await (await download.value).path()).read_text())
+    assert "configs" in bundle["xds"] and "sections" in bundle["_values"]
+    await user.open("edit")
+    titles = await user.card("Plan").get_by_role("link").all_text_contents()
+    assert len(titles) == 7
+    for title in titles:
+        await user.open(f"edit?example={title}")
+        await user.sees("Plan", "created Mesh")
+
+
+async def test_refused_calls_are_a_problem_although_envoy_reports_no_error(user: Visitor, shop: Shop) -> None:
+    """A permission denies one caller, and mTLS turns away a client without a proxy. Both have to last some seconds."""
+    inbound = (await shop.get("/meshes/default/dataplanes/web"))["networking"]["inbound"][0]
+    async with Traffic(f"http://127.0.0.1:{inbound['port']}/", workers=1, pause_s=0.05):
+        await user.open("call?from=edge&to=catalog")
+        await shop.apply(DENIAL, "ana", "lock down")
+        await user.sees(user.problems, "catalog turns calls away")
+        await user.sees("Why calls fail", r"denied \(MeshTrafficPermission\) rising")
+        await user.sees("Who may call catalog", "spiffe://default/edgedeny")
+
+        await user.open()
+        await user.sees(user.problems, "web turns away clients without a certificate", "Permissive")
+        await expect(user.on_map("web")).to_contain_class("error")
+        await user.click("web", user.problems)
+        await user.sees(user.main.get_by_role("heading", level=1), "Turns away clients")
+
+
+async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
+    """Traffic flows; a route moves it to v2; the leader is killed and returns; no request fails."""
+    flowing, failed = re.compile(r"\bok\b"), shop.traffic.tally.failed
+    await user.open()
+    await expect(user.on_map("web calls backend")).to_have_class(flowing)
+    await shop.apply(json.dumps(route_to("v2")), "ana", "release v2")
+    await user.sees("Latest changes", "release v2")
+    await user.click(user.on_map("web calls backend"))
+    await user.sees("Where calls go", "backend-2healthy100%")
+
+    leader = await shop.api.leader([shop.url])
+    victim, survivor, _ = sorted(shop.mesh.replicas, key=lambda each: each.name != leader)
+    orphan = Visitor(await user.page.context.new_page(), victim.api)
+    await orphan.open()
+    user = Visitor(user.page, survivor.api)
+    await user.open()
+    await victim.process.kill()
+    await orphan.sees(orphan.page.get_by_role("contentinfo"), "Not live")
+    await user.sees(user.problems, f"{victim.name} is not reachable")
+    await expect(user.on_map("web calls backend")).to_have_class(flowing)
+    await user.click(victim.name)
+    await user.sees("Replicas", "2 of 3 voters reachable; no more may fail", f"Leader(?!{leader})replica")
+    await victim.process.start()
+    await user.sees("Replicas", "3 of 3 voters", "(Lag0 entries.*){3}")
+    await orphan.sees(orphan.main, "Nothing is broken")
+    assert shop.traffic.tally.failed == failed

@@ -1,0 +1,163 @@
+"""docs/howto/vm.md on fresh machines, with a control plane, and another service that calls the new one by its name."""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from tests.support.howto.machines import Failed, Machine, Network, docker, eventually, network, replaced
+from tests.support.howto.vm import BASE, IMAGE, booted
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.compose
+
+GUIDE = ROOT / "docs/howto/vm.md"
+URL = "http://backend.svc.mesh.local:8080/"
+CONTROL_PLANE = """
+raftmesh cert ca --dir /certs
+raftmesh cert node cp-1 --dir /certs --host $(hostname -i)
+export RAFTMESH_RAFT_TLS_DIR=/certs RAFTMESH_RAFT_NODE_ID=cp-1
+exec raftmesh cp run
+"""
+MESH = """
+type: Mesh
+name: default
+meshServices: {mode: Exclusive}
+mtls:
+  enabledBackend: ca
+  backends: [{name: ca, type: builtin}]
+---
+type: MeshTrafficPermission
+mesh: default
+name: all
+spec:
+  from:
+  - targetRef: {kind: Mesh}
+    default: {action: Allow}
+"""
+# Sends requests, each over a new connection, until its standard input ends. Prints how many were answered, how many
+# failed, the longest time without an answer, and the last failure.
+LOAD = f"""
+import select, sys, time, urllib.request
+ok, failed, longest_s, answered, last = 0, 0, 0.0, time.monotonic(), ""
+while not select.select([sys.stdin], [], [], 0.02)[0]:
+    try:
+        urllib.request.urlopen("{URL}", timeout=5).read()
+        ok += 1
+        longest_s = max(longest_s, time.monotonic() - answered)
+        answered = time.monotonic()
+    except OSError as error:
+        failed, last = failed + 1, repr(error)
+print(ok, failed, round(longest_s, 2), last)
+"""
+# What `raftmesh dp uninstall` must leave as it was.
+STATE = """
+iptables-save | grep -i kuma || true
+ls /etc/systemd/system/*raftmesh* /run/raftmesh* /etc/raftmesh /var/lib/raftmesh-dp 2>&1 || true
+getent passwd
+ps -eo user,comm | grep -E 'envoy|raftmesh' || true
+"""
+ASK = 'import urllib.request as r; print(r.urlopen("{}", timeout=3).status)'
+
+
+def documented() -> tuple[str, list[str]]:
+    """The command for the control plane's machine, and those for the new one."""
+    introduction = GUIDE.read_text().partition("\n## ")[0]
+    first, second = re.findall(r"(?:^    .+\n)+", introduction, re.MULTILINE)
+    return first.strip(), [line.strip() for line in second.splitlines()]
+
+
+@contextmanager
+def requests(machine: Machine) -> Iterator[list[str]]:
+    """Requests during the block. Afterwards the list holds the numbers that LOAD prints."""
+    found: list[str] = []
+    load = machine.start(f"exec python3 -c '{LOAD}'", user="nobody")
+    yield found
+    output, _ = load.communicate("end\n", timeout=30)
+    found += output.strip().split(" ", 3)
+
+
+def control_plane(net: Network) -> Machine:
+    made = net.machine("cp", IMAGE, "-ec", CONTROL_PLANE, options=["--user=root", "--entrypoint=/bin/sh"])
+    eventually(lambda: made.run("raftmesh apply -f -", text=MESH), 90)
+    return made
+
+
+def serve(machine: Machine) -> None:
+    machine.run("nohup python3 -m http.server 8080 --directory /etc/apt >/dev/null 2>&1 &", user="nobody")
+
+
+def is_served(web: Machine) -> None:
+    web.until(f"python3 -c '{ASK.format(URL)}'", user="nobody")
+
+
+def test_a_service_on_a_bare_machine(capsys: pytest.CaptureFixture[str]) -> None:
+    began = time.monotonic()
+
+    def say(text: str) -> None:
+        with capsys.disabled():
+            print(f"[{time.monotonic() - began:.0f} s] {text}", flush=True)
+
+    on_cp, on_vm = documented()
+    assert len([on_cp, *on_vm]) <= 5
+    with network(f"raftmesh-howto-{os.getpid()}") as net:
+        vm, web = booted(net, "vm", BASE), booted(net, "web", IMAGE)
+        cp = control_plane(net)
+        *prepare, install = [replaced(command, {"10.0.0.1": cp.address}) for command in on_vm]
+        vm.run("cp /wheels/raftmesh-*.whl .")
+        for command in prepare:
+            vm.run(command)
+        serve(vm)
+        say("raftmesh is installed")
+        for machine, service in ((web, "web"), (vm, "backend")):
+            cp.run(on_cp.replace("backend", service))
+            copy(cp, machine, f"{service}-1.token")
+        vm.run("umask 077; echo wrong > wrong.token")
+        before = vm.run(STATE)
+        refused(vm, install.replace("backend-1.token", "wrong.token"), "token was refused")
+        refused(vm, install.replace(":5678", ":5681"), "is not the port for proxies")
+        assert vm.run(STATE) == before
+        vm.run(install)
+        web.run(install.replace("backend", "web"))
+        is_served(web)
+        say("web reaches backend by its name")
+        refused(
+            cp, f"python3 -c '{ASK.format(f'http://{vm.address}:8080')}'", "RemoteDisconnected"
+        )  # it has no certificate
+        ssh = f'import socket; assert socket.create_connection(("{vm.address}", 22), 3).recv(4) == b"SSH-"'
+        cp.run(f"python3 -c '{ssh}'")
+        refused(vm, install.replace("backend-1 ", "other "), "can only have one")
+
+        with requests(web) as found:
+            vm.run("kill -9 $(systemctl show --property MainPID --value raftmesh-dp)")
+            vm.until("systemctl is-active raftmesh-dp")
+            vm.run("systemctl restart raftmesh-dp")
+        assert int(found[0]) > 10 and found[1] == "0", found
+        say(f"the proxy was killed and restarted during {found[0]} requests")
+
+        web.until("test -s /var/lib/raftmesh-dp/configuration")
+        docker("kill", cp.name)
+        for machine in (vm, web):
+            docker("restart", "-t", "60", machine.name)
+        serve(vm)
+        is_served(web)
+        say("both machines were restarted without a control plane")
+        vm.run("/opt/raftmesh/bin/raftmesh dp uninstall")
+        assert vm.run(STATE) == before
+        say("everything is removed")
+
+
+def refused(machine: Machine, command: str, reason: str) -> None:
+    with pytest.raises(Failed, match=reason):
+        machine.run(command)
+
+
+def copy(source: Machine, target: Machine, token: str) -> None:
+    """Copy a token, and the CA of the control planes."""
+    target.run(f"umask 077; cat > {token}", text=source.run(f"cat {token}"))
+    target.run("cat > ca.pem", text=source.run("cat /certs/ca.pem"))

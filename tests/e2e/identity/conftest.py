@@ -1,0 +1,5 @@
+"""The mesh of the tests of identities."""
+
+from tests.support.identity.fixtures import world
+
+__all__ = ["world"]

@@ -1,0 +1,21 @@
+"""The verdicts that raftmesh is tested by are those of a real Kuma."""
+
+from __future__ import annotations
+
+import aiohttp
+
+from mesh.registry import KINDS
+from tests.support.mesh.kinds.policies.verdicts import VERDICTS
+
+
+async def test_policy_verdicts(kuma: str) -> None:
+    mesh = f"{kuma}/meshes/default"
+    async with aiohttp.ClientSession() as session:
+        await session.put(mesh, json={"type": "Mesh", "name": "default"})
+        for document, refused, warnings in VERDICTS:
+            address = f"{mesh}/{KINDS[document['type']].path}/p"
+            async with session.put(address, json=document) as response:
+                answer = await response.json()
+            named = {each["field"] for each in answer.get("invalid_parameters", ())} - {""}
+            assert (response.status >= 400, named) == (refused is not None, refused or set()), document
+            assert len(answer.get("warnings", ())) == len(warnings), document

@@ -1,0 +1,161 @@
+"""A running zone with real Envoys joins a real Kuma global control plane, whose path is in KUMA_CP.
+
+Requests flow from `web` to `backend` all the time, with mTLS; none may fail.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cp.net.api_client import FAILURES
+from dp.ports import free_ports
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.processes import python
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
+from raftmesh.demo.zones import MESH_DOCUMENT, PERMISSION
+from tests.support.kumactl.control_planes import kuma_command, running
+from tests.support.process.kuma_zones import kuma_process
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy]
+
+ZONE = "default"  # the name of a zone that was not given one
+GLOBAL = {"KUMA_MODE": "global", "KUMA_MULTIZONE_GLOBAL_KDS_TLS_ENABLED": "false"}
+NEW_TIMEOUT: dict[str, Any] = {
+    "type": "MeshTimeout",
+    "mesh": "default",
+    "name": "of-global",
+    "spec": {
+        "targetRef": {"kind": "Mesh"},
+        "to": [{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "3s"}}],
+    },
+}
+
+
+@asynccontextmanager
+async def kuma_global(home: Path, port: int) -> AsyncIterator[str]:
+    """The API of a Kuma global control plane with an empty store. port: where zones connect."""
+    command, settings = kuma_command(home)
+    fixed = {"KUMA_MULTIZONE_GLOBAL_KDS_GRPC_PORT": str(port)}
+    async with running(command, settings | GLOBAL | fixed, home) as address:
+        yield address
+
+
+async def join(zone: str, central: str) -> None:
+    """Run `raftmesh zone join`."""
+    command = python(
+        "raftmesh.cli", "zone", "join", central, "--yes", "--prefer", "zone", "--cp-address", zone
+    )
+    process = await asyncio.create_subprocess_exec(
+        *command, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
+    )
+    output, _ = await process.communicate()
+    sys.stdout.write(output.decode())
+    assert process.returncode == 0, output.decode()
+
+
+async def test_a_running_zone_joins_and_outlives_global(cluster: LocalMesh, api: Api, tmp_path: Path) -> None:
+    """Global restarts with an empty store: Kuma's own zones delete everything then."""
+    replica = cluster.replicas[0].api
+    mesh = {name: value for name, value in MESH_DOCUMENT.items() if name != "routing"}
+    await api.put(replica, "/meshes/default", mesh)
+    await api.put(replica, f"/meshes/default/meshtrafficpermissions/{PERMISSION['name']}", PERMISSION)
+    for service in cluster.services:
+        await cluster.start_service(service, api)
+
+    async def has_policy() -> bool:
+        return await has(api, replica, "/meshes/default/meshtimeouts", NEW_TIMEOUT["name"])
+
+    async def linked() -> bool:
+        return bool((await api.get(replica, f"/zone-links/{ZONE}"))["connected"])
+
+    async def held() -> bool:
+        return bool((await api.get(replica, f"/zone-links/{ZONE}"))["held"])
+
+    (port,) = free_ports(1)
+    async with AsyncExitStack() as stack:
+        await flows(cluster)
+        traffic = await stack.enter_async_context(Traffic(url_of(cluster)))
+        async with kuma_global(tmp_path, port) as central:
+            await join(replica, central)
+            await api.put(central, "/meshes/default/meshtimeouts/of-global", NEW_TIMEOUT)
+            await until("the zone has the policy of Global", has_policy)
+            names = [each["name"] for each in (await api.get(central, "/meshes/default/dataplanes"))["items"]]
+            assert len(names) == len(cluster.services)
+        async with kuma_global(tmp_path, port):
+            await until("the zone is connected again", linked, 90.0)
+            await until("it asks before it deletes", held)
+            assert await has_policy()
+            assert (await api.get(replica, "/meshes/default"))["mtls"]["enabledBackend"] == "ca"
+            await asyncio.sleep(2.0)
+        assert traffic.tally.failed == 0, traffic.tally.failures
+        assert traffic.tally.ok > 100
+
+
+async def test_a_zone_of_kuma_beside_it(api: Api, tmp_path: Path) -> None:
+    """Under one Kuma global control plane, each zone knows the services of the other."""
+    (port,) = free_ports(1)
+    url = f"grpc://{HOST}:{port}"
+    async with kuma_global(tmp_path, port) as central, AsyncExitStack() as stack:
+        settings = {"KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS": url}
+        west, address = kuma_process("west", os.environ["KUMA_CP"], tmp_path, settings)
+        zone = {"multizone": {"zone": {"name": "east", "globalAddress": url}}}
+        cluster = Cluster(tmp_path / "east", ["east-1"], iter(free_ports(5)), zone)
+        east = cluster.replicas[0]
+        for process in (west, east.process):
+            stack.push_async_callback(process.stop)
+            await process.start()
+        await api.put(central, "/meshes/default", {**MESH_DOCUMENT, "meshServices": {"mode": "Exclusive"}})
+        for side, service in ((address, "web"), (east.api, "backend")):
+            await until(f"{side} has the mesh", lambda side=side: has(api, side, "/meshes", "default"), 60.0)
+            inbound = {"port": 8080, "tags": {"kuma.io/service": service, "kuma.io/protocol": "http"}}
+            networking = {"address": "10.0.0.1", "inbound": [inbound]}
+            dataplane: dict[str, Any] = {
+                "type": "Dataplane",
+                "mesh": "default",
+                "name": service,
+                "networking": networking,
+            }
+            dataplane["labels"] = {"kuma.io/workload": service}  # names the service in 3.0
+            await api.put(side, f"/meshes/default/dataplanes/{service}", dataplane)
+        for side in (central, address, east.api):
+            for service in ("web", "backend"):
+                path = "/meshes/default/meshservices"
+                await until(
+                    f"{side} has {service}",
+                    lambda side=side, path=path, service=service: has(api, side, path, service),
+                    60.0,
+                )
+
+
+async def has(api: Api, side: str, path: str, name: str) -> bool:
+    """Whether a control plane has a resource of this display name."""
+    try:
+        found = (await api.get(side, path))["items"]
+    except (ApiError, *FAILURES):
+        return False
+    return name in {(each.get("labels") or {}).get("kuma.io/display-name") or each["name"] for each in found}
+
+
+def url_of(cluster: LocalMesh) -> str:
+    """Of the service itself: its proxy only accepts mTLS."""
+    return f"http://{HOST}:{cluster.services[-1].port}/"
+
+
+async def flows(cluster: LocalMesh) -> None:
+    async with Traffic(url_of(cluster), workers=1) as probe:
+
+        async def answered() -> bool:
+            return len(probe.tally.recent) >= 10 and all(version for _, version in probe.tally.recent)
+
+        await until("requests succeed", answered)

@@ -1,0 +1,67 @@
+"""A proxy that is started as users' scripts do, under a route with a pattern that RE2 does not compile."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from cp.net.api_client import FAILURES
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.scenario import until
+from tests.support.runners.collectors import collectors
+from tests.support.runners.planes import control_plane
+from tests.support.runners.proxies import INBOUND_PORT, runner
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy]
+
+STEP_S = 90.0
+FLAGS = ("--bind-outbounds=true", "--log-level", "info", "--dns-envoy-port=15054", "-v", "a=1,b=2")
+
+
+def rule(pattern: str, mark: str) -> dict[str, Any]:
+    header = {"set": [{"name": "x-mark", "value": mark}]}
+    return {
+        "matches": [{"path": {"type": "RegularExpression", "value": pattern}}],
+        "default": {"filters": [{"type": "ResponseHeaderModifier", "responseHeaderModifier": header}]},
+    }
+
+
+@pytest.mark.parametrize("variable", ["raftmesh", "KUMA_DP"])
+async def test_bound_outbounds_serve_the_valid_rules_of_a_route(
+    variable: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if variable != "raftmesh" and not os.environ.get(variable):
+        pytest.skip(f"needs the real program: set {variable}")
+    monkeypatch.setenv("KUMA_IPAM_MESH_SERVICE_CIDR", "127.78.0.0/16")
+    async with contextlib.AsyncExitStack() as stack:
+        api = await stack.enter_async_context(Api())
+        backends = await stack.enter_async_context(collectors())
+        plane = await stack.enter_async_context(control_plane("raftmesh", tmp_path, api, backends))
+        to = {
+            "targetRef": {"kind": "MeshService", "name": "web"},
+            "rules": [rule("/a(?!b).*", "invalid"), rule(r"/\pL+", "valid")],
+        }
+        route = {"type": "MeshHTTPRoute", "mesh": "default", "name": "r", "spec": {"to": [to]}}
+        await api.put(plane.api, "/meshes/default/meshhttproutes/r", route)
+        flags = (*FLAGS, f"--log-output-path={tmp_path / 'dp.log'}")
+        # Its only declared outbound leads nowhere; it calls its own service at the virtual IP.
+        web = await runner(
+            variable, "web", 78, plane, api, tmp_path, backends.port, is_3=False, calls="absent", flags=flags
+        )
+        stack.push_async_callback(web.process.stop)
+
+        async def is_routed() -> bool:
+            with contextlib.suppress(ApiError, KeyError, IndexError, *FAILURES):
+                service = await api.get(plane.api, "/meshes/default/meshservices/web")
+                url = f"http://{service['status']['vips'][0]['ip']}:{INBOUND_PORT}/ac"
+                async with aiohttp.request("GET", url) as response:
+                    return (response.status, response.headers.get("x-mark")) == (200, "valid")
+            return False
+
+        await until("a request to the virtual IP takes the valid rule", is_routed, STEP_S)
+        assert (tmp_path / "dp.log").read_text()

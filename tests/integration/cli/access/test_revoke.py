@@ -1,0 +1,50 @@
+"""`raftmesh revoke`, and its path of the API."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from cp.auth.tokens import USER, revoked
+from tests.support.cli.running import Cli
+from tests.support.cp.auth.token_life import ISSUER, admits, issued
+from tests.support.cp.worker import ApiFactory
+
+PATH = "/tokens/revocations"
+
+
+async def test_by_file_and_by_name(cli: Cli, make_api: ApiFactory, tmp_path: Path) -> None:
+    api = await make_api(**ISSUER)
+    await api.mesh()
+    for kind, name in (("user", "jane"), ("dataplane", "dp-1"), ("zone", "default")):
+        first, second = await issued(api, kind), await issued(api, kind)
+        (tmp_path / "token").write_text(first + "\n")
+        assert (await cli("revoke", "token", "-f", str(tmp_path / "token"), api=api)).status == 0
+        assert "revoked" in await admits(api, kind, first)
+        assert await admits(api, kind, second) == ""
+        assert (await cli("revoke", f"{kind}-token", "--name", name, api=api)).status == 0
+        assert "revoked" in await admits(api, kind, second)
+        assert await admits(api, kind, await issued(api, kind)) == ""
+    assert "not found" in (await cli("revoke", "dataplane-token", "--id", "a", "-m", "absent", api=api)).err
+    assert "jti" in (await cli("revoke", "user-token", "--id", "a,b", api=api)).err
+    jane = {"Authorization": f"Bearer {await issued(api, 'user')}"}
+    assert (await api.call("POST", PATH, {"type": "user", "name": "joe"}, headers=jane)).status == 403
+    assert (await api.call("POST", "/logout", headers=jane)).status == 400
+
+
+async def test_concurrent_revocations_at_two_replicas_all_count(make_api: ApiFactory) -> None:
+    first = await make_api()
+    apis = (first, await make_api(first.store))
+    answers = await asyncio.gather(
+        *(apis[n % 2].call("POST", PATH, {"type": "user", "id": str(n)}) for n in range(8))
+    )
+    assert await first.worker.live.wait_for(max(each.index for each in answers), 30)
+    assert revoked(first.worker.live.view, USER).ids == set("01234567")
+
+
+async def test_a_federated_zone_revokes_only_tokens_of_its_users(cli: Cli, make_api: ApiFactory) -> None:
+    api = await make_api(RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS="grpc://127.0.0.1:1")
+    assert "revoke it there" in (await cli("revoke", "dataplane-token", "--id", "a", api=api)).err
+    for each in "ab":
+        assert (await cli("revoke", "user-token", "--id", each, api=api)).err == ""
+    assert revoked(api.worker.live.view, USER).ids == {"a", "b"}

@@ -1,0 +1,187 @@
+"""`raftmesh doctor`: each fault that it knows is found, named, and decides the exit status."""
+
+from __future__ import annotations
+
+import datetime
+import json
+from pathlib import Path
+
+import pytest
+
+from chaos.stored_resources import transaction_of
+from cp.api.administration.checks import certificate_check, replica_checks
+from raftmesh.cli.doctor.replicas import clock_check
+from raftstore.net.certificates import create_ca
+from raftstore.port import Member, Status
+from tests.support.cli.running import Cli
+from tests.support.cp.worker import OPEN, Api, ApiFactory
+from tests.support.cp.write.denied_traffic import SHOP
+
+NOW = datetime.datetime.now(datetime.UTC)
+
+
+async def checks(cli: Cli, api: Api, *arguments: str, status: int = 0) -> dict[tuple[str, str], str]:
+    """(check, status) -> message, without those that are ok, and without the fixture's `localhostIsAdmin`."""
+    ran = await cli("doctor", "-o", "json", *arguments, api=api)
+    assert ran.status == status, ran.out + ran.err
+    found = [each for each in json.loads(ran.out) if each["name"] != "localhost"]
+    return {(each["name"], each["status"]): each["message"] for each in found if each["status"] != "ok"}
+
+
+async def test_a_new_control_plane_is_well(api: Api, cli: Cli) -> None:
+    ran = await cli("doctor", api=api)
+    assert (ran.status, ran.out.splitlines()[-1]) == (0, "0 errors, 1 warnings"), ran.out + ran.err
+    assert "localhostIsAdmin is true" in ran.out.splitlines()[-2]  # of the fixture
+    for name in ("settings", "open access", "certificates", "disk", "replicas", "clock"):
+        assert f"  {name} " in ran.out, name
+
+
+async def test_what_is_open_and_what_is_denied(make_api: ApiFactory, cli: Cli) -> None:
+    api = await make_api(**OPEN)
+    await api.put("/meshes/shop", SHOP)
+    found = await checks(cli, api)
+    assert "apiServer.authn.openToNetwork" in found["open access", "warning"]
+    assert "MeshTrafficPermission" in found["traffic", "warning"]
+
+
+async def test_a_replica_that_does_not_answer_is_an_error(api: Api, cli: Cli) -> None:
+    found = await checks(cli, api, "--cp-address", "http://127.0.0.1:9", status=1)
+    assert "http://127.0.0.1:9" in found["replicas", "error"]
+
+
+async def test_a_settings_file_is_checked_before_the_first_start(cli: Cli, tmp_path: Path) -> None:
+    file = tmp_path / "config.yaml"
+    file.write_text(f"raft: {{dataDir: {tmp_path}/data}}\napiServer: {{http: {{port: 9}}}}\n")
+    ran = await cli("doctor", "--config", str(file))
+    assert (ran.status, "0 errors, 1 warnings" in ran.out) == (0, True), (
+        ran.out + ran.err
+    )  # it does not run yet
+    assert not (tmp_path / "data").exists()
+    file.write_text("raft: {dataDirectory: x}\nworkers: 0\n")
+    ran = await cli("doctor", "--config", str(file))
+    assert (ran.status, "raft.dataDirectory" in ran.out, "workers" in ran.out) == (1, True, True)
+
+
+@pytest.mark.parametrize(
+    ("days", "status", "said"),
+    [
+        (0, "ok", "valid until"),
+        (80, "warning", "expires in 20 days"),
+        (95, "error", "expires in 5"),
+        (101, "error", "has expired"),
+    ],
+)
+def test_certificates_expire(tmp_path: Path, days: int, status: str, said: str) -> None:
+    create_ca(tmp_path, days=100)
+    then = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days, minutes=-1)
+    found = certificate_check(tmp_path / "ca.pem", "raft.tlsDir", then)
+    assert (found.status, said in found.message) == (status, True), found
+
+
+def test_a_file_that_is_no_certificate(tmp_path: Path) -> None:
+    (tmp_path / "x.pem").write_text("nothing")
+    for name in ("x.pem", "missing.pem"):
+        assert certificate_check(tmp_path / name, "general.tlsCertFile", NOW).status == "error"
+
+
+def status_of(*members: Member, has_quorum: bool = True, read_only_reason: str = "") -> Status:
+    return Status(
+        id="cp-1", cluster_id="c", role="leader", leader="cp-1", term=1, commit_index=1, applied_index=1,
+        durable_index=1, has_quorum=has_quorum, read_only_reason=read_only_reason, members=members,
+    )  # fmt: skip
+
+
+def test_replicas_that_are_not_reached_and_a_full_disk() -> None:
+    one, two = Member("cp-1", "a:1", "leader", True), Member("cp-2", "b:1", "follower", False)
+    assert [each.status for each in replica_checks(status_of(one))] == ["ok"]
+    (lost,) = replica_checks(status_of(one, two))
+    assert lost.status == "error" and "cp-2 at b:1" in lost.message
+    found = list(replica_checks(status_of(one, two, has_quorum=False, read_only_reason="disk full")))
+    assert [each.status for each in found] == ["error"] * 3
+    assert "disk full" in found[-1].message
+
+
+def test_clocks_that_differ() -> None:
+    answer = {"id": "cp-1", "time": "2026-01-01T00:00:10Z"}
+    then = datetime.datetime(2026, 1, 1, 0, 0, 10, tzinfo=datetime.UTC).timestamp()
+    assert clock_check(answer, then - 5, then + 5).status == "ok"
+    for before, after in ((then + 60, then + 61), (then - 61, then - 60)):
+        found = clock_check(answer, before, after)
+        assert found.status == "warning" and "60 s" in found.message
+
+
+WEB = {
+    "type": "Dataplane",
+    "mesh": "default",
+    "name": "web-1",
+    "networking": {
+        "address": "10.0.0.1",
+        "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}],
+        "outbound": [{"port": 10001, "backendRef": {"kind": "MeshService", "name": "backend", "port": 80}}],
+    },
+}
+
+
+async def test_a_held_removal_is_reported_and_an_operator_ends_it(api: Api, cli: Cli) -> None:
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
+    for name in ("web-1", "web-2"):
+        await api.put(f"/meshes/default/dataplanes/{name}", WEB | {"name": name})
+    stream = {"connectTime": "2026-01-01T00:00:00Z", "disconnectTime": "2026-01-01T00:00:01Z", "silent": True}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web-1", "subscriptions": [stream]}
+    await api.store.submit(transaction_of(insight))
+    found = await checks(cli, api, status=1)
+    assert "web-1 is silent, and its removal is held: no connected proxy" in found["removal-held", "warning"]
+    assert (await cli("delete", "dataplanes", "--silent", api=api)).out == 'deleted Dataplane "web-1"\n'
+    assert (await cli("delete", "dataplanes", "--silent", api=api)).out == "no Dataplane is silent\n"
+    for wrong in (["dataplanes"], ["meshes", "--silent"], ["dataplanes", "web-2", "--silent"]):
+        assert (await cli("delete", *wrong, api=api)).status == 1
+
+
+async def test_a_proxy_that_does_not_run(api: Api, cli: Cli) -> None:
+    found = await checks(cli, api, "dataplane", "web-1", status=1)
+    assert "no such Dataplane" in found["connection", "error"]
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
+    await api.put("/meshes/default/dataplanes/web-1", WEB)
+    found = await checks(cli, api, "dataplane", "web-1", status=1)
+    assert "has never connected; start" in found["connection", "error"]
+    found = await checks(cli, api, status=1)
+    assert found["no-healthy-endpoint", "error"].startswith("Service web has no healthy endpoint")
+    assert await checks(cli, api, "replicas") == {}
+
+
+async def test_an_outbound_that_leads_nowhere(api: Api, cli: Cli) -> None:
+    async def fault(port: int | None) -> str:
+        if port:
+            spec = {"selector": {"dataplaneTags": {"a": "b"}}, "ports": [{"port": port, "targetPort": 1}]}
+            service = {"type": "MeshService", "mesh": "default", "name": "backend", "spec": spec}
+            await api.put("/meshes/default/meshservices/backend", service)
+        return (await checks(cli, api, "dataplane", "web-1", status=1)).get(("outbound", "error"), "")
+
+    await api.put("/meshes/default", {"type": "Mesh", "name": "default"})
+    await api.put("/meshes/default/dataplanes/web-1", WEB)
+    assert "there is no MeshService backend" in await fault(None)
+    assert "has no port 80, only 81" in await fault(81)
+    assert await fault(80) == ""
+
+
+async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
+    one, other = await make_api(), await make_api(**OPEN)
+    ran = await cli("doctor", "replicas", "-o", "json", "--cp-address", other.base, api=one)
+    assert "apiServer.authn.openToNetwork differs" in ran.out
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "dataplane",
+        "replicas cp-1",
+        "--during 1s",
+        "--wait soon",
+        "--wait=-1s",
+        "replicas -m a",
+        "dataplane a -c b",
+    ],
+)
+async def test_arguments_that_do_not_fit(cli: Cli, arguments: str) -> None:
+    ran = await cli("doctor", "--no-config", *arguments.split())
+    assert (ran.status, ran.out, ran.err[:7]) == (1, "", "Error: ")

@@ -1,0 +1,34 @@
+"""The commands of an upgrade, on a single replica whose log release 0.1.0 began."""
+
+from __future__ import annotations
+
+from chaos.memory.store import MemoryStore
+from chaos.stored_resources import transaction_of
+from raftstore.build import RELEASE
+from tests.support.cli.running import Cli
+from tests.support.cp.worker import ApiFactory
+
+
+async def test_status_and_doctor_remind_of_an_upgrade_until_it_is_finished(
+    make_api: ApiFactory, cli: Cli
+) -> None:
+    store = MemoryStore(node_id="cp-1")
+    await store.submit(transaction_of({"type": "GlobalSecret", "name": "earlier"}))
+    api = await make_api(store)
+
+    async def reminders() -> list[bool]:
+        ran = [await cli(*command, api=api) for command in (("cluster", "status"), ("doctor", "replicas"))]
+        assert [each.status for each in ran] == [0, 0]
+        return ["cluster finish-upgrade" in each.out for each in ran]
+
+    assert await reminders() == [True, True]
+    assert "is now at version 2" in (await cli("cluster", "finish-upgrade", api=api)).out
+    assert "is already at version 2" in (await cli("cluster", "finish-upgrade", api=api)).out
+    assert await reminders() == [False, False]
+    assert [line.split() for line in (await cli("cluster", "status", api=api)).out.splitlines()] == [
+        ["Cluster", "version:", "2"],
+        ["Leader:", "cp-1"],
+        ["ID", "ROLE", "RELEASE", "NEWEST", "VERSION"],
+        ["cp-1", "leader", RELEASE, "2"],
+    ]
+    assert (await cli("cluster", "discard-unreadable", api=api)).out == "all records can be read\n"

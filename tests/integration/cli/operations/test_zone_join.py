@@ -1,0 +1,103 @@
+"""`raftmesh zone join`: what it finds and refuses before anything is written."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from chaos.memory.store import MemoryStore
+from raftmesh.demo.scenario import until
+from tests.support.cli.running import Cli
+from tests.support.cp.worker import Api, ApiFactory
+
+KEYS = {
+    "RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true",
+    "RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_ZONE_TOKEN_ENABLE_ISSUER": "true",
+}
+
+
+@pytest.fixture
+async def on_global(make_api: ApiFactory) -> Api:
+    store = MemoryStore(node_id="cp-1", cluster_id="global")
+    return await make_api(store, KUMA_MODE="global", **KEYS)
+
+
+async def test_the_plan_names_what_the_proxies_of_the_zone_need(
+    make_api: ApiFactory, on_global: Api, cli: Cli
+) -> None:
+    zone = await make_api(**KEYS)
+    await zone.mesh("shop")
+    ran = await cli("zone", "join", on_global.base, api=zone)
+    assert ran.status == 0, ran.err
+    assert "copied to Global: Mesh shop" in ran.out
+    assert "Secret shop/dataplane-token-signing-key-shop-1" in ran.out
+    assert "repeat with --yes" in ran.out
+    assert (await on_global.get("/meshes/shop")).status == 404
+
+
+async def test_the_operator_decides_about_differences(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+    zone = await make_api(**KEYS)
+    for api in (zone, on_global):
+        await api.mesh("shop")
+    ran = await cli("zone", "join", on_global.base, "--yes", api=zone)
+    assert ran.status == 1 and "--prefer" in ran.err
+    assert "differs on Global: Secret shop/dataplane-token-signing-key-shop-1" in ran.out
+    assert (await zone.get("/global-link")).json["by"] == ""
+
+
+async def test_only_a_global_control_plane_is_joined(make_api: ApiFactory, api: Api, cli: Cli) -> None:
+    other = await make_api()
+    ran = await cli("zone", "join", other.base, "--yes", api=api)
+    assert ran.status == 1 and "not a global one" in ran.err
+    ran = await cli("zone", "join", "moon", api=api)
+    assert ran.status == 1 and "'moon' is neither a URL" in ran.err
+
+
+async def test_a_zone_leaves(api: Api, cli: Cli) -> None:
+    ran = await cli("zone", "leave", api=api)
+    assert ran.status == 0, ran.err
+
+
+async def test_a_zone_joins_with_its_keys(make_api: ApiFactory, on_global: Api, cli: Cli) -> None:
+    """An interrupted command continues: the second one finds everything done."""
+    zone = await make_api(**KEYS, KUMA_MULTIZONE_ZONE_NAME="east")
+    await zone.mesh("shop")
+    key = "/meshes/shop/secrets/dataplane-token-signing-key-shop-1"
+    own = (await zone.get(key)).json["data"]
+    port = on_global.worker.ports["multizone.global.kds.grpcPort"]
+    command = (
+        "zone",
+        "join",
+        on_global.base,
+        "--address",
+        f"grpc://127.0.0.1:{port}",
+        "--yes",
+    )
+    ran = await cli(*command, api=zone)
+    assert ran.status == 0, ran.err
+    assert "east is connected" in ran.out
+    assert (await on_global.get(key)).json["data"] == own and "rotate their signing keys" in ran.out
+    again = await cli(*command, "-o", "json", api=zone)
+    assert json.loads(again.out) | {"cluster": ""} == {
+        "zone": "east",
+        "cluster": "",
+        "copied": 0,
+        "connected": True,
+    }
+    for api in (zone, on_global):
+        status = await cli("zone", "status", api=api)
+        assert (status.status, "connected" in status.out) == (0, True), status.out
+    assert (await cli("zone", "leave", api=zone)).status == 0
+    assert (await zone.get("/meshes/shop")).status == 200
+
+    async def is_removed() -> bool:
+        return (await cli("zone", "remove", "east", api=on_global)).status == 0
+
+    await until("Global forgets the zone that has left", is_removed)
+
+    async def is_forgotten() -> bool:
+        return (await on_global.get("/zone-links")).json["items"] == []
+
+    await until("what the zone has left is removed", is_forgotten)
+    assert (await on_global.get("/meshes/shop")).status == 200

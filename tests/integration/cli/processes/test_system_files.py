@@ -1,0 +1,77 @@
+"""Units and man pages, read by systemd and groff themselves. tests/e2e/howto/test_installation.py runs the units."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from dp.host import units
+from raftmesh.cli import build_parser, main
+from raftmesh.cli.manual.commands import describe
+from tests.support.cli.documented import fault
+
+PROGRAM = "/usr/bin/true"
+
+
+def output_of(*command: str | Path) -> str:
+    """The output of a program that must have no complaint."""
+    if not shutil.which(command[0]):
+        pytest.skip(f"needs {command[0]}")
+    done = subprocess.run(command, capture_output=True, text=True, env=os.environ | {"LC_ALL": "C.UTF-8"})
+    assert (done.returncode, done.stderr) == (0, ""), done.stdout
+    return done.stdout
+
+
+def install(directory: Path, *flags: str) -> int:
+    return main(["install", "systemd", "--dir", str(directory), "--program", PROGRAM, *flags])
+
+
+def test_systemd_accepts_all_units(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert install(tmp_path / "etc") == 0
+    folder = tmp_path / "etc/systemd/system"
+    (folder / "raftmesh-dp.service").write_text(
+        units.proxy(PROGRAM, ["dp", "run"], "/etc/a.yaml", "kuma-dp", 30)
+    )
+    files = sorted(folder.iterdir())
+    assert len(files) == 5
+    output_of("systemd-analyze", "verify", "--man=no", "--recursive-errors=no", *files)
+    for name in ("raftmesh-cp.service", "raftmesh-proxy@.service"):
+        output_of("systemd-analyze", "security", "--offline=yes", "--threshold=30", folder / name)
+        (arguments,) = re.findall(f"ExecStart={PROGRAM}(.*)", (folder / name).read_text().replace("\\\n", ""))
+        assert fault(f"raftmesh{arguments}", capsys) == ""
+
+
+def test_an_edited_unit_is_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert install(tmp_path) == install(tmp_path) == 0
+    unit = tmp_path / "systemd/system/raftmesh-cp.service"
+    unit.write_text("mine")
+    assert (install(tmp_path), unit.read_text()) == (1, "mine")
+    assert "--overwrite" in capsys.readouterr().err
+    assert install(tmp_path, "--overwrite") == 0 and "ExecStart" in unit.read_text()
+
+
+def test_a_program_that_services_cannot_see(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert install(tmp_path, "--program", "/home/jane/.venv/bin/raftmesh") == 1
+    assert "/opt/raftmesh" in capsys.readouterr().err and not list(tmp_path.iterdir())
+
+
+def test_man_pages_have_every_flag_and_no_fault(tmp_path: Path) -> None:
+    def page(name: str) -> str:
+        return output_of(
+            "groff", "-man", "-ww", "-Tutf8", "-P-cbou", "-rLL=200n", tmp_path / f"man1/{name}.1"
+        )
+
+    assert main(["install", "man", "--dir", str(tmp_path)]) == 0
+    overview = page("raftmesh")
+    for command in describe(build_parser()).subcommands:
+        assert f"raftmesh-{command.word}(1)" in overview
+        text = page(f"raftmesh-{command.word}")
+        assert [
+            written for each in command.walk() for written, _ in each.arguments if written not in text
+        ] == []
+    assert 'raftmesh apply -f timeout.yaml --reason "slow peers"' in overview

@@ -1,0 +1,39 @@
+"""Commands and processes start fast because they import only what they use (ADR 56)."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.cp.worker import Api
+
+HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request importlib.metadata"
+RUN = "import sys; from raftmesh.cli import main; assert main(sys.argv[1:]) == 0"
+MESH = "type: Mesh\nname: imported\n"
+
+
+def imported_by(program: str, *arguments: str) -> set[str]:
+    command = [sys.executable, "-c", f"{program}; print(*sys.modules)", *arguments]
+    done = subprocess.run(command, input=MESH, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0, done.stderr
+    return set(done.stdout.splitlines()[-1].split())
+
+
+@pytest.mark.parametrize(
+    ("command", "needless"),
+    [("version", "mesh.kinds"), ("get meshes", "mesh.admission"), ("apply -f -", "mesh.admission")],
+)
+async def test_a_command_with_one_request_imports_no_server_and_no_event_loop(
+    api: Api, command: str, needless: str
+) -> None:
+    modules = await asyncio.to_thread(imported_by, RUN, *command.split(), "--cp-address", api.base)
+    assert "raftmesh.cli.transport" in modules
+    assert modules & {*HEAVY.split(), needless} == set()
+
+
+def test_supervisor_and_store_import_nothing_of_a_worker() -> None:
+    modules = imported_by("import sys, raftmesh.cli.processes.run, cp.process.child, cp.process.store")
+    assert modules & {"aiohttp", "grpc", "google.protobuf", "xds", "kds", "cp.api"} == set()

@@ -1,0 +1,118 @@
+"""The line of Kuma that a mesh follows: who sets it, and which documents depend on it."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.cp.worker import Api, ApiFactory
+
+RETRY = {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"tcp": {"maxConnectAttempt": 2}}}]}
+MESH = {"type": "Mesh", "name": "default"}
+
+
+async def test_a_new_mesh_gets_the_line_of_the_settings_and_only_users_change_it(
+    make_api: ApiFactory,
+) -> None:
+    for line in ("2.14", "3.0"):
+        api = await make_api(RAFTMESH_DEFAULTS_COMPATIBILITY=line)
+        await api.put("/meshes/default", MESH)
+        assert (await api.get("/meshes/default")).json["compatibility"] == line
+    await api.put("/meshes/default", MESH | {"compatibility": "2.14"})
+    await api.put("/meshes/default", MESH)  # Kuma's clients leave the field out
+    assert (await api.get("/meshes/default")).json["compatibility"] == "2.14"
+    refused = await api.put("/meshes/default", MESH | {"compatibility": "2.9"})
+    assert refused.status == 400
+    assert [each["field"] for each in refused.json["invalid_parameters"]] == ["compatibility"]
+
+
+async def test_what_kuma_2_14_ignores_is_named_and_kuma_3_0_refuses_it(api: Api) -> None:
+    spec = {
+        "targetRef": {"kind": "Mesh"},
+        "to": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s", "idleTimeuot": "1s"}}],
+    }
+    documents = {
+        "/meshes/{}/meshtimeouts/t": (
+            {"type": "MeshTimeout", "spec": spec},
+            "spec.to[0].default.idleTimeuot",
+        ),
+        "/meshes/{}/meshretries/r": (
+            {"type": "MeshRetry", "labels": {"kuma.io/service": "x"}, "spec": RETRY},
+            'labels["kuma.io/service"]',
+        ),
+        "/meshes/{}/meshservices/a.b": (
+            {"type": "MeshService", "spec": {"selector": {}, "ports": [{"port": 80, "appProtocol": "tcp"}]}},
+            "name",
+        ),
+    }
+    for line, mesh in (("2.14", "old"), ("3.0", "new")):
+        await api.put(f"/meshes/{mesh}", {"type": "Mesh", "name": mesh, "compatibility": line})
+        for path, (document, field) in documents.items():
+            url = path.format(mesh)
+            answer = await api.put(url, document | {"mesh": mesh, "name": url.rpartition("/")[2]})
+            if line == "3.0":
+                assert answer.status == 400
+                assert [each["field"] for each in answer.json["invalid_parameters"]] == [field]
+            else:
+                assert answer.status == 201
+                assert field.startswith("labels") or field in " ".join(answer.json["warnings"])
+
+
+async def test_generated_resources_can_be_written_back(api: Api) -> None:
+    """By a rollback of a deleted mesh, or from an export."""
+    await api.put("/meshes/default", MESH | {"compatibility": "3.0"})
+    labels = {
+        "kuma.io/managed-by": "workload-generator",
+        "kuma.io/deletion-grace-period-started-at": "1777888800",
+    }
+    workload = {"type": "Workload", "mesh": "default", "name": "api", "labels": labels, "spec": {}}
+    answer = await api.put("/meshes/default/workloads/api", workload)
+    assert answer.status == 201, answer.text
+
+
+async def test_a_misspelled_field_of_an_old_kind_is_named_on_both_lines(api: Api) -> None:
+    for line in ("2.14", "3.0"):
+        answer = await api.put(
+            f"/meshes/m{line[0]}", MESH | {"name": f"m{line[0]}", "compatibility": line, "mTls": {}}
+        )
+        assert answer.status == 201 and "mTls" in answer.json["warnings"][0]
+
+
+@pytest.mark.parametrize("line", ["2.14", "3.0"])
+async def test_a_refusal_names_the_misspelled_field_that_may_be_its_cause(api: Api, line: str) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": line})
+    to = [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeuot": "1s"}}]
+    answer = await api.put(
+        "/meshes/default/meshtimeouts/t", {"type": "MeshTimeout", "name": "t", "spec": {"to": to}}
+    )
+    fields = [each["field"] for each in answer.json["invalid_parameters"]]
+    assert sorted(fields) == ["spec.to[0].default", "spec.to[0].default.idleTimeuot"]
+
+
+@pytest.mark.parametrize(("line", "status"), [("2.14", 201), ("3.0", 400)])
+async def test_a_domain_needs_a_port_only_on_the_new_line(api: Api, line: str, status: int) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": line})
+    match = {"type": "Domain", "value": "pay.test", "protocol": "tls"}
+    spec = {"default": {"passthroughMode": "Matched", "appendMatch": [match]}}
+    document = {"type": "MeshPassthrough", "name": "p", "spec": spec}
+    assert (await api.put("/meshes/default/meshpassthroughs/p", document)).status == status
+    match["port"] = 443  # type: ignore[assignment]
+    assert (await api.put("/meshes/default/meshpassthroughs/p", document)).status in (200, 201)
+
+
+@pytest.mark.parametrize(("line", "warnings"), [("2.14", 1), ("3.0", 0)])
+async def test_certificates_without_effect_on_metrics_are_named(api: Api, line: str, warnings: int) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": line})
+    prometheus = {"tls": {"mode": "ActiveMTLSBackend"}}
+    spec = {"default": {"backends": [{"type": "Prometheus", "prometheus": prometheus}]}}
+    answer = await api.put("/meshes/default/meshmetrics/m", {"type": "MeshMetric", "name": "m", "spec": spec})
+    assert answer.status == 201
+    assert len(answer.json.get("warnings") or ()) == warnings
+
+
+@pytest.mark.parametrize(("line", "policies"), [("2.14", 4), ("3.0", 0)])
+async def test_a_new_mesh_has_default_policies_only_on_the_old_line(
+    api: Api, line: str, policies: int
+) -> None:
+    await api.put("/meshes/default", MESH | {"compatibility": line})
+    kinds = ("meshtimeouts", "meshretries", "meshcircuitbreakers")
+    assert sum([(await api.get(f"/meshes/default/{kind}")).json["total"] for kind in kinds]) == policies

@@ -1,0 +1,93 @@
+"""One list of what expires: the API, `doctor`, the page's troubles and the metrics agree."""
+
+from __future__ import annotations
+
+import re
+import time
+from pathlib import Path
+
+import pytest
+
+from chaos.stored_resources import view_of
+from cp.api.summaries.expirations import _of_proxies, expiration_troubles
+from cp.auth.tokens import sign
+from cp.pki.certificates.x509 import new_authority
+from raftmesh.demo.scenario import until
+from tests.support.cli.running import Cli, cli
+from tests.support.cp.auth.endpoints import CLIENTS, DELTA, PEMS, grpc_call, started
+from tests.support.cp.worker import ApiFactory
+
+__all__ = ["cli"]
+
+DAY_S = 86_400
+
+
+def metric(text: str, name: str) -> float:
+    found = re.search(rf"^{re.escape(name)} (\S+)$", text, re.MULTILINE)
+    assert found, name
+    return float(found[1])
+
+
+@pytest.mark.parametrize(("days", "status"), [(30, "ok"), (5, "warning")])
+async def test_a_token_that_nobody_renews(
+    make_api: ApiFactory, cli: Cli, tmp_path: Path, days: int, status: str
+) -> None:
+    ports = await started(make_api, tmp_path, "sidecar")
+    api, (keys, claims), now_s = ports.api, CLIENTS["sidecar"], int(time.time())
+    token = sign(PEMS[keys], "1", claims, now_s, days * DAY_S + 3600)
+
+    async def is_listed() -> bool:
+        return bool((await api.get("/expirations?type=Dataplane")).json["items"])
+
+    async with grpc_call(api.worker.ports["dpServer.port"], ports.certificate, "sidecar", DELTA, token):
+        await until("the token is listed", is_listed)
+        assert re.search(
+            f"^{status} .* token.* expires in {days} days",
+            (await cli("doctor", "dataplane", "web", api=api)).out,
+            re.M,
+        )
+        assert ("token-expiring" in (await cli("doctor", api=api)).out) == (status == "warning")
+        assert ("token-expiring" in (await api.get("/topology")).text) == (status == "warning")
+        name = 'token_expiration_timestamp_seconds{mesh="default",type="Dataplane"}'
+        assert metric((await api.get("/metrics")).text, name) == now_s + days * DAY_S + 3600
+
+
+@pytest.mark.parametrize(
+    ("expires", "renewed_for", "online", "codes"),
+    [
+        (31, 60, True, []),
+        (14, 60, True, ["token-expiring"]),
+        (31, 0, True, ["token-expiring"]),
+        (0, 0, True, ["token-expired"]),
+        (0, 0, False, []),
+        (1e300, 0, True, []),
+        (-1e300, 0, True, ["token-expired"]),
+    ],
+)
+def test_when_a_token_is_announced(expires: float, renewed_for: int, online: bool, codes: list[str]) -> None:
+    stream = {"connectTime": "2026-01-01T00:00:00Z"} if online else {}
+    metadata = {"credential": {"expires": expires, "renewedFor": renewed_for}}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
+    view = view_of([{"type": "Mesh", "name": "default"}, insight | {"metadata": metadata}])
+    assert [each.code for each in expiration_troubles(_of_proxies(view), 0)] == codes
+
+
+async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path: Path) -> None:
+    pair = new_authority("ca", time.time(), 20 * DAY_S, key_type="ecdsa")
+    (tmp_path / "ca.pem").write_bytes(pair.certificate)
+    (tmp_path / "ca.key").write_bytes(pair.key)
+    api = await make_api(RAFTMESH_GENERAL_DATA_SOURCE_DIR=str(tmp_path))
+    backend = {
+        "name": "own",
+        "type": "provided",
+        "conf": {"cert": {"file": "ca.pem"}, "key": {"file": "ca.key"}},
+    }
+    mesh = {"type": "Mesh", "name": "m", "mtls": {"enabledBackend": "own", "backends": [backend]}}
+    assert (await api.put("/meshes/m", mesh)).status == 201
+
+    async def is_announced() -> bool:
+        return "authority-expiring" in (await api.get("/troubles")).text
+
+    await until("the CA is announced", is_announced)
+    name = 'certificate_authority_expiration_timestamp_seconds{backend="own",mesh="m"}'
+    assert metric((await api.get("/metrics")).text, name) < time.time() + 21 * DAY_S

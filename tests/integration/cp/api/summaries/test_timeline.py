@@ -1,0 +1,95 @@
+"""Commits, differences, undoing, and writes on the condition that nothing changed."""
+
+from __future__ import annotations
+
+import msgspec
+
+from chaos.stored_resources import transaction_of
+from mesh.kinds.security.transition import RECORD, Side, Transition
+from tests.support.cp.worker import Api
+from tests.support.identity.documents import MTLS, identity, mesh, secret
+from tests.support.mesh.health.documents import Json, insight, timeout
+
+PATH = "spec.to[0].default.connectionTimeout"
+
+
+async def write(api: Api, *documents: Json, reason: str = "") -> int:
+    answer = await api.call("POST", "/transactions", list(documents), headers={"X-Raftmesh-Reason": reason})
+    assert answer.status == 200, answer.text
+    return answer.index
+
+
+async def test_commits_come_in_pages_without_observations(api: Api) -> None:
+    await api.mesh()
+    created = await write(api, *(timeout(f"t{n}", "1s") for n in range(12)), reason="Slow peers")
+    await api.store.submit(transaction_of(insight("p")))
+    await write(api, timeout("t0", "2s"))
+    page = (await api.get("/history/commits?size=1&automatic=false")).json
+    [result] = page["items"][0]["results"]
+    assert result["changes"] == [{"op": "replace", "path": PATH, "before": "1s", "after": "2s"}]
+    assert page["older"] == created
+    [found] = (await api.get("/history/commits?search=slow")).json["items"]
+    assert (found["index"], len(found["results"]), found["total"]) == (created, 10, 12)
+    assert sum((await api.get("/history/summary")).json["changes"]) == 3
+
+
+async def test_a_difference_omits_what_was_changed_back_and_has_a_direction(api: Api) -> None:
+    await api.mesh()
+    first = await write(api, timeout("back", "1s"))
+    await write(api, timeout("back", "2s"), timeout("new", "1s"))
+    last = await write(api, timeout("back", "1s"))
+    for query, outcome in {f"from={first}": "created", f"from={last}&at={first}": "deleted"}.items():
+        results = (await api.get(f"/history/diff?type=MeshTimeout&{query}")).json["results"]
+        assert [(each["name"], each["outcome"]) for each in results] == [("new", outcome)]
+    assert (await api.get(f"/history/diff?from={last + 1000}")).status == 400
+
+
+async def test_undoing_a_commit_leaves_other_resources_and_warns_of_later_changes(api: Api) -> None:
+    await api.mesh()
+    await write(api, timeout("a", "1s"))
+    wrong = await write(api, timeout("a", "2s"))
+    last = await write(api, timeout("a", "3s"), timeout("b", "1s"))
+    undo = (await api.get(f"/history/rollback?undo={wrong}")).json
+    [operation] = undo["operations"]
+    assert operation["resource"]["spec"]["to"] == timeout("a", "1s")["spec"]["to"]
+    assert operation["ifVersion"] == last
+    assert undo["warnings"] == ["MeshTimeout a was changed again later; that is undone, too"]
+
+
+async def test_the_steps_of_a_migration_cannot_be_undone(api: Api) -> None:
+    before = await write(api, mesh(**MTLS))
+    record = secret(RECORD, msgspec.json.encode(Transition("migrate-identity", Side(), Side())))
+    step = await write(api, identity(), record)
+    await write(api, timeout("a", "1s"))
+    commits = (await api.get("/history/commits?automatic=false&size=3")).json["items"]
+    assert [each["undoable"] for each in commits] == [True, False, True]
+    refusal = await api.get(f"/history/rollback?undo={step}")
+    assert refusal.status == 409 and "--abort" in refusal.text
+    for query, is_warned in {"mesh=default": True, "type=MeshTimeout": False}.items():
+        answer = (await api.get(f"/history/rollback?to={before}&{query}")).json
+        assert ("requests may fail" in str(answer["warnings"])) == is_warned
+
+
+async def test_a_transaction_fails_if_its_resource_changed_since_the_given_index(api: Api) -> None:
+    await api.mesh()
+    read = await write(api, timeout("a", "1s"), timeout("b", "1s"))
+    await write(api, timeout("a", "2s"), timeout("c", "1s"))
+    for name, status in {"a": 412, "b": 200, "c": 412, "d": 200}.items():
+        answer = await api.call("POST", f"/transactions?ifUnchangedSince={read}", [timeout(name, "9s")])
+        assert answer.status == status, name
+
+
+async def test_a_secret_stays_hidden_from_a_user_without_the_right(open_api: Api) -> None:
+    stranger, data = {"X-Forwarded-For": "10.0.0.9"}, "c2VjcmV0LXZhbHVl"
+    await open_api.mesh()
+    written = await write(open_api, {"type": "Secret", "mesh": "default", "name": "key", "data": data})
+    deleted = (await open_api.delete("/meshes/default/secrets/key")).index
+    for path in ("/history/commits", f"/history/diff?from={written}"):
+        for headers in ({}, stranger):
+            text = (await open_api.get(path, headers=headers)).text
+            assert '"key"' in text and data not in text
+    for query in (f"undo={deleted}", f"to={written}&type=Secret"):
+        assert data in (await open_api.get(f"/history/rollback?{query}")).text
+        assert (await open_api.get(f"/history/rollback?{query}", headers=stranger)).status == 403
+    assert "Secret" in (await open_api.get(f"/_inventory?at={written}")).text
+    assert "Secret" not in (await open_api.get(f"/_inventory?at={written}", headers=stranger)).text

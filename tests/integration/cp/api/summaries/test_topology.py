@@ -1,0 +1,47 @@
+"""`/topology` and `/troubles`."""
+
+from __future__ import annotations
+
+from chaos.stored_resources import transaction_of
+from raftmesh.demo.scenario import until
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.mesh.health.documents import MESH, insight, proxy
+
+
+async def test_a_client_gets_only_the_proxies_that_changed(api: Api) -> None:
+    first = await api.call("POST", "/transactions", [MESH, *(proxy(name, a="Ready") for name in "pqr")])
+    await api.store.submit(transaction_of(insight("p")))
+    await api.delete("/meshes/default/dataplanes/q")
+    changed = (await api.get(f"/topology?since={first.index}")).json
+    assert [(each["name"], each["status"]) for each in changed["proxies"]] == [("p", "online")]
+    assert changed["removed"] == [["Dataplane", "default", "q"]]
+    past = (await api.get(f"/topology?since={changed['index']}&at={first.index}")).json
+    assert (past["since"], [each["status"] for each in past["proxies"]]) == (None, ["offline"] * 3)
+
+
+async def test_troubles_include_meshes_and_zones(make_api: ApiFactory) -> None:
+    api = await make_api(RAFTMESH_MODE="global")
+    mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+    await api.call("POST", "/transactions", [MESH | {"mtls": mtls}, {"type": "Zone", "name": "east"}])
+    for query, codes in {
+        "": ["traffic-denied", "zone-disconnected"],
+        "?mesh=x": ["zone-disconnected"],
+    }.items():
+        assert [each["code"] for each in (await api.get("/troubles" + query)).json["items"]] == codes
+
+
+async def test_an_authority_that_ends_within_a_month_is_a_trouble(api: Api) -> None:
+    for name, lifetime in {"long": "31d", "short": "29d"}.items():
+        backend = {"name": "ca", "type": "builtin", "conf": {"caCert": {"expiration": lifetime}}}
+        await api.call(
+            "POST",
+            "/transactions",
+            [MESH | {"name": name, "mtls": {"enabledBackend": "ca", "backends": [backend]}}],
+        )
+
+    async def created() -> bool:
+        return (await api.get("/secrets?name=ca-builtin")).json["total"] == 4
+
+    await until("both authorities exist", created)
+    troubles = (await api.get("/troubles")).json["items"]
+    assert [each["name"] for each in troubles if each["code"] == "authority-expiring"] == ["short"]

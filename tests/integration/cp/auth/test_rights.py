@@ -1,0 +1,145 @@
+"""Who may use which path: every route is asked with no token, with one that grants nothing, and with a right one."""
+
+from __future__ import annotations
+
+import re
+import time
+
+import pytest
+
+from chaos.memory.store import MemoryStore
+from chaos.stored_resources import transaction_of
+from cp.api.app import create_app
+from cp.api.openapi import ROUTES
+from cp.auth import tokens
+from cp.auth.rights import RIGHTS, Right, page, pattern_free
+from cp.auth.users import ADMIN, ADMIN_GROUP
+from cp.process.worker import Worker
+from cp.runtime.settings.loader import load
+from mesh.admission.defaults import default_access
+from tests.support.cp.worker import ENVIRON, Api, ApiFactory
+from tests.support.paths import ROOT
+
+OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)
+READS = (Right.READ, Right.READ_RESOURCES)
+ROWS = [(method, path, right) for (method, path), right in RIGHTS.items()]
+PEM = tokens.new_key()
+
+
+def token(name: str, *groups: str) -> dict[str, str]:
+    claims = tokens.user_claims(name, groups)
+    return {"Authorization": f"Bearer {tokens.sign(PEM, '1', claims, int(time.time()), 600)}"}
+
+
+async def with_key(api: Api) -> Api:
+    """A key that signs tokens of users, and the roles that a new store has."""
+    outcome = await api.store.submit(transaction_of(tokens.key_document(tokens.USER, PEM), *default_access()))
+    assert await api.worker.live.wait_for(outcome.index, 60.0)
+    return api
+
+
+def concrete(path: str) -> str:
+    """A path that the row answers: for resources of any kind, of one that there is."""
+    for part, one in {"/{plural}/{name}/dataplanes": "/meshtimeouts/x/dataplanes"}.items():
+        path = path.replace(part, one)
+    scoped = path.startswith("/meshes/")
+    kind = "dataplanes" if "+insights" in path or "_overview" in path else "meshtimeouts"
+    path = path.replace("{plural}", kind if scoped else "zones")
+    return re.sub(r"{\w+}", "x", path)
+
+
+async def status(api: Api, method: str, path: str, headers: dict[str, str]) -> int:
+    """The body is none: whoever is told so got in."""
+    async with api.session.request(method, api.base + concrete(path), headers=headers) as response:
+        return response.status
+
+
+def test_every_route_has_a_row_and_every_row_a_route() -> None:
+    worker = Worker(load(None, ENVIRON).config, MemoryStore(), generate=False)
+    served = {(route.method, pattern_free(route.path)) for route in create_app(worker.context)[ROUTES]}
+    assert served == set(RIGHTS)
+
+
+@pytest.mark.parametrize("access", ["static", "rbac"])
+async def test_each_row(make_api: ApiFactory, access: str) -> None:
+    """rbac: whoever has no role may read, and nothing else. static: the settings allow looks to every user."""
+    api = await with_key(
+        await make_api(
+            RAFTMESH_ACCESS_TYPE=access,
+            RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN="false",
+            RAFTMESH_API_SERVER_AUTHN_TOKENS_ENABLE_ISSUER="true",
+        )
+    )
+    await api.worker.live.wait_for(api.worker.live.index, 1.0)
+    weak, right = token("weak"), token(ADMIN.name, ADMIN_GROUP)
+    for_all = (*READS, *((Right.WRITE, Right.METADATA) if access == "static" else ()))
+    for_all += tuple(each for each in Right if access == "static" and each.name.startswith("VIEW_"))
+    for method, path, needed in ROWS:
+        asked = f"{method} {path} ({needed.name})"
+        stranger = await status(api, method, path, {})
+        assert (stranger == 401) == (needed not in OPEN), f"{asked} without a token: {stranger}"
+        if needed in OPEN:
+            continue
+        assert await status(api, method, path, {"Authorization": "Basic YTpi"}) == 401, asked
+        found = await status(api, method, path, weak)
+        assert (found == 403) == (needed not in for_all), f"{asked} with a weak token: {found}"
+        found = await status(api, method, path, right)
+        assert found not in (401, 403), f"{asked} with the right token: {found}"
+
+
+async def test_open_to_the_network_is_a_setting(make_api: ApiFactory) -> None:
+    far = {"X-Forwarded-For": "10.0.0.1"}
+    closed = await make_api()
+    open_ = await make_api(RAFTMESH_API_SERVER_AUTHN_OPEN_TO_NETWORK="true")
+    mesh = {"type": "Mesh", "name": "m"}
+    refused = await closed.put("/meshes/m", mesh, headers=far)
+    assert refused.status == 401
+    assert "X-Forwarded-For" in refused.json["detail"]
+    assert (await open_.put("/meshes/m", mesh, headers=far)).status == 201
+    assert (await open_.get("/meshes/m", headers=far)).status == 200
+    assert (await open_.get("/global-secrets", headers=far)).status == 403
+
+
+PAGES = [
+    ({"Origin": "http://evil.example.com", "Authorization": "Basic YTpi"}, "evil.example.com"),
+    ({"Origin": "http://evil.example.com"}, "evil.example.com"),
+    ({"Origin": "null"}, "null"),
+    ({"Sec-Fetch-Site": "cross-site"}, "another site"),
+    ({"Sec-Fetch-Site": "same-site"}, "another site"),
+    ({"Host": "evil.example.com"}, "hostNames"),
+    ({"Host": "evil.example.com", "Origin": "http://evil.example.com"}, "hostNames"),
+    ({"User-Agent": "Mozilla/5.0", "Content-Type": "text/plain"}, "application/json"),
+]
+
+
+@pytest.mark.parametrize(("headers", "reason"), PAGES)
+async def test_pages_of_other_sites_write_nothing(
+    make_api: ApiFactory, headers: dict[str, str], reason: str
+) -> None:
+    """Also where everybody may write: a browser is on the network, its page need not be."""
+    api = await make_api(
+        RAFTMESH_API_SERVER_AUTHN_OPEN_TO_NETWORK="true",
+        RAFTMESH_API_SERVER_AUTHN_HOST_NAMES="cp.example.com",
+    )
+    await with_key(api)
+    document = {"operations": [{"op": "put", "resource": {"type": "Mesh", "name": "m"}}]}
+    answer = await api.call("POST", "/transactions", document, headers=headers)
+    assert answer.status == 403, answer.text
+    assert reason in answer.json["detail"]
+    assert (await api.get("/meshes/m")).status == 404
+    with_token = await api.call("POST", "/transactions", document, headers=headers | token("jane"))
+    assert with_token.status == 200  # a page has to be given a token: then it is meant
+    known = await api.get("/meshes/m", headers={"Host": "cp.example.com"})
+    assert known.status == 200
+
+
+async def test_pages_of_other_sites_are_not_this_machine(make_api: ApiFactory) -> None:
+    api = await make_api()
+    for headers, _ in PAGES:
+        answer = await api.call("DELETE", "/meshes/m", headers=headers)
+        assert answer.status in (401, 403), headers
+
+
+def test_the_page_of_the_documentation_says_the_same() -> None:
+    written = (ROOT / "docs" / "rights.md").read_text()
+    assert written.splitlines() == list(page()), "run: python -m cp.auth.rights >docs/rights.md"

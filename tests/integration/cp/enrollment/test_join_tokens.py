@@ -1,0 +1,247 @@
+"""What a join token gives, and to whom: over the real ports of workers that share a log."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import time
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cp.auth.proxy_claims import check_names
+from cp.auth.revocations import KEPT_S
+from cp.auth.tokens import InvalidToken, of_dataplanes, signed_with_newest, unverified_claims
+from cp.enrollment import pruning
+from cp.enrollment.join_tokens import RECORDS
+from dp.credentials.credential import Credential
+from dp.credentials.state import state_file
+from dp.errors import BootstrapRefused, NoControlPlane
+from dp.host.service import WORK_DIR, Installation
+from dp.options import Options
+from raftmesh.cli.processes.dp_host import token_to_install
+from raftstore.errors import UnknownOutcome
+from tests.support.cp.auth.endpoints import store
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.waiting import eventually
+
+ISSUER = {"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true"}
+
+
+def dataplane(name: str, service: str = "web", **fields: Any) -> dict[str, Any]:
+    networking = {"address": "10.0.0.8", "inbound": [{"port": 80, "tags": {"kuma.io/service": service}}]}
+    return {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking} | fields
+
+
+@dataclass
+class Plane:
+    api: Api
+    directory: Path
+
+    @property
+    def url(self) -> str:
+        return f"https://localhost:{self.api.worker.ports['dpServer.port']}"
+
+    async def join_token(self, **body: Any) -> str:
+        answer = await self.api.call("POST", "/tokens/join", {"dataplane": dataplane("web-0")} | body)
+        assert answer.status == 200, answer.text
+        return answer.text
+
+    async def post(self, path: str, token: str, body: Any = None) -> tuple[int, str]:
+        headers = {"Authorization": token}
+        async with self.api.session.post(self.url + path, json=body, headers=headers, ssl=False) as response:
+            return response.status, await response.text()
+
+    async def enroll(self, token: str, document: dict[str, Any], machine: str = "a") -> tuple[int, str]:
+        return await self.post("/tokens/enrollment", token, {"dataplane": document, "secret": machine * 32})
+
+    async def bootstrap(self, token: str, document: dict[str, Any]) -> int:
+        body = {"dataplaneToken": token, "dataplaneResource": json.dumps(document)}
+        return (await self.post("/bootstrap", "", body))[0]
+
+    async def revoke(self, **which: str) -> None:
+        body = {"type": "dataplane", "mesh": "default"} | which
+        assert (await self.api.call("POST", "/tokens/revocations", body)).status == 200
+
+    def records(self) -> int:
+        return sum(each.name.startswith(RECORDS) for each in self.api.worker.live.view.list("Config"))
+
+
+@pytest.fixture
+async def plane(make_api: ApiFactory, tmp_path: Path) -> Plane:
+    api = await make_api(RAFTMESH_GENERAL_WORK_DIR=str(tmp_path), **ISSUER)
+    await api.mesh()
+    return Plane(api, tmp_path)
+
+
+async def test_a_machine_gets_a_token_for_its_own_dataplane_and_nothing_else(plane: Plane) -> None:
+    join = await plane.join_token(uses=2, tokenValidFor="100s")
+    status, token = await plane.enroll(join, dataplane("web-1"))
+    assert (status, await plane.bootstrap(token, dataplane("web-1"))) == (200, 200)
+    assert (await plane.post("/tokens/renewal", token))[0] == 200
+    assert 50 < unverified_claims(token)["exp"] - time.time() <= 100
+    for given, document in (
+        (token, dataplane("web-2")),
+        (token, dataplane("web-1", "payments")),
+        (join, dataplane("web-2")),
+    ):
+        assert await plane.bootstrap(given, document) == 401
+    assert (await plane.post("/tokens/renewal", join))[0] == 401
+    assert (await plane.enroll(token, dataplane("web-2"), "b"))[0] == 401
+    with pytest.raises(InvalidToken):  # for a control plane that knows only Kuma's claims
+        check_names(unverified_claims(join), "default", "web-2")
+
+
+async def test_a_refusal_costs_no_use(plane: Plane) -> None:
+    assert (await plane.enroll(await plane.join_token(), dataplane("web-1"), "b"))[0] == 200
+    await store(plane.api, dataplane("web-2"), dataplane("web-admin-1", "web-admin"))
+    join = await plane.join_token()
+    for reason, document in (
+        ("another machine has joined", dataplane("web-1")),
+        ("exists already", dataplane("web-2")),
+        ("must begin with 'web-'", dataplane("payments-1")),
+        ("belongs to another service", dataplane("web-admin-2")),
+        ("tags", dataplane("web-3", "payments")),
+        ("labels", dataplane("web-3", labels={"app": "payments"})),
+        ("is for mesh 'default'", dataplane("web-3", mesh="other")),
+        ("name", dataplane("web-/")),
+    ):
+        status, text = await plane.enroll(join, document)
+        assert status in (409, 422) and reason in text, text
+    await plane.revoke(name="web-1")
+    status, token = await plane.enroll(join, dataplane("web-1"))
+    assert (status, await plane.bootstrap(token, dataplane("web-1"))) == (200, 200)
+
+
+async def test_workers_that_race_exceed_no_count_and_give_no_name_twice(
+    plane: Plane, make_api: ApiFactory
+) -> None:
+    joins = [await plane.join_token(uses=3) for _ in range(3)]
+    planes = [plane]
+    for _ in range(2):
+        api = await make_api(plane.api.store, RAFTMESH_GENERAL_WORK_DIR=str(plane.directory), **ISSUER)
+        planes.append(Plane(api, plane.directory))
+    submit, arrived = plane.api.store.submit, asyncio.Barrier(3)
+
+    async def together(*arguments: Any, **options: Any) -> Any:
+        """Each worker has decided before the first writes."""
+        if not arrived.broken:
+            with contextlib.suppress(asyncio.BrokenBarrierError):
+                await arrived.wait()
+            await arrived.abort()
+        return await submit(*arguments, **options)
+
+    plane.api.store.submit = together  # type: ignore[method-assign]
+    same_name = (planes[n].enroll(joins[n], dataplane("web-same"), str(n)) for n in range(3))
+    assert sorted(status for status, _ in await asyncio.gather(*same_name)) == [200, 409, 409]
+    join, arrived = await plane.join_token(uses=2), asyncio.Barrier(3)
+    many = (planes[n % 3].enroll(join, dataplane(f"web-{n}"), str(n)) for n in range(9))
+    assert sorted(status for status, _ in await asyncio.gather(*many)) == [200] * 2 + [409] * 7
+
+
+async def test_revocations(plane: Plane) -> None:
+    join = await plane.join_token(uses=9)
+    tokens = [(await plane.enroll(join, dataplane(f"web-{n}"), str(n)))[1] for n in range(2)]
+    again = (await plane.enroll(join, dataplane("web-0"), "0"))[1]
+    await plane.revoke(id=unverified_claims(tokens[0])["jti"])
+    assert await plane.bootstrap(again, dataplane("web-0")) == 401
+    assert (await plane.enroll(join, dataplane("web-0"), "0"))[0] == 401
+    await plane.revoke(id=unverified_claims(join)["jti"])
+    assert await plane.enroll(join, dataplane("web-2")) == (401, "the token is revoked")
+    assert await plane.bootstrap(tokens[1], dataplane("web-1")) == 200
+
+
+async def test_a_runner_that_lost_the_response_and_restarted_takes_no_second_use(plane: Plane) -> None:
+    path, submit = plane.directory / "join.token", plane.api.store.submit
+    path.write_text(await plane.join_token())
+    options = Options(
+        (plane.url,), "web-1", "default", resource=dataplane("web-1"), skip_verify=True, bootstrap_timeout_s=0,
+        work_dir=plane.directory, join_token_file=str(path), refusals_s=0,
+    )  # fmt: skip
+
+    async def start() -> str:
+        return await Credential(options, state_file(options)).obtain()
+
+    async def losing(*arguments: Any, **named: Any) -> Any:
+        await submit(*arguments, **named)
+        raise UnknownOutcome("the leader is gone")
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(NoControlPlane):
+        patch.setattr(plane.api.store, "submit", losing)
+        await start()
+    token = await start()
+    assert (await plane.enroll(path.read_text(), dataplane("web-2")))[1].startswith("all 1 uses")
+    path.unlink()
+    assert await start() == token
+    path.write_text(await plane.join_token())
+    assert await start() == token  # another join token is used only if the machine's own is refused
+    await plane.revoke(name="web-1")
+    assert await plane.bootstrap(await start(), dataplane("web-1")) == 200
+    next(plane.directory.glob("*.credential")).unlink()
+    with pytest.raises(BootstrapRefused, match="all 1 uses"):
+        await start()
+
+
+async def test_a_machine_whose_token_has_expired_uses_its_join_token_again(plane: Plane) -> None:
+    path = plane.directory / "join.token"
+    path.write_text(await plane.join_token())
+    options = Options(
+        (plane.url,), "web-1", "default", resource=dataplane("web-1"), skip_verify=True,
+        work_dir=plane.directory, join_token_file=str(path),
+    )  # fmt: skip
+    claims = unverified_claims(await Credential(options, state_file(options)).obtain())
+    expired = signed_with_newest(plane.api.worker.live.view, of_dataplanes("default"), {**claims, "exp": 1})
+    file = state_file(options)
+    file.save(replace(file.load(), token=expired))
+    token = await Credential(options, state_file(options)).obtain()
+    assert await plane.bootstrap(token, dataplane("web-1")) == 200
+
+
+async def test_dp_install_can_be_repeated_and_keeps_the_renewed_token(plane: Plane) -> None:
+    path, ca = plane.directory / "join.token", (plane.directory / "tls" / "server.pem").read_bytes()
+    body = {"mesh": "default", "tags": {"kuma.io/service": ["web"]}, "dataplane": None, "tokenValidFor": "1s"}
+    path.write_text(await plane.join_token(**body))
+    wanted = Installation("raftmesh", [plane.url], dataplane("web-host"), "", ca, root=plane.directory)
+    token = await asyncio.to_thread(token_to_install, wanted, str(path))
+    assert await plane.bootstrap(token, dataplane("web-host")) == 200
+    while (renewed := json.loads((await plane.post("/tokens/renewal", token))[1])["token"]) == token:
+        await asyncio.sleep(0.1)
+    wanted.path(WORK_DIR).mkdir(parents=True)
+    (wanted.path(WORK_DIR) / "current.token").write_text(renewed)
+    assert await asyncio.to_thread(token_to_install, wanted, str(path)) == renewed
+
+
+async def test_records_are_deleted_after_their_join_token(
+    plane: Plane, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, valid_for in (("web-1", "1m"), ("web-2", "2h")):
+        await plane.enroll(await plane.join_token(validFor=valid_for), dataplane(name))
+    await eventually(lambda: plane.records() == 4)
+    monkeypatch.setattr(pruning, "LOOK_S", 0.01)
+    worker, later_s = plane.api.worker, time.time() + 120 + KEPT_S
+    running = asyncio.create_task(pruning.prune_enrollments(worker.store, worker.live, lambda: later_s))
+    await eventually(lambda: plane.records() == 2)
+    running.cancel()
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"uses": 0},
+        {"uses": True},
+        {"uses": 10**6},
+        {"validFor": "1000h"},
+        {"tokenValidFor": "0s"},
+        {"namePrefix": "Web/"},
+        {"namePrefix": 1},
+        {"name": "web-1", "mesh": "default", "dataplane": None},
+        {"unbound": True, "mesh": "default", "dataplane": None},
+        {"dataplane": None, "mesh": "default"},
+    ],
+)
+async def test_a_wrong_request_names_its_field(plane: Plane, wrong: dict[str, Any]) -> None:
+    answer = await plane.api.call("POST", "/tokens/join", {"dataplane": dataplane("web-0")} | wrong)
+    assert answer.status == 400 and f'"{next(iter(wrong))}"' in answer.text, answer.text

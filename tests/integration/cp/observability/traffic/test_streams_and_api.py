@@ -1,0 +1,97 @@
+"""Load streams over gRPC with tokens, and what the API and the commands make of them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+
+from cp.auth import tokens
+from tests.support.cli.running import Cli
+from tests.support.cli.running import cli as cli
+from tests.support.cp.auth.rights_of_streams import PEM, token
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.waiting import eventually
+from tests.support.xds.envoy.worlds import dataplane
+from xds import proto
+from xds.server.ads_server import LOAD_METHOD, LOAD_SERVICE
+from xds.server.load_reports import REQUEST, RESPONSE
+
+Open = Callable[..., Awaitable[Any]]
+
+
+def report(name: str = "web", connections: int = 0) -> bytes:
+    stats = {
+        "cluster_name": "web",
+        "upstream_locality_stats": [{"total_issued_requests": connections}],
+        "load_report_interval": {"seconds": 10},
+    }
+    node = {"id": f"default.{name}", "user_agent_name": "long" * 5000}
+    return proto.serialize(proto.msg(REQUEST)(node=node, cluster_stats=[stats] if connections else []))
+
+
+@pytest.fixture
+async def stream(api: Api, tmp_path: Path) -> AsyncIterator[Open]:
+    credentials = grpc.ssl_channel_credentials((tmp_path / "tls" / "server.pem").read_bytes())
+    async with grpc.aio.secure_channel(
+        f"localhost:{api.worker.ports['dpServer.port']}", credentials
+    ) as channel:
+
+        async def opened(given: str, name: str = "web") -> Any:
+            method = channel.stream_stream(f"/{LOAD_SERVICE}/{LOAD_METHOD}")
+            call = method(metadata=(("authorization", given),), timeout=60)
+            await call.write(report(name))
+            return call
+
+        yield opened
+
+
+async def test_reports_count_for_the_proxy_of_the_token(api: Api, stream: Open, cli: Cli) -> None:
+    assert await (await stream(token("another"))).code() == grpc.StatusCode.UNAUTHENTICATED
+    assert "no proxy has reported" in (await cli("suggest", "permissions", api=api)).err
+    call = await stream(token("web"))
+    assert proto.parse(proto.msg(RESPONSE), await call.read()).send_all_clusters
+    await call.write(report("another", 50))
+    await eventually(lambda: api.worker.traffic.collector.reports, "the report arrives")
+    shown = (await cli("top", "web", api=api)).out.splitlines()
+    assert shown[2].split()[:4] == ["web", "web", "5.0", "conn/s"]
+    assert "No calls" in (await cli("top", "db", api=api)).out
+    assert "mesh_traffic_connections_total{" in (await api.get("/metrics")).text
+    assert (await cli("suggest", "reachable-backends", api=api)).status == 0
+    assert (await cli("suggest", "reachable-backends", "--strict", api=api)).status == 1
+
+
+async def test_a_stream_ends_with_its_token(api: Api, stream: Open) -> None:
+    call = await stream(token("web"))
+    await call.read()
+    key = tokens.key_document(tokens.of_dataplanes("default"), PEM)["name"]
+    assert (await api.delete(f"/meshes/default/secrets/{key}")).status == 200
+    assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
+    assert not api.worker.traffic.collector.reporters
+
+
+async def test_the_token_has_to_cover_a_dataplane_that_is_created_later(api: Api, stream: Open) -> None:
+    claims = tokens.dataplane_claims("", "default", {"kuma.io/service": ["web"]}, "dataplane")
+    call = await stream(tokens.sign(PEM, "1", claims, int(api.worker.traffic.clock()), 600), "db")
+    await call.read()
+    assert (await api.put("/meshes/default/dataplanes/db", dataplane("db"))).status == 201
+    assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
+    assert (await api.get("/traffic")).json["edges"] == []
+
+
+async def test_invalid_parameters_are_named(api: Api) -> None:
+    for path in (
+        "?window=2h", "?window=x", "?at=yesterday", "?at=2020-01-01T00:00:00Z", "?live=1", "/calls?since=40d",
+        "/suggestions?type=x",
+    ):  # fmt: skip
+        answer = await api.get(f"/traffic{path}")
+        assert answer.status == 400 and f"?{answer.json['invalid_parameters'][0]['field']}=" in path
+    assert (await api.get("/traffic?mesh=missing")).status == 404
+
+
+async def test_an_answer_says_that_reports_are_disabled(make_api: ApiFactory) -> None:
+    disabled = await make_api(RAFTMESH_TRAFFIC_ENABLED="false")
+    assert "traffic.enabled is false" in (await disabled.get("/traffic")).json["warnings"][0]

@@ -1,0 +1,80 @@
+"""The sources of master keys."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from cp.pki.encryption.envelope import KeyProblem
+from cp.pki.encryption.master_keys import master_keys
+from cp.process.locked import run_workers
+from cp.process.worker import Worker
+from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.schema import Encryption
+from cp.runtime.settings.shared import shared_settings
+from raftmesh.cli import main
+from tests.support.cp.pki.encryption.workers import DATA, OLD, has_plain_text, secret
+from tests.support.cp.pki.external.servers import environ_with, needs_vault, real_vault
+from tests.support.cp.worker import ENVIRON, ApiFactory
+from tests.support.waiting import eventually
+
+
+async def test_a_new_key_is_the_preferred_one_and_the_others_stay(tmp_path: Path) -> None:
+    file = tmp_path / "keys"
+    settings = Encryption(key_file=str(file), key=OLD)
+    with pytest.raises(KeyProblem, match="cannot be read"):
+        await master_keys(settings)
+    assert main(["encryption", "new-key", "--file", str(file)]) == 0
+    before = list(await master_keys(settings))
+    assert main(["encryption", "new-key", "--file", str(file)]) == 0
+    assert len(before) == 2 and list(await master_keys(settings))[1:] == before
+    assert file.stat().st_mode & 0o777 == 0o600
+    file.write_text("")
+    with pytest.raises(KeyProblem, match="key 1 must be 32 bytes"):
+        await master_keys(settings)
+
+
+def test_keys_are_neither_beside_the_data_nor_given_to_joining_replicas() -> None:
+    with pytest.raises(ConfigError, match=r"must not be in raft\.dataDir"):
+        load(None, {"RAFTMESH_ENCRYPTION_KEY_FILE": "/var/lib/raftmesh/key"})
+    environ = environ_with(corp={"command": ["/bin/true"]}) | {"RAFTMESH_ENCRYPTION_KEY": OLD}
+    assert shared_settings(load(None, environ).config) == {}
+
+
+@needs_vault
+@pytest.mark.process
+async def test_vault_is_only_needed_to_start_and_to_rotate(make_api: ApiFactory, tmp_path: Path) -> None:
+    async with real_vault(tmp_path) as vault:
+        environ = {
+            "RAFTMESH_RAFT_NODE_ID": "memory",
+            "RAFTMESH_ENCRYPTION_VAULT_ADDRESS": vault.address,
+            "RAFTMESH_ENCRYPTION_VAULT_ROLE_ID": vault.login["roleId"],
+            "RAFTMESH_ENCRYPTION_VAULT_SECRET_ID_FILE": vault.login["secretIdFile"],
+            "RAFTMESH_ENCRYPTION_VAULT_KEY_NAME": "raftmesh",
+        }
+        api = await make_api(**environ)
+        await api.put("/globalsecrets/a", secret("a"))
+        await eventually(lambda: api.worker.store.inventory.keyring.settled, "the first keyring is complete")
+        rotated = await api.call("POST", "/cluster/encryption/rotate", {})
+        assert rotated.json["masterKey"] == "vault:transit/raftmesh"
+        await vault.seal()
+        assert (await api.put("/globalsecrets/b", secret("b"))).status == 201
+        assert "Vault is sealed" in (await api.call("POST", "/cluster/encryption/rotate", {})).text
+        assert not has_plain_text(api.store)
+        stop, workers = asyncio.Event(), []
+
+        def second() -> Worker:
+            workers.append(Worker(load(None, ENVIRON | environ).config, api.store, number=1))
+            return workers[-1]
+
+        running = asyncio.create_task(run_workers(stop, second))
+        await eventually(
+            lambda: workers and "Vault is sealed" in workers[0].store.locked_reason, "it is locked"
+        )
+        await vault.unseal()
+        await eventually(lambda: "dpServer.port" in workers[-1].ports, "it serves")
+        assert workers[-1].live.view.get("GlobalSecret", "", "b").spec.data == DATA
+        stop.set()
+        await running

@@ -1,0 +1,150 @@
+"""Real Envoys with certificates of external authorities: no request fails through outages and rotations."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cp.pki.external.authorities import open_authority
+from cp.pki.external.chains import roots_of
+from cp.process.worker import Worker
+from dp.ports import free_ports
+from raftmesh.demo.scenario import until
+from tests.support.cp.pki.external.servers import (
+    Script,
+    emulated_pca,
+    environ_with,
+    mesh_with,
+    needs_vault,
+    real_vault,
+)
+from tests.support.identity.documents import of_mesh
+from tests.support.identity.harness import apply, command, presented, without_failures
+from tests.support.identity.traffic import OLD_ID, Migrating
+from tests.support.policies.fixtures import show_logs
+from tests.support.policies.harness import DEADLINE_S
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy]
+
+
+class External(Migrating):
+    is_restarted = False
+
+    async def serials(self) -> set[str]:
+        return {serial for proxy in self.proxies.values() for serial in await presented(proxy)}
+
+    async def renewed(self, before: set[str]) -> None:
+        async def are_new() -> bool:
+            return not before & await self.serials()
+
+        await until("all proxies have new certificates", are_new, DEADLINE_S)
+
+    async def fails(self, reason: str) -> None:
+        async def is_shown() -> bool:
+            return reason in str(await self.call("GET", "/cluster/checks"))
+
+        await until(reason, is_shown, DEADLINE_S)
+
+    async def rotation_to(self, kind: str, name: str) -> tuple[str, ...]:
+        authority = open_authority(
+            next(each for each in self.worker.config.external_authorities if each.name == name)
+        )
+        (roots := self.directory / f"{name}.pem").write_bytes(
+            roots_of(await authority.chain("default"), time.time())
+        )
+        await authority.close()
+        return "rotate-ca", f"--type={kind}", f"--authority={name}", f"--cert-file={roots}"
+
+    async def restart(self) -> None:
+        """Replace the worker by one that has issued nothing."""
+        await self.worker.stop()
+        self.worker._stops.clear()
+        self.worker = Worker(self.worker.config, self.store)
+        self.is_restarted = True
+        await self.worker.start()
+
+
+@contextlib.asynccontextmanager
+async def under_load(document: dict[str, Any], **authorities: dict[str, Any]) -> AsyncIterator[External]:
+    with tempfile.TemporaryDirectory(prefix="external-") as name:
+        mesh = External(Path(name))
+        ports = zip(
+            ("RAFTMESH_API_SERVER_HTTP_PORT", "RAFTMESH_DP_SERVER_PORT"), map(str, free_ports(2)), strict=True
+        )
+        mesh.environ = environ_with(**authorities) | dict(ports)
+        try:
+            await mesh.start(document)
+            async with without_failures(mesh, mesh.ports.v1, lines=mesh.ports.lines):
+                yield mesh
+        finally:
+            show_logs(mesh)
+            await mesh.close()
+            if mesh.is_restarted:
+                await mesh.worker.stop()
+
+
+@pytest.fixture(autouse=True)
+def quick_reports(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cp.proxies.lifecycle.reporting.URGENT_INTERVAL_S", 0.1)
+
+
+async def test_a_command_and_aws(tmp_path: Path) -> None:
+    script = Script(tmp_path)
+    with emulated_pca() as arn:
+        async with under_load(
+            mesh_with("command"), corp=script.settings, aws={"acmpca": {"arn": arn}}
+        ) as mesh:
+            assert await mesh.accepts(script.pair, OLD_ID)
+
+            # Proxies reconnect during an outage: they keep their certificates, and still follow the mesh.
+            before, back = await mesh.serials(), await mesh.rotation_to("command", "corp")
+            script.broken.touch()
+            await mesh.restart()
+            await mesh.fails("the HSM is unplugged")
+            rule = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "37s"}}
+            await apply(mesh, of_mesh("MeshTimeout", "during", to=[rule]))
+
+            async def is_applied() -> bool:
+                dump = await mesh.proxies["web"].admin.request(
+                    "GET", "/config_dump?resource=dynamic_active_clusters"
+                )
+                return '"37s"' in str(dump)
+
+            await until("a change is applied during the outage", is_applied, DEADLINE_S)
+            assert await mesh.serials() == before
+
+            # Away from an authority that fails, and not to one.
+            await mesh.run(*await mesh.rotation_to("acmpca", "aws"))
+            assert not await mesh.accepts(script.pair, OLD_ID)
+            await mesh.run("rotate-ca", "--type=builtin")
+            builtin = mesh.authority()
+            await mesh.run(*back, "--until=trust")
+            assert await command(mesh.api, "rotate-ca", "--yes", "--timeout=2s") == 1
+            assert await mesh.accepts(builtin, OLD_ID)
+            script.broken.unlink()
+            await mesh.run("rotate-ca")
+            assert await mesh.accepts(script.pair, OLD_ID) and not await mesh.accepts(builtin, OLD_ID)
+
+
+@needs_vault
+async def test_vault(tmp_path: Path) -> None:
+    document = mesh_with("vault", dpCert={"rotation": {"expiration": "40s"}})
+    async with (
+        real_vault(tmp_path) as vault,
+        under_load(document, corp={"vault": vault.login | {"role": "proxies"}}) as mesh,
+    ):
+        await vault.seal()
+        before = await mesh.serials()
+        await mesh.fails("Vault is sealed")
+        await vault.unseal()
+        await mesh.renewed(before)
+        await mesh.run("rotate-ca", "--type=builtin")
+        builtin = mesh.authority()
+        await mesh.run(*await mesh.rotation_to("vault", "corp"))
+        assert not await mesh.accepts(builtin, OLD_ID)

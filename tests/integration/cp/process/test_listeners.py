@@ -1,0 +1,18 @@
+"""The ports of a worker."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from tests.support.cp.worker import ApiFactory
+
+
+async def test_proxies_connect_by_both_versions_of_ip(make_api: ApiFactory) -> None:
+    """Envoy resolves `localhost` to ::1 unless its bootstrap says otherwise, and that of kuma-dp does not."""
+    if not socket.has_dualstack_ipv6():
+        pytest.skip("this machine has no IPv6")
+    api = await make_api(RAFTMESH_DP_SERVER_INTERFACE="")
+    for address in ("127.0.0.1", "::1"):
+        socket.create_connection((address, api.worker.ports["dpServer.port"]), timeout=10).close()

@@ -1,0 +1,115 @@
+"""The runner's reports against the real port."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cp.auth.tokens import dataplane_claims, issue
+from dp.envoy.admin import Admin
+from dp.http.client import Address
+from dp.options import Options
+from dp.ports import free_ports
+from dp.reports import RUN_ID, NotRecorded, Reports, with_new_run_id
+from mesh.proxies.serving import said_goodbye
+from raftstore.errors import Unavailable
+from tests.support.cp.auth.endpoints import CLIENTS, MESH, started, store
+from tests.support.cp.worker import Api, ApiFactory
+
+INSIGHTS = {
+    "sidecar": ("DataplaneInsight", "default", "web"),
+    "ingress": ("ZoneIngressInsight", "", "ingress"),
+}
+
+
+async def connected(make_api: ApiFactory, directory: Path, client: str) -> tuple[Api, Options]:
+    """A control plane with a stream of the client in its log, and a runner whose first control plane is away."""
+    endpoints = await started(make_api, directory, client)
+    api, (kind, mesh, name) = endpoints.api, INSIGHTS[client]
+    run_id = with_new_run_id({}, directory)["node"]["metadata"][RUN_ID]
+    stream = {"id": "cp-9/0/1", "connectTime": "2026-01-01T00:00:00Z", "runId": run_id}
+    await store(
+        api, {"type": kind, "name": name, "subscriptions": [stream]} | ({"mesh": mesh} if mesh else {})
+    )
+    urls = tuple(f"https://localhost:{port}" for port in (*free_ports(1), api.worker.ports["dpServer.port"]))
+    token = issue(api.worker.live.view, *CLIENTS[client], int(time.time()), 600)
+    proxy_type = "dataplane" if mesh else client
+    ca_cert = endpoints.certificate.read_bytes()
+    return api, Options(
+        urls, name=name, mesh=mesh, proxy_type=proxy_type, token=token, ca_cert=ca_cert, work_dir=directory
+    )
+
+
+@pytest.mark.parametrize("client", INSIGHTS)
+async def test_a_goodbye_is_recorded_by_any_replica(
+    make_api: ApiFactory, tmp_path: Path, client: str
+) -> None:
+    api, options = await connected(make_api, tmp_path, client)
+    assert await Reports(options).say_goodbye(30)
+    assert said_goodbye(api.worker.live.view.get(*INSIGHTS[client]))
+
+
+async def test_nobody_says_goodbye_for_another_proxy(
+    make_api: ApiFactory, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    api, options = await connected(make_api, tmp_path, "sidecar")
+    other = issue(
+        api.worker.live.view, MESH, dataplane_claims("db", "default", {}, "dataplane"), int(time.time()), 600
+    )
+    for token in ("", other):
+        caplog.clear()
+        assert not await Reports(replace(options, token=token)).say_goodbye(30)
+        assert "authentication failed" in caplog.text
+    with_new_run_id({}, tmp_path)  # the right token, but another Envoy
+    assert not await Reports(options).say_goodbye(0.6)
+    assert not said_goodbye(api.worker.live.view.get(*INSIGHTS["sidecar"]))
+
+
+class LiveEnvoy(Admin):
+    async def request(self, method: str, path: str) -> tuple[int, str]:
+        return 200, "LIVE" if path == "/ready" else ""
+
+
+async def test_a_cache_that_cannot_be_written_is_reported(make_api: ApiFactory, tmp_path: Path) -> None:
+    api, options = await connected(make_api, tmp_path, "sidecar")
+    errors, rounds = ["No space left on device"], asyncio.Queue[str]()
+    watching = asyncio.create_task(
+        Reports(options, lambda: errors[-1]).watch(LiveEnvoy(Address()), rounds.put_nowait)
+    )
+
+    async def reported() -> list[str]:
+        assert await asyncio.wait_for(rounds.get(), 60) == ""
+        items = (await api.get("/troubles")).json["items"]
+        return [each["detail"] for each in items if each["code"] == "cache-not-written"]
+
+    try:
+        assert await reported() == errors
+        errors.append("")
+        assert await reported() == []
+    finally:
+        watching.cancel()
+
+
+async def test_a_replica_that_is_cut_off_is_not_ready_and_blames_no_renewed_token(
+    make_api: ApiFactory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cp.runtime.view.catch_up.CUT_OFF_S", 0.0)
+    monkeypatch.setattr("cp.runtime.view.catch_up.QUORUM_CHECK_S", 0.1)
+    api, options = await connected(make_api, tmp_path, "sidecar")
+    stream = {"id": "cp-9/0/1", "connectTime": "2026-01-01T00:00:00Z"}
+    metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
+    insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web"}
+    await store(api, insight | {"subscriptions": [stream], "metadata": metadata})
+    assert "token-expired" in [each["code"] for each in (await api.get("/troubles")).json["items"]]
+    api.store.refuse = Unavailable("no quorum")
+    async with asyncio.timeout(60):
+        while (await api.get("/ready")).status == 200:
+            await asyncio.sleep(0.05)
+    assert "token-expired" not in [each["code"] for each in (await api.get("/troubles")).json["items"]]
+    with pytest.raises(NotRecorded, match="no quorum"):
+        await Reports(options)._report(goodbye=False)
+    api.store.refuse = None

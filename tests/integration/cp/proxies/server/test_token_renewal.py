@@ -1,0 +1,60 @@
+"""The runner's client against the real port, for each type of proxy."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from cp.auth.tokens import CLAIMS_BYTES_MAX, issue, new_key, sign
+from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
+from cp.proxies.server.token_renewal import _with_expiry
+from dp.credentials.renewal import Outcome, Renewer
+from dp.options import Options
+from dp.ports import free_ports
+from mesh.documents.codec import decode_value
+from mesh.kinds.observability.insights import DataplaneInsight
+from mesh.resource import Resource
+from raftstore.types import Put
+from tests.support.cp.auth.endpoints import CLIENTS, started
+from tests.support.cp.worker import ApiFactory
+
+ISSUERS = {
+    f"RAFTMESH_DP_SERVER_AUTHN_{each}_TOKEN_ENABLE_ISSUER": "true"
+    for each in ("DP_PROXY_DP", "ZONE_PROXY_ZONE")
+}
+
+
+@pytest.mark.parametrize("client", ["sidecar", "ingress"])
+async def test_a_token_is_renewed_although_a_control_plane_is_away(
+    make_api: ApiFactory, tmp_path: Path, client: str
+) -> None:
+    endpoints = await started(make_api, tmp_path, client, **ISSUERS)
+    worker, (keys, claims), now_s = endpoints.api.worker, CLIENTS[client], int(time.time())
+    urls = tuple(f"https://localhost:{port}" for port in (*free_ports(1), worker.ports["dpServer.port"]))
+    renewer = Renewer(Options(urls, "", "", ca_cert=endpoints.certificate.read_bytes()))
+    old = issue(worker.live.view, keys, claims | {"Long": "x" * CLAIMS_BYTES_MAX}, now_s - 400, 600)
+    new = await renewer.renew(old)
+    assert new.outcome is Outcome.VALID and new.text != old and 0 < new.renew_in_s <= 300 < new.expires_in_s
+    assert await endpoints.outcome("/bootstrap", new.text) == "OK"
+    user_keys, user_claims = CLIENTS["user"]
+    for invalid in (
+        "x",
+        sign(new_key(), "1", claims, now_s, 600),
+        issue(worker.live.view, keys, claims, now_s - 700, 600),
+        issue(worker.live.view, user_keys, user_claims, now_s - 400, 600),
+    ):
+        assert (await renewer.renew(invalid)).outcome is Outcome.REFUSED
+
+
+def test_a_renewal_right_after_the_registration_leaves_the_dataplane_to_its_proxy() -> None:
+    metadata = {"credential": {"id": "t", "expires": 100, "renewedFor": 60}}
+    spec = DataplaneInsight(metadata=metadata, registered_version=THIS_VERSION)
+    insight = Resource("DataplaneInsight", "default", "web-1", spec=spec, version=7)
+    txn = _with_expiry(insight, "t", 160)
+    assert txn is not None
+    (put,) = txn.writes
+    assert isinstance(put, Put)
+    renewed = decode_value(insight.key, put.value, 8, 0, 0)
+    assert belongs_to_proxy(Resource("Dataplane", "default", "web-1", version=7), renewed)

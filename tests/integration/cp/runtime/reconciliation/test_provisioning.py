@@ -1,0 +1,261 @@
+"""What the control plane provides is reconciled from the state: the core in virtual time, and on a log."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+
+import pytest
+
+from chaos.memory.store import MemoryStore
+from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
+from chaos.stored_resources import transaction_of
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.metrics import Metrics
+from cp.runtime.reconciliation.work_queue import RETRY_S_MIN
+from cp.runtime.settings.loader import load
+from cp.runtime.view.live import LiveView
+from cp.write.provisioning import RESYNC_S, Need, Provisioner, Provisions
+from cp.write.writer import ResourceWriter
+from mesh.reader import Reader
+from mesh.resource import Resource
+from mesh.view import View
+from raftmesh.demo.scenario import until
+from raftstore.errors import Unavailable
+from raftstore.types import Delete, DeleteScope, Key, Scope, Txn
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.virtualtime import MEETINGS, AtOnce, run
+from tests.support.xds.envoy.worlds import MTLS, resource
+
+WITH_KEYS = {"RAFTMESH_DP_SERVER_AUTHN_DP_PROXY_DP_TOKEN_ENABLE_ISSUER": "true"}
+
+
+def mesh(name: str, **fields: object) -> Resource:
+    return resource({"type": "Mesh", "name": name, **fields})
+
+
+def secret(mesh: str) -> Resource:
+    return resource({"type": "Secret", "mesh": mesh, "name": "key", "data": "AAAA"})
+
+
+def absent(reader: Reader, mesh: str) -> Iterator[Need]:
+    """Each mesh needs one secret."""
+    if reader.get("Mesh", "", mesh) is not None and reader.get("Secret", mesh, "key") is None:
+        yield Need(f"key of {mesh}", mesh, lambda reader, now_s: [])
+
+
+class World:
+    """The core on a view that the test changes."""
+
+    def __init__(self) -> None:
+        self.view = View.empty()
+        self.core = Provisions(absent)
+
+    def put(self, *resources: Resource, seen: bool = True) -> None:
+        changed = [(each.key, each) for each in resources]
+        self.view, changes = self.view.with_changes(self.view.index + 1, changed)
+        if seen:
+            self.core.follow(self.view, changes)
+
+    def due(self, now_s: float) -> list[Need]:
+        return list(self.core.take(now_s))
+
+
+def test_a_mesh_gets_what_it_needs_once() -> None:
+    world = World()
+    world.put(mesh("a"), mesh("b"))
+    found = world.due(0)
+    assert {each.mesh for each in found} == {"a", "b"}
+    world.put(mesh("a", skipCreatingInitialPolicies=["*"]))
+    assert world.due(1) == [], "it is under way"
+    world.put(secret("a"), secret("b"))
+    for need in found:
+        world.core.met(need)
+    assert (world.due(1000), world.core.next_s()) == ([], None)
+
+
+def test_what_failed_is_tried_until_it_exists_whoever_made_it() -> None:
+    world = World()
+    world.put(mesh("a"))
+    now_s = 0.0
+    for _ in range(5):
+        (need,) = world.due(now_s)
+        pause_s = world.core.failed(need, now_s)
+        assert pause_s >= RETRY_S_MIN
+        assert world.core.next_s() == now_s + pause_s
+        now_s += pause_s
+    world.put(secret("a"))  # by another replica
+    assert (world.due(now_s), world.due(now_s + 1000), world.core.next_s()) == ([], [], None)
+
+
+def test_what_no_event_told_is_found_all_the_same() -> None:
+    world = World()
+    world.put(mesh("a"), seen=False)
+    assert world.due(0) == []
+    world.core.resync(world.view)
+    assert [each.mesh for each in world.due(RESYNC_S)] == ["a"]
+
+
+@pytest.mark.parametrize("when", ["before", "in the same iteration, after the attempt began", "after"])
+def test_a_mesh_made_anew_while_its_key_is_written_has_one_in_the_end(when: str) -> None:
+    """Deleting a mesh takes its key away; the attempt under way may be of before or after that."""
+    world = World()
+    world.put(mesh("a"))
+    (need,) = world.due(0)
+    if when != "after":
+        world.put(secret("a"))
+    if when == "before":
+        world.core.met(need)
+    gone = [(each.key, None) for each in (mesh("a"), secret("a"))]
+    world.view, changes = world.view.with_changes(world.view.index + 1, gone)
+    world.core.follow(world.view, changes)
+    world.put(mesh("a"))
+    if when != "before":
+        world.core.met(need)
+    assert [each.mesh for each in world.due(RETRY_S_MIN)] == ["a"]
+
+
+# --- the driver, in virtual time ----------------------------------------------------------------------
+
+
+def secret_of(mesh: str) -> list[dict[str, str]]:
+    return [{"type": "Secret", "mesh": mesh, "name": "key", "data": "AAAA"}]
+
+
+def one_secret_each(reader: Reader, mesh: str) -> Iterator[Need]:
+    for need in absent(reader, mesh):
+        yield Need(need.name, mesh, lambda reader, now_s: secret_of(mesh))
+
+
+def provisioned(scenario: Callable[[MemoryStore, LiveView], Awaitable[None]]) -> None:
+    """Run the scenario beside a Provisioner."""
+
+    async def main() -> None:
+        asyncio.get_running_loop().set_default_executor(AtOnce())
+        store = MemoryStore()
+        live = LiveView(store)
+        config = load(None, LOOPBACK | NO_KEYS | NO_DEFAULTS).config
+        resources = ResourceWriter(store, live, config, Metrics())
+        tasks = BackgroundTasks()
+        tasks.keep("feed", live.run)
+        assert await live.wait_for(0, 60.0)
+        tasks.keep("provisioning", Provisioner(one_secret_each, resources, live, tasks).run)
+        await scenario(store, live)
+        await tasks.stop()
+
+    run(main())
+
+
+async def put(store: MemoryStore, *resources: Resource) -> None:
+    assert (await store.submit(transaction_of(*resources))).applied
+
+
+def secrets_of(live: LiveView) -> dict[str, int]:
+    return {each.name: live.view.count("Secret", each.name) for each in live.view.list("Mesh")}
+
+
+@pytest.mark.parametrize("offset_s", MEETINGS)
+@pytest.mark.parametrize("event", ["a mesh comes", "a mesh is made anew", "a snapshot comes"])
+def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:
+    async def scenario(store: MemoryStore, live: LiveView) -> None:
+        await put(store, mesh("a"))
+        store.refuse = Unavailable("no leader")
+        await asyncio.sleep(RETRY_S_MIN * (1 + 2 + 4) + offset_s)  # when the fourth attempt is due
+        store.refuse = None
+        if event == "a mesh comes":
+            await put(store, mesh("b"))
+        elif event == "a mesh is made anew":
+            await store.submit(Txn((Delete(Key("Mesh", "", "a")), DeleteScope(Scope(None, "a")))))
+            await put(store, mesh("a"))
+        else:
+            store.events.jump(store.state.index, store.state, 0)
+        await asyncio.sleep(RETRY_S_MIN * 8 + 1.0)
+        found = secrets_of(live)
+        assert set(found.values()) == {1} and len(found) == (2 if event == "a mesh comes" else 1)
+        index = store.state.index
+        await asyncio.sleep(10 * RESYNC_S)
+        assert store.state.index == index, "and nothing more is written"
+
+    provisioned(scenario)
+
+
+@pytest.mark.parametrize("offset_s", MEETINGS)
+def test_the_look_at_everything_meets_a_new_mesh(offset_s: float) -> None:
+    async def scenario(store: MemoryStore, live: LiveView) -> None:
+        await asyncio.sleep(RESYNC_S + offset_s)
+        await put(store, mesh("a"))
+        await asyncio.sleep(1.0)
+        assert secrets_of(live) == {"a": 1}
+
+    provisioned(scenario)
+
+
+# --- on a log ---------------------------------------------------------------------------------------
+
+
+async def written_elsewhere(api: Api, *resources: Resource) -> None:
+    """Past this worker's API, as by another control plane."""
+    assert (await api.store.submit(transaction_of(*resources))).applied
+
+
+async def has_secrets(api: Api, name: str, count: int) -> None:
+    async def there() -> bool:
+        return api.worker.live.view.count("Secret", name) == count
+
+    await until(f"{count} secrets of {name}", there)
+
+
+async def test_meshes_get_keys_and_authorities_after_a_snapshot_came_from_the_leader(api: Api) -> None:
+    """The three tasks that made them had ended, since the past that they read was gone."""
+    await written_elsewhere(api, mesh("before", mtls=MTLS))
+    await has_secrets(api, "before", 2)
+    state = api.store.state
+    api.store.events.jump(state.index, state, 0)
+    assert await api.worker.live.wait_for(state.index, 60.0)
+    await written_elsewhere(api, mesh("after", mtls=MTLS))
+    await has_secrets(api, "after", 2)
+
+
+async def test_what_no_leader_took_is_written_when_there_is_one(api: Api) -> None:
+    await written_elsewhere(api, mesh("m", mtls=MTLS))
+    refusal = api.store.refuse = Unavailable("no leader")
+
+    async def refused() -> bool:
+        return refusal.__traceback__ is not None
+
+    await until("an attempt that is refused", refused)
+    assert api.worker.live.view.count("Secret", "m") == 0
+    api.store.refuse = None
+    await has_secrets(api, "m", 2)
+
+
+async def test_a_token_can_be_issued_as_soon_as_a_mesh_is_there(make_api: ApiFactory) -> None:
+    api = await make_api(**WITH_KEYS)
+    for name in ("one", "two"):
+        await api.mesh(name)
+        answer = await api.call("POST", "/tokens/dataplane", {"mesh": name, "name": "web-1"})
+        assert answer.status == 200, answer.text
+
+
+async def test_a_mesh_that_brings_its_key_gets_no_other(make_api: ApiFactory) -> None:
+    """As an export of another control plane does."""
+    api = await make_api(**WITH_KEYS)
+    await api.mesh("one")
+    stored = api.worker.live.view.get("Secret", "one", "dataplane-token-signing-key-one-1")
+    assert stored is not None
+    key = {"type": "Secret", "mesh": "two", "name": "dataplane-token-signing-key-two-7"}
+    answer = await api.call(
+        "POST", "/transactions", [{"type": "Mesh", "name": "two"}, key | {"data": stored.spec.data}]
+    )
+    assert answer.status == 200, answer.text
+    names = [each.name for each in api.worker.live.view.list("Secret", "two")]
+    assert names == ["dataplane-token-signing-key-two-7"]
+
+
+async def test_a_repeated_creation_is_applied_once(make_api: ApiFactory) -> None:
+    api = await make_api(**WITH_KEYS)
+    headers = {"X-Raftmesh-Request-Id": "create-m"}
+    body = {"type": "Mesh", "name": "m"}
+    first = await api.put("/meshes/m", body, headers=headers)
+    second = await api.put("/meshes/m", body, headers=headers)
+    assert (first.status, second.status, second.index) == (201, 201, first.index)

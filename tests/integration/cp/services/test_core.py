@@ -1,0 +1,668 @@
+"""The generators on a view: what they write, once, and what they leave alone."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from msgspec import structs
+
+from chaos.stored_resources import value_of
+from cp.runtime.reconciliation.work_queue import RETRY_S_MAX
+from cp.runtime.settings.loader import load
+from cp.services import ingresses
+from cp.services.core import LEAVING, Generators
+from cp.services.limits import CONNECTING_S
+from kds.rules.incoming import FromZone
+from kds.rules.outgoing import ToGlobal
+from kds.rules.receiver import Receiver
+from kds.rules.sent import all_copies
+from mesh.admission.validation import validate
+from mesh.documents.codec import decode_value, to_document
+from mesh.features import version_record
+from mesh.proxies.serving import LABELLED_KINDS, is_serving
+from mesh.proxies.silence import LAST_RESORT, SILENT, STANDBY
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+from raftstore.types import Absent, Delete, Key, Put, VersionIs
+from tests.support.cp.services.core import MESH, dataplane
+from tests.support.xds.envoy.worlds import MTLS, resource
+from xds.engine import Engine
+from xds.envoy.inputs.other_zones import remote_services
+
+CONFIG = load(None, {}).config
+GRACE_S = int(CONFIG.mesh_service.deletion_grace_period)
+BUNDLED = {"type": "Bundled", "bundled": {"autogenerate": {"enabled": True}}}
+GENERATOR = {
+    "type": "HostnameGenerator",
+    "name": "local",
+    "spec": {
+        "template": "{{ .DisplayName }}.svc.mesh.local",
+        "selector": {"meshService": {"matchLabels": {}}},
+    },
+}
+
+
+def insight(name: str, online: bool) -> Any:
+    subscription = {"id": "1", "connectTime": "2024-01-01T00:00:00Z"}
+    if not online:
+        subscription["disconnectTime"] = "2024-01-01T00:00:01Z"
+    return {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": [subscription]}
+
+
+class World:
+    """A view, and the generators that follow it. `settle` applies what they write, until it is nothing."""
+
+    def __init__(self, *documents: Mapping[str, Any]) -> None:
+        self.now = 1_000_000
+        self.rounds = self.writes = 0
+        self.view = View.empty()
+        self.put(*documents)
+        self.generators = Generators(CONFIG, self.view)
+
+    def put(self, *documents: Mapping[str, Any]) -> None:
+        self.move(*(resource(document) for document in documents))
+
+    def move(self, *resources: Resource) -> None:
+        self._move([(each.key, each) for each in resources])
+
+    def delete(self, *keys: tuple[str, str, str]) -> None:
+        self._move([(ResourceKey(*key), None) for key in keys])
+
+    def _move(self, changes: list[tuple[ResourceKey, Resource | None]]) -> None:
+        index = self.view.index + 1
+        stamped = [(key, each and replace(each, version=index, created_ms=index)) for key, each in changes]
+        self.view, changed = self.view.with_changes(index, stamped)
+        if hasattr(self, "generators"):
+            self.generators.follow(self.view, changed)
+
+    def settle(self) -> int:
+        """How many writes it took."""
+        writes = 0
+        for _ in range(20):
+            while self.generators.step():
+                pass
+            found = list(self.generators.take(self.now, self.now))
+            if not found:
+                return writes
+            writes += len(found)
+            for key, write, guard in found:
+                stored = self.view.get(*key)
+                record = Key(*key)
+                assert guard == (Absent(record) if stored is None else VersionIs(record, stored.version))
+                if isinstance(write, Put):
+                    index = self.view.index + 1
+                    self.move(decode_value(key, write.value, index, index, index))
+                else:
+                    assert isinstance(write, Delete)
+                    self.delete(key)
+                self.generators.written(key)
+        raise AssertionError("the generators do not come to rest")
+
+    def document(self, kind: str, name: str) -> Any:
+        found = self.view.get(kind, "default", name)
+        return None if found is None else to_document(found)
+
+
+def test_a_service_of_inbounds_becomes_a_mesh_service() -> None:
+    world = World(MESH, dataplane("web-1", 8080, 8081), dataplane("web-2", 8080, 8081))
+    world.settle()
+    found = world.document("MeshService", "web")
+    assert found["labels"]["kuma.io/managed-by"] == "meshservice-generator"
+    assert found["labels"]["kuma.io/display-name"] == "web"
+    assert found["labels"]["kuma.io/origin"] == "zone" and found["labels"]["kuma.io/env"] == "universal"
+    assert found["spec"] == {
+        "state": "Available",
+        "selector": {"dataplaneTags": {"kuma.io/service": "web"}},
+        "ports": [
+            {"name": "8080", "port": 8080, "targetPort": 8080, "appProtocol": "http"},
+            {"name": "8081", "port": 8081, "targetPort": 8081, "appProtocol": "http"},
+        ],
+        "identities": [{"type": "ServiceTag", "value": "web"}],
+    }
+    assert found["status"]["vips"][0]["ip"].startswith("241.")
+    assert found["status"]["dataplaneProxies"]["total"] == 2
+
+
+def test_clients_are_told_the_spiffe_ids_that_its_proxies_have() -> None:
+    ready = [{"type": "Ready", "status": "True", "reason": "Ready", "message": ""}]
+    identity = {
+        "type": "MeshIdentity",
+        "mesh": "default",
+        "name": "identity",
+        "spec": {"selector": {"dataplane": {"matchLabels": {}}}, "provider": BUNDLED},
+        "status": {"conditions": ready},
+    }
+    proxies = [dataplane(f"web-{n}", 8080, labels={"kuma.io/workload": "w"}) for n in (1, 2)]
+    world = World(MESH, identity, *proxies)
+    world.settle()
+    spiffe_id, service = world.document("MeshService", "web")["spec"]["identities"]
+    assert (spiffe_id["type"], service) == ("SpiffeID", {"type": "ServiceTag", "value": "web"})
+    assert spiffe_id["value"].startswith("spiffe://default.") and spiffe_id["value"].endswith("/workload/w")
+
+
+def test_it_rests_and_a_new_leader_finds_nothing_to_do() -> None:
+    world = World(MESH, GENERATOR, dataplane("web-1", 8080))
+    assert world.settle() == 2, "the service, then its status"
+    assert world.settle() == 0
+    world.generators = Generators(CONFIG, world.view)
+    assert world.settle() == 0
+
+
+def test_no_mesh_service_where_the_mesh_wants_none_or_the_name_is_no_dns_label() -> None:
+    world = World({"type": "Mesh", "name": "default"}, dataplane("web-1", 8080))
+    assert world.settle() == 0
+    world = World(MESH, dataplane("web-1", 8080, service="Web_1"))
+    assert world.settle() == 0
+
+
+def test_a_mesh_may_want_mesh_services_later() -> None:
+    world = World({"type": "Mesh", "name": "default"}, dataplane("web-1", 8080))
+    assert world.settle() == 0
+    world.put(MESH)
+    assert world.settle() == 2
+
+
+def test_mesh_services_that_are_switched_off_go_at_once() -> None:
+    by_hand = {
+        "type": "MeshService",
+        "mesh": "default",
+        "name": "mine",
+        "spec": {"selector": {}, "ports": []},
+    }
+    world = World(MESH, dataplane("web-1", 8080), by_hand)
+    world.settle()
+    assert world.document("MeshService", "web") is not None
+    world.put(MESH | {"meshServices": {"mode": "Disabled"}})
+    world.settle()
+    assert world.document("MeshService", "web") is None
+    assert world.document("MeshService", "mine") is not None
+
+
+def test_dataplanes_without_service_tags_have_the_service_of_their_workload() -> None:
+    inbound = [{"port": 8080, "name": "main", "protocol": "http"}, {"port": 8081}]
+    untagged = dataplane("api-1", labels={"kuma.io/workload": "api"})
+    untagged["networking"]["inbound"] = inbound
+    tagged = dataplane("web-1", 80, labels={"kuma.io/workload": "other"})
+    world = World(MESH, untagged, tagged)
+    world.settle()
+    assert world.document("MeshService", "api")["spec"] == {
+        "state": "Available",
+        "selector": {"dataplaneLabels": {"matchLabels": {"kuma.io/workload": "api"}}},
+        "ports": [
+            {"port": 8080, "name": "main", "targetPort": 8080, "appProtocol": "http"},
+            {"port": 8081, "name": "8081", "targetPort": 8081, "appProtocol": "tcp"},
+        ],
+    }
+    assert world.document("MeshService", "other") is None
+    backends = [{"name": "ca-1", "type": "builtin"}]
+    world.put(MESH | {"mtls": {"enabledBackend": "ca-1", "backends": backends}})
+    world.settle()
+    identities = world.document("MeshService", "api")["spec"]["identities"]
+    assert identities == [{"type": "ServiceTag", "value": "api"}]
+    world.delete(("Dataplane", "default", "api-1"))
+    world.settle()
+    assert LEAVING in world.document("MeshService", "api")["labels"]
+
+
+def test_tags_do_not_displace_the_workload_that_owns_a_service() -> None:
+    owner = dataplane("api-1", labels={"kuma.io/workload": "api"})
+    owner["networking"]["inbound"] = [{"port": 8080}]
+    world = World(MESH, owner)
+    world.settle()
+    before = world.document("MeshService", "api")["spec"]
+    world.put(dataplane("a-1", 80, service="api", labels={"kuma.io/workload": "web"}))
+    world.settle()
+    assert world.document("MeshService", "api")["spec"] == before
+    world.delete(("Dataplane", "default", "api-1"))  # as during a restart
+    world.settle()
+    assert world.document("MeshService", "api")["spec"]["selector"] == before["selector"]
+    world.put(dataplane("api-1", 8080, service="api", labels={"kuma.io/workload": "api"}))
+    world.settle()
+    assert "dataplaneTags" in world.document("MeshService", "api")["spec"]["selector"]
+
+
+def test_the_first_dataplane_says_which_ports() -> None:
+    world = World(MESH, dataplane("web-2", 9090), dataplane("web-1", 8080))
+    world.settle()
+    assert [port["port"] for port in world.document("MeshService", "web")["spec"]["ports"]] == [8080]
+    world.delete(("Dataplane", "default", "web-1"))
+    world.settle()
+    assert [port["port"] for port in world.document("MeshService", "web")["spec"]["ports"]] == [9090]
+
+
+def test_what_somebody_wrote_by_hand_keeps_what_it_says() -> None:
+    spec = {
+        "selector": {"dataplaneTags": {"kuma.io/service": "web"}},
+        "ports": [{"port": 1, "targetPort": 8080}],
+    }
+    own = {"type": "MeshService", "mesh": "default", "name": "web", "spec": spec}
+    world = World(MESH, dataplane("web-1", 8080), own)
+    before = world.document("MeshService", "web")["spec"]
+    world.settle()
+    found = world.document("MeshService", "web")
+    seen = {"state": "Available", "identities": [{"type": "ServiceTag", "value": "web"}]}
+    assert found["spec"] == before | seen and found["status"]["vips"]
+    world.delete(("Dataplane", "default", "web-1"))
+    world.settle()
+    world.now += 2 * GRACE_S
+    world.settle()
+    assert world.document("MeshService", "web") is not None
+
+
+def test_a_service_outlives_its_last_dataplane_for_the_grace_period() -> None:
+    world = World(MESH, dataplane("web-1", 8080))
+    world.settle()
+    world.delete(("Dataplane", "default", "web-1"))
+    world.settle()
+    assert world.document("MeshService", "web")["labels"][LEAVING] == str(world.now)
+    assert world.generators.next_s() == world.now + GRACE_S
+    world.now += GRACE_S - 1
+    assert world.settle() == 0
+    world.now += 1
+    world.settle()
+    assert world.document("MeshService", "web") is None
+    assert world.generators.next_s() is None and len(world.generators) == 0
+
+
+def test_a_leader_whose_clock_is_days_ahead_keeps_the_grace_period() -> None:
+    world = World(MESH, dataplane("web-1", 8080))
+    world.settle()
+    world.delete(("Dataplane", "default", "web-1"))
+    world.settle()
+    next_leader = Generators(load(None, {}).config, world.view)
+    while next_leader.step():
+        pass
+    days_later = world.now + 3 * 86_400
+    assert list(next_leader.take(days_later, 50.0)) == []
+    assert list(next_leader.take(days_later, 50.0 + GRACE_S - 1)) == []
+    ((key, write, _),) = next_leader.take(days_later, 50.0 + GRACE_S)
+    assert (key.name, type(write)) == ("web", Delete)
+
+
+def test_a_service_whose_dataplane_comes_back_stays_with_its_address() -> None:
+    world = World(MESH, dataplane("web-1", 8080))
+    world.settle()
+    address = world.document("MeshService", "web")["status"]["vips"]
+    world.delete(("Dataplane", "default", "web-1"))
+    world.settle()
+    world.put(dataplane("web-1", 8080))
+    world.settle()
+    found = world.document("MeshService", "web")
+    assert LEAVING not in found["labels"] and found["status"]["vips"] == address
+    world.now += 2 * GRACE_S
+    assert world.settle() == 0
+
+
+def test_proxies_are_counted_and_a_heartbeat_writes_nothing() -> None:
+    world = World(MESH, dataplane("web-1", 8080), dataplane("web-2", 8080), insight("web-1", True))
+    world.settle()
+    proxies = world.document("MeshService", "web")["status"]["dataplaneProxies"]
+    assert proxies == {"connected": 1, "healthy": 2, "total": 2}  # web-2 was never seen offline
+    world.put(insight("web-1", True))
+    assert world.settle() == 0
+    world.put(insight("web-1", False))
+    assert world.settle() == 1
+    assert world.document("MeshService", "web")["status"]["dataplaneProxies"] == {"healthy": 1, "total": 2}
+
+
+def test_proxies_that_connect_one_after_the_other_share_a_write() -> None:
+    world = World(MESH, *(dataplane(f"web-{n}", 8080) for n in range(6)))
+    world.settle()
+
+    def connected(number: int) -> int:
+        world.put(insight(f"web-{number}", True))
+        world.settle()
+        return int(world.document("MeshService", "web")["status"]["dataplaneProxies"]["connected"])
+
+    assert [connected(number) for number in range(3)] == [1, 1, 1]
+    world.now += int(CONNECTING_S)
+    assert world.settle() == 1
+    assert [connected(number) for number in range(3, 6)] == [3, 3, 6], "the last one does not wait"
+
+
+def test_clients_may_use_tls_once_all_proxies_have_certificates() -> None:
+    def certified(name: str) -> Any:
+        return insight(name, True) | {"mTLS": {"issuedBackend": "ca-1"}}
+
+    def status(world: World) -> Any:
+        world.settle()
+        return world.document("MeshService", "web")["status"]["tls"]
+
+    world = World(MESH, dataplane("web-1", 8080), dataplane("web-2", 8080), certified("web-1"))
+    assert status(world) == {"status": "NotReady"}
+    world.put(MESH | {"mtls": MTLS})
+    assert status(world) == {"status": "NotReady"}
+    world.put(certified("web-2"))
+    assert status(world) == {"status": "Ready"}
+    world.put(dataplane("web-3", 8080))
+    assert status(world) == {"status": "Ready"}, "a new proxy does not make clients send plain text again"
+    world.put(MESH)
+    assert status(world) == {"status": "NotReady"}
+
+
+def test_host_names_and_who_gets_one_that_two_want() -> None:
+    both = GENERATOR | {"spec": GENERATOR["spec"] | {"template": "one.mesh.local"}}  # type: ignore[operator]
+    world = World(MESH, both, dataplane("web-1", 8080), dataplane("db-1", 5432, service="db"))
+    world.settle()
+    db, web = (world.document("MeshService", name)["status"] for name in ("db", "web"))
+    assert [each["hostname"] for each in db["addresses"]] == ["one.mesh.local"]
+    assert "addresses" not in web
+    (condition,) = web["hostnameGenerators"][0]["conditions"]
+    assert (condition["status"], condition["reason"]) == ("False", "Collision")
+    assert "MeshService db" in condition["message"]
+    world.put(GENERATOR)
+    world.settle()
+    web = world.document("MeshService", "web")["status"]
+    assert [each["hostname"] for each in web["addresses"]] == ["web.svc.mesh.local"]
+
+
+def test_a_template_that_fails_is_told() -> None:
+    wrong = GENERATOR | {"spec": GENERATOR["spec"] | {"template": '{{ label "nobody" }}.local'}}  # type: ignore[operator]
+    world = World(MESH, wrong, dataplane("web-1", 8080))
+    world.settle()
+    (generator,) = world.document("MeshService", "web")["status"]["hostnameGenerators"]
+    assert generator["conditions"][0]["reason"] == "TemplateError"
+
+
+def test_a_service_of_many_zones_names_its_members() -> None:
+    spec = {"selector": {"meshService": {"matchLabels": {"kuma.io/managed-by": "meshservice-generator"}}}}
+    many = {
+        "type": "MeshMultiZoneService",
+        "mesh": "default",
+        "name": "all",
+        "spec": spec | {"ports": [{"port": 80}]},
+    }
+    world = World(MESH, many, dataplane("web-1", 8080), dataplane("db-1", 5432, service="db"))
+    world.settle()
+    status = world.document("MeshMultiZoneService", "all")["status"]
+    assert [each["name"] for each in status["meshServices"]] == ["db", "web"]
+    assert status["vips"][0]["ip"].startswith("243.")
+    (condition,) = status["conditions"]
+    assert (condition["type"], condition["status"]) == ("MeshServicesMatched", "True")
+
+
+@pytest.mark.parametrize(
+    ("ports", "state"), [([8080], "Available"), ([8080, 8081], "Unavailable"), (["web"], "Available")]
+)
+def test_a_service_by_hand_is_available_if_a_proxy_serves_all_its_ports(
+    ports: list[int | str], state: str
+) -> None:
+    proxy = dataplane("web-1", 8080)
+    proxy["networking"]["inbound"][0]["name"] = "web"
+    spec = {
+        "selector": {"dataplaneTags": {"kuma.io/service": "web"}},
+        "ports": [{"port": 80 + n, "targetPort": port} for n, port in enumerate(ports)],
+    }
+    by_hand = {"type": "MeshService", "mesh": "default", "name": "mine", "spec": spec}
+    world = World(MESH, proxy, by_hand)
+    world.settle()
+    found = world.document("MeshService", "mine")["spec"]
+    assert (found["state"], found["identities"]) == (state, [{"type": "ServiceTag", "value": "web"}])
+
+
+def test_workloads_follow_the_label() -> None:
+    label = {"kuma.io/workload": "checkout"}
+    world = World(MESH, dataplane("web-1", 8080, labels=label), insight("web-1", True))
+    world.settle()
+    found = world.document("Workload", "checkout")
+    assert found["status"]["dataplaneProxies"] == {"connected": 1, "healthy": 1, "total": 1}
+    world.put(dataplane("web-1", 8080))
+    world.settle()
+    world.now += GRACE_S
+    world.settle()
+    assert world.document("Workload", "checkout") is None
+
+
+def test_an_ingress_names_the_services_of_its_zone() -> None:
+    def ingress(name: str, zone: str) -> Any:
+        networking = {"address": "10.0.0.1", "port": 10001}
+        return {
+            "type": "ZoneIngress",
+            "name": name,
+            "labels": {"kuma.io/zone": zone},
+            "networking": networking,
+        }
+
+    def services(name: str) -> Any:
+        found = world.view.get("ZoneIngress", "", name)
+        assert found is not None
+        return [(each.service, each.instances, each.mesh) for each in found.spec.available_services]
+
+    own = CONFIG.multizone.zone.name
+    mesh = MESH | {"meshServices": {"mode": "Everywhere"}}
+    world = World(
+        mesh, ingress("own", own), ingress("other", "far"), dataplane("web-1", 80), dataplane("web-2", 80)
+    )
+    world.settle()
+    assert services("own") == []  # soon: many changes become one
+    world.now += 1
+    assert world.settle() == 1
+    assert services("own") == [("web", 2, "default")]
+    assert services("other") == []
+    world.delete(("Dataplane", "default", "web-1"))
+    assert world.settle() == 1  # the MeshService
+    world.now += 1
+    assert world.settle() == 1
+    assert services("own") == [("web", 1, "default")]
+    world.put(MESH | {"meshServices": {"mode": "Exclusive"}})
+    world.settle()
+    world.now += 1
+    world.settle()
+    assert services("own") == []
+
+
+def test_an_ingress_whose_proxy_has_ended_does_not_change() -> None:
+    """Each change would postpone its removal."""
+    ingress = {"type": "ZoneIngress", "name": "i", "networking": {"address": "10.0.0.1", "port": 10001}}
+    ended = insight("i", False) | {"type": "ZoneIngressInsight"}
+    mesh = MESH | {"meshServices": {"mode": "Everywhere"}}
+    world = World(mesh, ingress, ended, dataplane("web-1", 80))
+
+    def services() -> int:
+        world.settle()
+        world.now += 1
+        world.settle()
+        found = world.view.get("ZoneIngress", "", "i")
+        assert found is not None
+        return len(found.spec.available_services)
+
+    assert services() == 0
+    world.put(insight("i", True) | {"type": "ZoneIngressInsight"})
+    assert services() == 1
+
+
+def silent(name: str, kind: str = "DataplaneInsight") -> Any:
+    found = insight(name, False) | {"type": kind}
+    found["subscriptions"][0]["silent"] = True
+    return found
+
+
+def test_a_service_of_silent_proxies_stays_available_and_other_zones_learn_that_it_is_a_last_resort() -> None:
+    ingresses = [
+        {"type": "ZoneIngress", "name": name, "networking": {"address": "10.0.0.1", "port": 1}}
+        for name in "ij"
+    ]
+    world = World(MESH | {"meshServices": {"mode": "Everywhere"}}, *ingresses, dataplane("web-1", 80))
+
+    def after(*documents: Any) -> tuple[Any, Any]:
+        world.put(*documents)
+        world.settle()
+        world.now += 1
+        world.settle()
+        return world.document("MeshService", "web"), world.view.get("ZoneIngress", "", "i")
+
+    before, _ = after()
+    service, ingress = after(silent("web-1"))
+    assert (service["spec"], service["status"]["vips"]) == (before["spec"], before["status"]["vips"])
+    assert service["labels"][SILENT] == LAST_RESORT
+    assert [(each.service, each.instances) for each in ingress.spec.available_services] == [("web", 0)]
+
+    service, _ = after(dataplane("web-2", 81))
+    assert SILENT not in service["labels"]
+    assert [port["port"] for port in service["spec"]["ports"]] == [80, 81]
+
+    online = insight("j", True) | {"type": "ZoneIngressInsight"}
+    assert after(silent("i", "ZoneIngressInsight"), online)[1].labels[SILENT] == STANDBY
+    assert after(silent("j", "ZoneIngressInsight"))[1].labels[SILENT] == LAST_RESORT
+    assert SILENT not in after(online | {"name": "i"})[1].labels
+
+
+def test_the_successor_of_a_silent_proxy_decides_protocols_and_names_but_takes_no_port_away() -> None:
+    old, new = dataplane("web-1", 80, 81), dataplane("web-2", 80, 82)
+    old["networking"]["inbound"][1]["name"] = new["networking"]["inbound"][1]["name"] = "admin"
+    new["networking"]["inbound"][0]["tags"] = {"kuma.io/service": "web", "kuma.io/protocol": "grpc"}
+    world = World(MESH, old, new, silent("web-1"))
+    world.settle()
+    ports = world.document("MeshService", "web")["spec"]["ports"]
+    assert [(port["port"], port["name"], port["appProtocol"]) for port in ports] == [
+        (80, "80", "grpc"),
+        (81, "81", "http"),
+        (82, "admin", "http"),
+    ]
+
+
+def test_an_event_costs_what_it_touches() -> None:
+    services = [dataplane(f"s{n}-1", 8080, service=f"s{n}") for n in range(50)]
+    world = World(MESH, GENERATOR, *services)
+    world.settle()
+    world.generators.runs.clear()
+    world.put(insight("s7-1", True))
+    assert world.settle() == 1
+    assert sum(world.generators.runs.values()) < 20
+
+
+def test_a_write_that_fails_is_offered_again_after_pauses_that_grow() -> None:
+    """Without them 58 entries a second went into the log, none of which had an effect."""
+    world = World(MESH, dataplane("web-1", 8080))
+    while world.generators.step():
+        pass
+    clock_s = 0.0
+    for _ in range(12):
+        ((key, _, _),) = world.generators.take(world.now, clock_s)
+        assert world.generators.next_s() is None
+        world.generators.failed(key, clock_s)
+        due_s = world.generators.next_s()
+        assert due_s is not None
+        assert list(world.generators.take(world.now, due_s - 0.01)) == []
+        pause_s, clock_s = due_s - clock_s, due_s
+    assert pause_s == RETRY_S_MAX
+    assert world.settle() == 2
+
+
+def in_state(kind: str, name: str, **fields: Any) -> Any:
+    found = insight(name, True) | {"type": kind}
+    found["subscriptions"][0] |= fields
+    return found if kind == "DataplaneInsight" else {key: found[key] for key in found if key != "mesh"}
+
+
+@pytest.mark.parametrize("fields", [{"state": "starting"}, {"state": "goodbye"}, {"refusedPorts": [8080]}])
+def test_a_proxy_that_takes_no_traffic_is_not_healthy(fields: dict[str, Any]) -> None:
+    world = World(MESH, dataplane("web-1", 8080), in_state("DataplaneInsight", "web-1", **fields))
+    world.settle()
+    found = world.document("MeshService", "web")
+    assert found["spec"]["state"] == "Unavailable" and not found["status"]["dataplaneProxies"].get("healthy")
+
+
+def test_other_zones_are_told_which_ingresses_take_no_traffic() -> None:
+    networking = {"address": "10.0.0.7", "port": 10001}
+    listeners = {"address": "10.0.0.7", "listeners": [{"type": "ZoneIngress", **networking}]}
+    world = World(
+        MESH,
+        {"type": "ZoneIngress", "name": "in", "networking": networking},
+        {"type": "Dataplane", "mesh": "default", "name": "in", "networking": listeners},
+        {"type": "MeshZoneAddress", "mesh": "default", "name": "own", "spec": networking},
+        {"type": "MeshZoneAddress", "mesh": "default", "name": "balancer", "spec": networking | {"port": 1}},
+    )
+
+    def labelled(**fields: Any) -> list[str]:
+        world.put(*(in_state(kind, "in", **fields) for kind in ("ZoneIngressInsight", "DataplaneInsight")))
+        world.settle()
+        return [
+            each.name for kind in LABELLED_KINDS for each in world.view.list(kind) if not is_serving(each)
+        ]
+
+    assert labelled(state="goodbye") == [], "a replica of the former version would never remove the label"
+    world.move(version_record())
+    assert labelled(state="goodbye") == ["in", "own"]
+    assert labelled() == []
+
+
+# --- many services ---------------------------------------------------------------------------
+
+INGRESS = {
+    "type": "ZoneIngress",
+    "name": "i",
+    "labels": {"kuma.io/zone": CONFIG.multizone.zone.name},
+    "networking": {"address": "10.0.0.1", "port": 10001},
+}
+
+
+def instances(name: str, tags: Any, count: int, mesh: str = "default") -> Any:
+    """A Dataplane with many inbounds. tags: returns those of the n-th."""
+    inbound = [{"port": 1000 + n, "tags": tags(n)} for n in range(count)]
+    return {
+        "type": "Dataplane",
+        "mesh": mesh,
+        "name": name,
+        "networking": {"address": "10.0.0.1", "inbound": inbound},
+    }
+
+
+def settled_offers(world: World) -> list[Any]:
+    for _ in range(3):
+        world.settle()
+        world.now += 1
+    records = (*world.view.list("ZoneIngress"), *world.view.list("ZoneServices"))
+    assert all(len(value_of(each)) < 300_000 for each in records)
+    return [each for record in records for each in record.spec.available_services]
+
+
+def test_twenty_thousand_sets_of_tags_are_merged_except_for_what_routes_select() -> None:
+    def tags(first: int) -> Any:
+        return lambda n: {"kuma.io/service": f"s{first}", "version": f"v{n % 2}", "instance": f"i{n}"}
+
+    ref = {"kind": "MeshServiceSubset", "name": "s3", "tags": {"instance": "i999"}}
+    to = {"targetRef": {"kind": "MeshService", "name": "s3"}, "rules": [{"default": {"backendRefs": [ref]}}]}
+    route = {"type": "MeshTCPRoute", "mesh": "default", "name": "r", "spec": {"to": [to]}}
+    many = [instances(f"d{n}", tags(n), 1000) for n in range(20)]
+    offers = settled_offers(World({"type": "Mesh", "name": "default"}, INGRESS, route, *many))
+    assert sum(each.instances for each in offers) == 20_000 and len(offers) == 21
+    assert [each.instances for each in offers if each.tags.get("instance") == "i999"] == [1]
+
+
+def test_a_mesh_with_too_many_services_moves_to_parts_and_delays_no_other(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(ingresses, "INLINE_BYTES_MAX", 5_000)
+    meshes = [{"type": "Mesh", "name": name} for name in ("default", "small")]
+    world = World(*meshes, INGRESS, instances("d", lambda n: {"kuma.io/service": f"s{n}"}, 300))
+    world.move(version_record())
+    assert len(settled_offers(world)) == 300
+    before = {each.key: each.version for each in world.view.list("ZoneServices")}
+    world.put(dataplane("new", 80), dataplane("other", 80) | {"mesh": "small"})
+    offers = settled_offers(world)
+    assert {("default", "web"), ("small", "web")} <= {(each.mesh, each.service) for each in offers}
+    assert len(offers) == 302
+    assert sum(each.version != before.get(each.key) for each in world.view.list("ZoneServices")) == 1
+
+    # Another zone of raftmesh gets the parts, and one of Kuma gets their services in the ingress.
+    ingress = world.view.list("ZoneIngress")[0]
+    public = structs.replace(ingress.spec.networking, advertised_address="10.0.0.1", advertised_port=10001)
+    world.move(replace(ingress, spec=structs.replace(ingress.spec, networking=public)))
+    sent = [
+        copy
+        for kind in ("ZoneIngress", "ZoneServices")
+        for copy in all_copies(ToGlobal("east"), kind, world.view).copies
+    ]
+    assert all(
+        isinstance(FromZone("east").stored_as(copy, None), Resource) and not validate(copy) for copy in sent
+    )
+    assert len(Engine(View.of(sent)).get(remote_services, "default", "west")) == 301
+    (of_kuma,) = all_copies(ToGlobal("east", Receiver(name="")), "ZoneIngress", world.view).copies
+    assert len(of_kuma.spec.available_services) == 302
+
+    world.delete(("Dataplane", "default", "d"), ("Dataplane", "default", "new"))
+    assert [each.mesh for each in settled_offers(world)] == ["small"]

@@ -1,0 +1,62 @@
+"""What the operator of Global sees of a zone that oversteps, and can do about it: over real connections."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from kds.link_status import link_of
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, allow, connected
+from tests.support.kds.rules.producers import WEB
+from tests.support.waiting import eventually
+
+OF_PRODUCER = {"kuma.io/zone": "east", "k8s.kuma.io/namespace": "shop", "kuma.io/policy-role": "producer"}
+TIMEOUT = {
+    "type": "MeshTimeout",
+    "mesh": "default",
+    "name": "slow",
+    "labels": OF_PRODUCER,
+    "spec": {"to": [{"targetRef": WEB, "default": {"idleTimeout": "1s"}}]},
+}
+
+
+@pytest.fixture
+async def api(make_api: ApiFactory) -> Api:
+    api = await make_api(
+        RAFTMESH_MODE="global", RAFTMESH_MULTIZONE_GLOBAL_KDS_ZONE_INSIGHT_FLUSH_INTERVAL="1s"
+    )
+    await api.mesh()
+    return api
+
+
+def copies(api: Api, kind: str, zone: str = "east") -> tuple[Any, ...]:
+    return api.worker.live.view.lookup("by_zone", kind, zone)
+
+
+async def test_the_administrator_sees_a_policy_that_stays_in_its_zone_and_may_delete_copies(api: Api) -> None:
+    await allow(api, "east")
+    east = Zone(api, "east")
+    await east.put(TIMEOUT, DATAPLANE)
+    async with connected(east):
+        await eventually(lambda: copies(api, "MeshTimeout") and copies(api, "Dataplane"))
+    for path in ("/zone-links/east", "/cluster/checks"):
+        assert "raftmesh zone allow east --producer-policies" in (await api.get(path)).text
+    for kind, path in (("MeshTimeout", "meshtimeouts"), ("Dataplane", "dataplanes")):
+        (key,) = copies(api, kind)
+        assert (await api.delete(f"/meshes/default/{path}/{key.name}")).status == 200
+        assert not copies(api, kind)
+
+
+async def test_a_zone_beyond_its_budget_is_reported_and_others_go_on(api: Api) -> None:
+    await allow(api, "east", maxResources=2)
+    await allow(api, "west")
+    east, west = Zone(api, "east"), Zone(api, "west")
+    for zone in (east, west):
+        await zone.put(*(DATAPLANE | {"name": f"dp-{number}"} for number in range(3)))
+    async with connected(east), connected(west):
+        await eventually(lambda: (link := link_of(api.worker.live.view, "east")) and link.refused)
+        await eventually(lambda: len(copies(api, "Dataplane", "west")) == 3)
+        assert len(copies(api, "Dataplane")) == 2
+        assert "raftmesh zone allow east --max-resources" in (await api.get("/cluster/checks")).text

@@ -1,0 +1,252 @@
+"""After a restore of Global or of a zone nothing goes backwards, and a name stays with its cluster (ADR 69)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chaos.memory.store import MemoryStore
+from chaos.stored_resources import resource, transaction_of
+from cp.auth.tokens import ZONE
+from cp.restore.lost_revocations import with_first_report
+from cp.zones import claims, zone_side
+from cp.zones.claims import is_connected, may_own, waiting_rival
+from dp.ports import free_ports
+from kds.events import position
+from kds.link_status import Held, Holder, LinkStatus, link_of
+from kds.permissions import ZONE_REVOCATIONS
+from kds.takeover import why_refused
+from mesh.features import FIRST, version_record
+from mesh.resource import Resource
+from mesh.view import View
+from raftstore.limits import RESTORE_EPOCH_GAP
+from raftstore.state.records import State
+from tests.support.cli.running import Cli, cli  # noqa: F401
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.cp.zones.credentials import ISSUERS, zone_token
+from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, connected
+from tests.support.cp.zones.zone_side import names, permission
+from tests.support.waiting import eventually
+
+PERMISSIONS = "MeshTrafficPermission"
+
+
+class Clusters:
+    """Starts Global and zones, empty or from the state of an earlier one."""
+
+    def __init__(self, make_api: ApiFactory) -> None:
+        self._make_api = make_api
+        (self._port,) = free_ports(1)
+
+    async def global_(self, store: MemoryStore | None = None, *, needs_tokens: bool = False) -> Api:
+        return await self._make_api(
+            store,
+            RAFTMESH_MODE="global",
+            **(ISSUERS if needs_tokens else {"RAFTMESH_MULTIZONE_GLOBAL_KDS_AUTH_TYPE": "none"}),
+            RAFTMESH_MULTIZONE_GLOBAL_KDS_GRPC_PORT=str(self._port),
+        )
+
+    async def zone(self, name: str, store: MemoryStore | None = None, token: str = "") -> Api:
+        address = f"grpc://127.0.0.1:{self._port}"
+        return await self._make_api(
+            store,
+            RAFTMESH_MULTIZONE_ZONE_NAME=name,
+            RAFTMESH_MULTIZONE_ZONE_GLOBAL_ADDRESS=address,
+            **({"RAFTMESH_MULTIZONE_ZONE_KDS_AUTH_TOKEN_INLINE": token} if token else {}),
+        )
+
+
+@pytest.fixture
+def clusters(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Clusters:
+    for name, seconds in (("LEADER_S", 0.05), ("RETRY_S_MIN", 0.1), ("RETRY_S_MAX", 0.3)):
+        monkeypatch.setattr(zone_side, name, seconds)
+    monkeypatch.setattr(claims, "RIVAL_S", 0.0)
+    return Clusters(make_api)
+
+
+def view(api: Api) -> View:
+    return api.worker.live.view
+
+
+def restored(backup: State) -> MemoryStore:
+    return MemoryStore(state=backup.at(backup.index + RESTORE_EPOCH_GAP, backup.term))
+
+
+async def stopped(api: Api) -> None:
+    await api.worker.stop()
+    api.worker._stops.clear()  # the fixture stops it again
+
+
+async def allow(top: Api, name: str, action: str = "Allow") -> None:
+    assert (
+        await top.put(f"/meshes/default/meshtrafficpermissions/{name}", permission(name, action))
+    ).status < 300
+
+
+async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_confirmed(
+    clusters: Clusters,
+    cli: Cli,  # noqa: F811
+) -> None:
+    top = await clusters.global_()
+    await top.mesh()
+    await allow(top, "wide")
+    east, kuma = await clusters.zone("east"), Zone(top, "kuma")
+    await top.put("/zone-links/kuma/takeover", {})
+    async with connected(kuma):
+        await eventually(lambda: names(east, PERMISSIONS) and kuma.live.view.list(PERMISSIONS))
+        backup = top.store.state
+        await top.delete("/meshes/default/meshtrafficpermissions/wide")
+        await allow(top, "deny", "Deny")
+        await eventually(
+            lambda: (
+                names(east, PERMISSIONS)
+                == {"deny"}
+                == {each.display_name for each in kuma.live.view.list(PERMISSIONS)}
+            )
+        )
+    await stopped(top)
+
+    top = await clusters.global_(restored(backup))
+    await allow(top, "anew")
+    new = await clusters.zone("new")
+    await kuma.put(DATAPLANE)
+    async with connected(kuma):
+        await eventually(lambda: view(top).list("Dataplane") and "is new" in why_refused(view(top), "new"))
+        await eventually(lambda: (link := link_of(view(top), "east")) and link.held_by_peer)
+        assert names(east, PERMISSIONS) == {"deny", "anew"} and not view(new).list("Mesh")
+        assert [each.display_name for each in kuma.live.view.list(PERMISSIONS)] == ["deny"]
+        checks = (await top.get("/cluster/checks")).json["checks"]
+        assert any("the link of east holds 2 differences" in each["message"] for each in checks)
+        assert 'zone_link_changes_held{zone="east"} 2.0' in (await top.get("/metrics")).text
+        assert (await top.put("/zone-links/east/confirmation", {"plan": "another"})).status == 409
+
+        plan = await cli("zone", "confirm", api=top)
+        assert f"+ {PERMISSIONS} default/wide" in plan.out and f"- {PERMISSIONS} default/deny" in plan.out
+        assert "zone kuma cannot hold differences" in plan.out and "nothing was written" in plan.out
+        assert (await cli("zone", "confirm", "--yes", api=top)).status == 0
+        await eventually(lambda: names(east, PERMISSIONS) == names(new, PERMISSIONS) == {"wide", "anew"})
+        await eventually(lambda: len(kuma.live.view.list(PERMISSIONS)) == 2)
+
+
+async def test_a_zone_waits_if_a_restored_global_has_lost_a_change_of_its_permissions(
+    clusters: Clusters,
+    cli: Cli,  # noqa: F811
+) -> None:
+    top = await clusters.global_()
+    await top.mesh()
+    east, west = await clusters.zone("east"), await clusters.zone("west")
+    await top.put("/zone-links/west/permissions", {"producerPolicies": True})
+    await eventually(lambda: view(east).list("Mesh") and position.read(view(west), "west")[0].permitted)
+    backup = top.store.state
+    await top.put("/zone-links/east/permissions", {"from": ["127.0.0.1"]})
+    await eventually(lambda: position.read(view(east), "east")[0].permitted)
+    await stopped(top)
+
+    top = await clusters.global_(restored(backup))
+    await allow(top, "anew")
+    await eventually(lambda: names(west, PERMISSIONS) and "permissions" in why_refused(view(top), "east"))
+    assert not names(east, PERMISSIONS)
+    assert "from any address" in (await cli("zone", "confirm", "east", "--yes", api=top)).out
+    await eventually(lambda: names(east, PERMISSIONS))
+
+
+async def test_a_restored_global_refuses_a_token_that_its_zones_know_to_be_revoked(
+    clusters: Clusters,
+    cli: Cli,  # noqa: F811
+) -> None:
+    top = await clusters.global_(needs_tokens=True)
+    await top.mesh()
+    await eventually(lambda: ZONE.exist(view(top)))
+    east, west = [await clusters.zone(name, token=zone_token(top, name)) for name in ("east", "west")]
+    await eventually(lambda: view(east).list("Mesh") and view(west).list("Mesh"))
+    backup = top.store.state
+    assert (await cli("revoke", "zone-token", "--name", "east", api=top)).status == 0
+    await eventually(lambda: view(west).get("GlobalSecret", "", ZONE_REVOCATIONS))
+    await stopped(top)
+
+    top = await clusters.global_(restored(backup), needs_tokens=True)
+    await eventually(lambda: (link := link_of(view(top), "east")) and "was revoked after" in link.last_error)
+    await allow(top, "anew")
+    await eventually(lambda: names(west, PERMISSIONS))
+    assert not names(east, PERMISSIONS)
+    assert "would be valid again" in (await cli("zone", "confirm", api=top)).out
+    assert (await cli("zone", "take-over", "east", "--yes", api=top)).status == 0  # west may lie
+    await eventually(lambda: names(east, PERMISSIONS))
+
+
+def test_only_the_first_report_of_a_zone_of_the_backup_counts() -> None:
+    after = RESTORE_EPOCH_GAP + 1
+    zones = [Resource("Zone", "", name, version=at) for name, at in (("old", 5), ("new", after))]
+    known = View.of(zones, after)
+    report = LinkStatus("old", peer_epoch=1, held_by_peer=(Held("GlobalSecret", 1, 2),), revoked="an-id")
+    first = with_first_report(report, LinkStatus("old"), known)
+    assert with_first_report(replace(report, revoked="another"), first, known).revoked == "an-id"
+    assert not with_first_report(replace(report, zone="new"), None, known).revoked
+    released = with_first_report(replace(report, held_by_peer=()), first, known)
+    assert not with_first_report(report, released, known).revoked
+
+
+async def test_a_zone_can_go_back_to_the_former_release_until_its_upgrade_is_finished(
+    clusters: Clusters,
+) -> None:
+    """That release sends no secret, so it would be refused if the name were bound to one."""
+    top, upgraded = await clusters.global_(), MemoryStore()
+    await top.mesh()
+    await upgraded.submit(transaction_of(version_record(FIRST)))
+    east = await clusters.zone("east", upgraded)
+    await eventually(lambda: view(east).list("Mesh"))
+    assert may_own(view(top), "east", Holder("127.0.0.1"))
+    await upgraded.submit(transaction_of(version_record()))
+    await eventually(lambda: not may_own(view(top), "east", Holder("127.0.0.1")))
+
+
+def ingress(*services: str) -> Any:
+    networking = {"address": "10.0.0.1", "port": 1, "advertisedAddress": "10.0.0.1", "advertisedPort": 1}
+    offers = [{"tags": {"kuma.io/service": each}, "instances": 1, "mesh": "default"} for each in services]
+    document = {"type": "ZoneIngress", "name": "i", "networking": networking, "availableServices": offers}
+    return transaction_of(resource(document, "east"))
+
+
+def offered(api: Api) -> set[str]:
+    return {each.service for found in view(api).list("ZoneIngress") for each in found.spec.available_services}
+
+
+async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_another(
+    clusters: Clusters,
+    cli: Cli,  # noqa: F811
+) -> None:
+    top = await clusters.global_()
+    await top.mesh()
+    real = await clusters.zone("east")
+    await real.store.submit(ingress("old"))
+    await eventually(lambda: offered(top) and view(real).list("Mesh"))
+    backup = real.store.state
+    await real.store.submit(ingress("old", "late"))
+    await eventually(lambda: "late" in offered(top))
+
+    await stopped(real)
+    copy = await clusters.zone("east")
+    await eventually(lambda: "is another one" in waiting_rival(view(top), "east"))
+    await stopped(copy)
+    successor = await clusters.zone("east", restored(backup))
+    await allow(top, "for-guests")
+    await eventually(lambda: names(successor, PERMISSIONS) and "restored" in waiting_rival(view(top), "east"))
+    assert not view(copy).list("Mesh")
+
+    real = await clusters.zone("east", MemoryStore(state=real.store.state))
+    await eventually(lambda: is_connected(view(top), "east") and names(real, PERMISSIONS))
+    await stopped(real)
+    await eventually(lambda: waiting_rival(view(top), "east"))
+    assert "nothing to confirm" in (await cli("zone", "confirm", "--yes", api=top)).out  # only by name
+    assert (await cli("zone", "confirm", "east", "--yes", api=top)).status == 0
+
+    # The restored zone knows fewer services. Global keeps them until its proxies are back.
+    await eventually(lambda: (link := link_of(view(top), "east")) and link.held)
+    await successor.store.submit(ingress("new"))
+    await eventually(lambda: offered(top) == {"old", "late", "new"})
+    await successor.store.submit(ingress("old", "late", "new"))
+    await eventually(lambda: (link := link_of(view(top), "east")) and not link.held)
+    await successor.store.submit(ingress("new"))
+    await eventually(lambda: offered(top) == {"new"})

@@ -1,0 +1,177 @@
+"""A zone under a Global that speaks Kuma's protocol."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kds.link_status import LinkStatus, link_of
+from raftmesh.demo.scenario import until
+from tests.support.cp.worker import Api, ApiFactory
+from tests.support.cp.zones.local_global import LocalGlobal, local_global
+from tests.support.cp.zones.zone_side import names, permission
+
+ZONE = "east"
+ENVIRON = {"KUMA_MULTIZONE_ZONE_NAME": ZONE}
+MESH = {"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"]}
+KEY = "dataplane-token-signing-key-default-1"
+
+
+def secret(data: str = "AA==") -> dict[str, Any]:
+    return {"type": "Secret", "mesh": "default", "name": KEY, "data": data}
+
+
+def timeout(name: str, **labels: str) -> dict[str, Any]:
+    to = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "1s"}}
+    spec = {"targetRef": {"kind": "Mesh"}, "to": [to]}
+    return {"type": "MeshTimeout", "mesh": "default", "name": name, "labels": labels, "spec": spec}
+
+
+async def has(side: Api | LocalGlobal, *wanted: str, kind: str = "MeshTimeout") -> None:
+    async def there() -> bool:
+        return names(side, kind) == set(wanted)
+
+    await until(f"{kind} {wanted}", there, 15.0)
+
+
+async def link(zone: Api, **wanted: Any) -> LinkStatus:
+    """The state of the link, once it has these values."""
+    found = LinkStatus(ZONE)
+
+    async def there() -> bool:
+        nonlocal found
+        found = link_of(zone.worker.live.view, ZONE) or found
+        return all(getattr(found, name) == value for name, value in wanted.items())
+
+    await until(f"link {wanted}", there, 15.0)
+    return found
+
+
+async def holds(zone: Api, *kinds: str) -> None:
+    async def held() -> bool:
+        found = link_of(zone.worker.live.view, ZONE)
+        return found is not None and tuple(each.kind for each in found.held) == kinds
+
+    await until(f"the zone holds {kinds}", held, 15.0)
+
+
+async def test_a_zone_has_the_resources_of_global_and_global_those_of_the_zone(make_api: ApiFactory) -> None:
+    async with local_global() as central:
+        await central.put(MESH, secret(), timeout("of-global"))
+        zone = await make_api(**ENVIRON, KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS=central.url)
+        await has(zone, "of-global")
+        await has(zone, KEY, kind="Secret")
+        await zone.put("/meshes/default/meshtimeouts/own", timeout("own", **{"kuma.io/origin": "zone"}))
+        await has(central, "of-global", "own")
+        await central.delete(("MeshTimeout", "default", "of-global"))
+        await has(zone, "own")
+        status = await link(zone, connected=True)
+        assert (status.language, status.peer, status.peer_version) == ("kds", central.url, "2.14.3")
+        insight = zone.worker.live.view.get("ZoneInsight", "", ZONE)
+        assert insight is not None and insight.spec.is_online
+
+
+async def test_a_zone_serves_without_global_and_finds_another_address(make_api: ApiFactory) -> None:
+    async with local_global() as central:
+        await central.put(MESH, timeout("a"))
+        addresses = f"grpc://127.0.0.1:1,{central.url}"
+        zone = await make_api(**ENVIRON, KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS=addresses)
+        await has(zone, "a")
+        await link(zone, connected=True)
+    status = await link(zone, connected=False)
+    assert status.last_error
+    assert names(zone) == {"a"} and names(zone, "Mesh") == {"default"}
+    insight = zone.worker.live.view.get("ZoneInsight", "", ZONE)
+    assert insight is not None and not insight.spec.is_online
+
+
+async def test_a_global_that_lost_its_state_takes_nothing(make_api: ApiFactory) -> None:
+    """Kuma's zones delete their resources then."""
+    mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
+    async with local_global("before") as central:
+        await central.put({**MESH, "mtls": mtls}, secret(), timeout("a"))
+        zone = await make_api(**ENVIRON, KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS=central.url)
+        await has(zone, "a")
+        await link(zone, connected=True, held=())
+    async with local_global("after", central.port) as central:
+        await central.put(MESH, secret("AQ=="), timeout("new"))
+        await has(zone, "a", "new")
+        await holds(zone, "Config", "Mesh", "MeshTimeout", "Secret")
+        view = zone.worker.live.view
+        assert view.get("Mesh", "", "default").spec.enabled_ca is not None  # type: ignore[union-attr]
+        assert view.get("Secret", "default", KEY).spec.data == "AA=="  # type: ignore[union-attr]
+        assert (await zone.put(f"/zone-links/{ZONE}/allowed-deletions", {})).status == 200
+        await has(zone, "new")
+        status = await link(zone, connected=True, held=(), refused=0)
+        assert not status.problems
+        assert zone.worker.live.view.get("Secret", "default", KEY).spec.data == "AQ=="  # type: ignore[union-attr]
+
+
+async def test_a_restored_global_brings_nothing_back(make_api: ApiFactory) -> None:
+    """It has the same identity, and the protocol tells no age."""
+    kind, backup = "MeshTrafficPermission", (MESH, secret(), permission("open", "Allow"))
+    async with local_global() as central:
+        await central.put(*backup)
+        zone = await make_api(**ENVIRON, KUMA_MULTIZONE_ZONE_GLOBAL_ADDRESS=central.url)
+        await has(zone, "open", kind=kind)
+        await has(zone, KEY, kind="Secret")
+        await central.put(secret("AQ=="), permission("closed", "Deny"))
+        await central.delete((kind, "default", "open"))
+        await has(zone, "closed", kind=kind)
+    async with local_global(port=central.port) as central:
+        await central.put(*backup, timeout("anew"))
+        await has(zone, "anew")
+        await holds(zone, kind, "Secret")
+        assert names(zone, kind) == {"closed"}
+        assert zone.worker.live.view.get("Secret", "default", KEY).spec.data == "AQ=="  # type: ignore[union-attr]
+        assert (await zone.put(f"/zone-links/{ZONE}/confirmation", {})).status == 200
+        await has(zone, "open", kind=kind)
+        await link(zone, connected=True, held=())
+
+
+async def test_a_running_zone_joins(make_api: ApiFactory) -> None:
+    zone = await make_api(**ENVIRON)
+    await zone.put("/meshes/default", MESH)
+    await zone.put(f"/meshes/default/secrets/{KEY}", secret())
+    await zone.put("/meshes/default/meshtimeouts/own", timeout("own"))
+    async with local_global() as central:
+        await central.put(MESH, secret(), timeout("of-global"))  # as `raftmesh zone join` does
+        version = zone.worker.live.view.get("Secret", "default", KEY).version  # type: ignore[union-attr]
+        joined = await zone.put("/global-link", {"addresses": [central.url], "cluster": "c1"})
+        assert joined.status == 200
+        await has(zone, "own", "of-global")
+        await has(central, "own", "of-global")
+        assert version and not (await link(zone, connected=True)).problems
+        assert (await zone.delete("/global-link")).status == 200
+        await link(zone, connected=False)
+        assert names(zone) == {"own", "of-global"}
+
+    async def is_independent() -> bool:
+        return not any(each.origin == "global" for each in zone.worker.live.view)
+
+    await until("everything is the zone's own, also for the next Global", is_independent, 15.0)
+    assert (await zone.put("/meshes/default", MESH)).status == 200
+    copy = next(
+        each for each in zone.worker.live.view.list("MeshTimeout") if each.display_name == "of-global"
+    )
+    assert (await zone.put(f"/meshes/default/meshtimeouts/{copy.name}", timeout(copy.name))).status == 200
+    assert (await zone.delete(f"/meshes/default/meshtimeouts/{copy.name}")).status == 200
+
+
+async def test_a_zone_moves_to_another_global(make_api: ApiFactory) -> None:
+    """What it had from the first one stays, and becomes visible on the second."""
+    zone = await make_api(**ENVIRON)
+    async with local_global("first") as central:
+        await central.put(MESH, timeout("a"))
+        assert (
+            await zone.put("/global-link", {"addresses": [central.url], "cluster": "first"})
+        ).status == 200
+        await has(zone, "a")
+        assert (await zone.delete("/global-link")).status == 200
+    async with local_global("second") as central:
+        await central.put(MESH, timeout("b"))
+        assert (
+            await zone.put("/global-link", {"addresses": [central.url], "cluster": "second"})
+        ).status == 200
+        await has(zone, "a", "b")
+        await has(central, "a", "b")
+        assert not (await link(zone, connected=True)).held

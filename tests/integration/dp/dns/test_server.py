@@ -1,0 +1,146 @@
+"""The DNS server, asked over real sockets, with a real name server behind it."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from dp.dns import message
+from dp.dns.message import (
+    AAAA,
+    FORMAT_ERROR,
+    NO_SUCH_NAME,
+    SERVER_FAILURE,
+    A,
+    code_of,
+    is_truncated,
+    question_of,
+)
+from dp.dns.server import listening_sockets
+from dp.dns.table import read
+from dp.errors import Busy
+from dp.metrics.families import write
+from dp.metrics.names import name_metrics
+from tests.support.dp.dns.queries import (
+    EXTENSION,
+    HTTPS,
+    LOOPBACK,
+    addresses,
+    ask,
+    ask_by_tcp,
+    failing,
+    name_server,
+    query,
+    saying,
+    serving,
+)
+
+NOBODY = 1
+
+
+async def test_names_of_the_mesh_are_answered_without_anybody_else(tmp_path: Path) -> None:
+    async with serving(tmp_path, NOBODY) as (_, port):
+        for name in ("web.mesh", "WEB.Mesh"):
+            asked = query(name)
+            answer = await ask(port, asked)
+            assert (answer[:2], addresses(answer, asked)) == (asked[:2], ["240.0.0.1"])
+            assert name.split(".")[0].encode() in answer  # in the spelling of the question
+        asked = query("web.mesh", AAAA)
+        assert addresses(await ask(port, asked), asked) == ["::ffff:240.0.0.1"]
+        missing = await ask(port, query("v4.mesh", AAAA))
+        assert (code_of(missing), missing[6:8]) == (0, b"\0\0")
+
+
+async def test_other_names_are_forwarded(tmp_path: Path) -> None:
+    async with name_server(saying("10.0.0.1")) as upstream, serving(tmp_path, upstream) as (server, port):
+        asked = query("example.org")
+        assert addresses(await ask(port, asked), asked) == ["10.0.0.1"]
+        asked = query("web.mesh", A[:2] + b"\0\3")  # of another class than IN
+        assert addresses(await ask(port, asked), asked) == ["10.0.0.1"]
+        assert server.counts.queries == {("A", "upstream"): 1, ("other", "upstream"): 1}
+
+
+@pytest.mark.parametrize("code", [NO_SUCH_NAME, SERVER_FAILURE])
+async def test_a_name_of_the_mesh_exists_for_all_types(tmp_path: Path, code: int) -> None:
+    """Clients that are told that a name does not exist do not ask for its address."""
+    async with name_server(failing(code)) as upstream, serving(tmp_path, upstream) as (_, port):
+        assert code_of(await ask(port, query("web.mesh", HTTPS))) == 0
+        assert code_of(await ask(port, query("nothing.mesh"))) == code
+
+
+async def test_without_a_name_server_the_client_is_told(tmp_path: Path) -> None:
+    async with serving(tmp_path, NOBODY) as (server, port):
+        assert code_of(await ask(port, query("example.org"))) == SERVER_FAILURE
+        assert server.counts.failed == 1
+
+
+async def test_metrics(tmp_path: Path) -> None:
+    """With the names and labels that dashboards for Kuma's runner expect."""
+    async with serving(tmp_path, NOBODY) as (server, port):
+        await ask(port, query("web.mesh"))
+        await ask(port, query("example.org", AAAA))
+        lines = set(write(name_metrics(server)).splitlines())
+    assert lines >= {
+        'kuma_dp_dns_queries_total{mesh="default",qtype="A",source="local"} 1',
+        'kuma_dp_dns_queries_total{mesh="default",qtype="AAAA",source="upstream"} 1',
+        'kuma_dp_dns_response_codes_total{mesh="default",rcode="noerror"} 1',
+        'kuma_dp_dns_response_codes_total{mesh="default",rcode="servfail"} 1',
+        'kuma_dp_dns_upstream_request_failure_count{mesh="default"} 1',
+        'kuma_dp_dns_entries_total{mesh="default"} 3',
+        'kuma_dp_dns_request_duration_seconds_bucket{mesh="default",le="+Inf"} 2',
+        'kuma_dp_dns_upstream_request_duration_seconds_count{mesh="default"} 1',
+        'kuma_dp_dns_config_ready_wait_seconds_count{mesh="default"} 0',
+    }
+
+
+async def test_long_answers(tmp_path: Path) -> None:
+    """As many addresses as the client can take; it gets all by TCP."""
+    async with serving(tmp_path, NOBODY) as (_, port):
+        short, long = query("many.mesh"), query("many.mesh", extension=EXTENSION)
+        answer = await ask(port, short)
+        assert len(answer) <= message.UDP_BYTES and is_truncated(answer)
+        assert len(addresses(answer, short)) == (message.UDP_BYTES - len(short)) // 16
+        answer = await ask(port, long)
+        assert len(addresses(answer, long)) == 200 and not is_truncated(answer)
+        assert answer.endswith(EXTENSION[:3] + b"\x10\0\0\0\x80\0\0\0"), "signatures were asked for"
+        answers = await ask_by_tcp(port, short, query("web.mesh", number=8))
+        assert [len(addresses(each, short)) for each in answers[:1]] == [200]
+        assert answers[1][:2] == b"\0\x08"
+
+
+async def test_what_is_no_query_is_refused(tmp_path: Path) -> None:
+    async with serving(tmp_path, NOBODY) as (_, port):
+        refused = await ask(port, query("web.mesh")[:-1])
+        assert (refused[:2], code_of(refused)) == (b"\0\7", FORMAT_ERROR)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        b"\0" * 11,
+        query("web.mesh")[:-1],
+        query("a")[:12] + b"\x3f" * 9,
+        query("a")[:12] + b"\xc0\x0c\0\1\0\1",
+        query("a")[:12] + b"\1a" * 130 + b"\0\0\1\0\1",
+    ],
+)
+def test_invalid_queries(data: bytes) -> None:
+    with pytest.raises(message.Invalid):
+        question_of(data)
+
+
+def test_invalid_tables() -> None:
+    assert len(read(b'{"records": [{"name": "a.mesh."}]}')) == 1
+    for record in ('{"name": "a..mesh"}', '{"name": "a", "ips": ["240.0.0.999"]}', '{"name": 1}'):
+        with pytest.raises(ValueError):
+            read(f'{{"records": [{record}]}}'.encode())
+
+
+def test_a_port_in_use_is_named() -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
+        other.bind((LOOPBACK, 0))
+        with pytest.raises(Busy, match="--dns-port"):
+            listening_sockets([LOOPBACK], other.getsockname()[1])

@@ -1,0 +1,86 @@
+"""What `raftmesh mesh` and `plan` tell, and what happens if others write meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from raftmesh.cli import main
+from tests.support.identity.documents import (
+    MTLS,
+    PERMISSIVE,
+    Document,
+    as_flags,
+    identity,
+    mesh,
+    permission,
+    root,
+)
+from tests.support.identity.harness import apply, carry_out, command
+from tests.support.policies.harness import World
+
+Output = pytest.CaptureFixture[str]
+
+
+def as_file(world: World, document: Document) -> str:
+    (world.directory / "document.yaml").write_text(json.dumps(document))
+    return f"--file={world.directory / 'document.yaml'}"
+
+
+def backend(world: World) -> str:
+    return str(world.worker.live.view.list("Mesh")[0].spec.mtls.enabled_backend)
+
+
+async def test_plans_write_nothing(world: World, capsys: Output) -> None:
+    assert await command(world.api, "migrate-identity") == 0
+    assert (
+        "spiffe://default/web -> spiffe://default.default.mesh.local/workload/web" in capsys.readouterr().out
+    )
+    await asyncio.to_thread(
+        main, ["plan", as_file(world, mesh()), "--no-config", f"--cp-address={world.api}"]
+    )
+    assert "2 proxies would be without identity:\n    default/api: plain text" in capsys.readouterr().out
+    assert not world.worker.live.view.list("MeshIdentity") and backend(world) == "ca-1"
+
+
+async def test_a_paused_transition_is_shown_and_checked_again(world: World, capsys: Output) -> None:
+    await carry_out(world.api, "migrate-identity", "--until=trust")
+    assert await command(world.api, "status") == 0
+    assert "migrate-identity` is under way: step 2 of 5" in capsys.readouterr().out
+    assert await command(world.api, "rotate-ca", "--yes") == 1
+    assert "finish it" in capsys.readouterr().err
+    await apply(world, permission("spiffe://default/web"))
+    assert await command(world.api, "migrate-identity", "--yes") == 1
+    assert "; add spiffe://" in capsys.readouterr().err
+
+
+async def test_a_step_that_somebody_undid_is_repeated(world: World) -> None:
+    await carry_out(world.api, "rotate-ca", "--until=issue", *as_flags(root(), world.directory))
+    await apply(world, mesh(**MTLS))
+    await carry_out(world.api, "rotate-ca", "--until=issue")
+    assert backend(world) == "ca-2"
+    await carry_out(world.api, "rotate-ca")
+    with pytest.raises(AssertionError, match="Changing CA"):
+        await apply(world, mesh(**MTLS))
+
+
+async def test_to_another_trust_domain(world: World, capsys: Output) -> None:
+    await carry_out(world.api, "migrate-identity", as_file(world, identity()))
+    await carry_out(world.api, "migrate-identity")
+    assert "nothing to do" in capsys.readouterr().out
+    second = identity("second", spiffeID={"trustDomain": "corp"})
+    await carry_out(world.api, "migrate-identity", "--from=main", as_file(world, second))
+    assert [each.spec.trust_domain for each in world.worker.live.view.list("MeshTrust")] == ["corp"]
+
+
+async def test_status_and_the_way_back_name_the_mode(world: World, capsys: Output) -> None:
+    await carry_out(world.api, "migrate-identity")
+    assert await command(world.api, "status") == 0
+    assert "plain text" not in capsys.readouterr().out
+    await apply(world, PERMISSIVE)
+    assert await command(world.api, "status") == 0
+    assert "plain text is accepted" in capsys.readouterr().out
+    assert await command(world.api, "migrate-identity", "--back") == 0
+    assert "gets the mode STRICT" in capsys.readouterr().out

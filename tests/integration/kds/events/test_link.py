@@ -1,0 +1,181 @@
+"""Links over real gRPC connections."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Any
+
+import grpc.aio
+import pytest
+
+from chaos.stored_resources import resource
+from cp.runtime.view.history import History
+from kds.events import client, server
+from kds.events.link import Link
+from kds.events.position import key_of, read
+from kds.link_status import ALLOWED, Allowed, record
+from kds.permissions import PERMISSIONS, Permissions
+from kds.port import CallRefused
+from kds.rules.outgoing import CLUSTER_ID
+from tests.support.kds.events.clusters import MESH, TestCluster, cluster, dataplane, difference, timeout
+from tests.support.waiting import eventually
+
+
+@asynccontextmanager
+async def served(one: TestCluster) -> AsyncIterator[grpc.aio.Channel]:
+    """A channel to a Global that takes the zone's name from the metadata."""
+
+    @asynccontextmanager
+    async def admit(context: Any) -> AsyncIterator[Link]:
+        zone = dict(context.invocation_metadata()).get("zone")
+        if zone is None:
+            raise CallRefused("UNAUTHENTICATED", "zone token: missing")
+        yield one.link(zone, is_global=True)
+
+    made = grpc.aio.server()
+    server.register(made, admit)
+    port = made.add_insecure_port("127.0.0.1:0")
+    await made.start()
+    async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+        yield channel
+    await made.stop(None)
+
+
+async def test_events_travel_in_both_directions() -> None:
+    async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
+        await one.write(MESH, timeout("t1"))
+        link = zone.link("east", is_global=False)
+        running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+        await eventually(lambda: not difference(one, zone, "east"))
+        await zone.write(dataplane("web-1"))
+        await one.write(timeout("t2"), delete=[timeout("t1")])
+        await eventually(lambda: not difference(one, zone, "east"))
+        assert [each.display_name for each in zone.live.view.list("MeshTimeout")] == ["t2"]
+        assert [each.zone for each in one.live.view.list("Dataplane")] == ["east"]
+        assert link.status().problems == ()
+        running.cancel()
+
+
+async def test_a_refusal_of_global_reaches_the_zone() -> None:
+    async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
+        with pytest.raises(client.Ended, match="zone token"):
+            await client.run(channel, zone.link("east", is_global=False))
+
+
+async def test_a_global_without_this_service_runs_kuma() -> None:
+    async with cluster("east") as zone:
+        made = grpc.aio.server()
+        port = made.add_insecure_port("127.0.0.1:0")
+        await made.start()
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+            link = zone.link("east", is_global=False)
+            await zone.write(resource({"type": "Config", "name": key_of("east").name, "config": "{}"}))
+            with pytest.raises(client.NotSupported):
+                await client.run(channel, link)
+            # From now on, copies are written without a position.
+            await link.forget_position()
+            await eventually(lambda: zone.live.view.get(*key_of("east")) is None)
+        await made.stop(None)
+
+
+async def test_a_comparison_waits_for_no_timer() -> None:
+    """The questions, answers and acknowledgements of an idle link once waited for the next bookmark."""
+    async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
+        index = await one.write(MESH, *(timeout(f"t{number}") for number in range(100)))
+        for link in (zone.link("east", is_global=False) for _ in range(2)):
+            running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+            await eventually(lambda link=link: link.status().received_position >= index)
+            await eventually(lambda: not difference(one, zone, "east"))  # the view follows the store
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+            zone.cluster = replace(zone.cluster, release="2")
+
+
+async def test_a_global_that_lost_its_log_deletes_nothing() -> None:
+    """Without certificates, a control plane that starts with an empty disk has the same cluster id as before."""
+    async with cluster("east") as zone:
+        for names in (("t1", "t2"), ("t3",)):
+            async with cluster("global") as one, served(one) as channel:
+                await one.write(MESH, *map(timeout, names))
+                link = zone.link("east", is_global=False)
+                running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+                await eventually(lambda link=link: link.status().received_position)
+                await eventually(lambda names=names: set(names) <= shown(zone))
+                running.cancel()
+                await asyncio.gather(running, return_exceptions=True)
+        assert shown(zone) == {"t1", "t2", "t3"}
+        assert [(held.kind, held.deleted) for held in link.status().held] == [("MeshTimeout", 2)]
+
+
+async def test_a_global_that_lost_its_log_changes_no_mesh_until_it_is_accepted() -> None:
+    """Its new mesh has no mTLS, and other keys."""
+    mtls = {"enabledBackend": "ca-1", "backends": [{"name": "ca-1", "type": "builtin"}]}
+    before = resource({"type": "Mesh", "name": "default", "mtls": mtls}, is_global=True)
+
+    def encrypts() -> bool:
+        mesh = zone.live.view.get("Mesh", "", "default")
+        return mesh is not None and mesh.spec.enabled_ca is not None
+
+    async with cluster("east") as zone:
+        for number, mesh in enumerate((before, MESH, MESH)):
+            id = resource(
+                {"type": "Config", "name": CLUSTER_ID, "config": str(min(number, 1))}, is_global=True
+            )
+            async with cluster("global") as one, served(one) as channel:
+                await one.write(id, mesh, timeout(f"t{number}"))
+                link = zone.link("east", is_global=False)
+                running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+                await eventually(lambda number=number: f"t{number}" in shown(zone))
+                assert encrypts()
+                assert ("Config" in {each.kind for each in link.status().held}) is (number > 0)
+                if number == 2:
+                    await eventually(lambda link=link: link.session.receiver.is_settled)
+                    await zone.write(
+                        resource(record(ALLOWED + "east", Allowed().with_all(link.status().held)))
+                    )
+                    await eventually(lambda: not encrypts())
+                    await eventually(lambda link=link: not link.status().held)
+                running.cancel()
+                await asyncio.gather(running, return_exceptions=True)
+
+
+def shown(zone: TestCluster) -> set[str]:
+    return {each.display_name for each in zone.live.view.list("MeshTimeout")}
+
+
+async def test_a_mesh_that_was_created_again_gets_what_the_zone_has_in_it() -> None:
+    """Though the zone does not learn that it was deleted, because the log of Global does not reach back."""
+    async with cluster("global") as one, cluster("east") as zone, served(one) as channel:
+        await one.write(MESH)
+        await zone.write(dataplane("web-1"))
+        for _ in range(2):
+            link = zone.link("east", is_global=False)
+            running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+            await eventually(lambda: one.live.view.list("Dataplane") and zone.live.view.list("Mesh"))
+            await eventually(lambda link=link: link.status().received_position)
+            assert not difference(one, zone, "east")
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+            await one.write(delete=[MESH, *one.live.view.list("Dataplane")])
+            await one.write(MESH)
+            one.live.history = History(one.live.view)
+
+
+async def test_what_exceeded_the_budget_arrives_when_it_is_raised() -> None:
+    """No event brings it again, so the next connection compares."""
+    async with cluster("east") as zone, cluster("global") as one, served(one) as channel:
+        await one.write(MESH)
+        for limit in (1, 2):
+            await one.write(resource(record(PERMISSIONS + "east", Permissions(max_resources=limit))))
+            link = zone.link("east", is_global=False)
+            running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
+            if limit == 1:
+                await eventually(lambda: read(one.live.view, "east")[0].cluster)
+                await zone.write(dataplane("a"), dataplane("b"))
+                await eventually(lambda: read(one.live.view, "east")[0].over_budget)
+            await eventually(lambda limit=limit: one.live.view.count("Dataplane") == limit)
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)

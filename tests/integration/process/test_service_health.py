@@ -1,0 +1,183 @@
+"""`serviceProbe` with real Envoys: a service that does not answer gets no traffic until it answers again."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import signal
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+
+import pytest
+import yaml
+
+from dp.envoy.admin import Admin
+from dp.http.client import Address
+from raftmesh.cli.doctor import statistics
+from raftmesh.demo.client import Api, ApiError
+from raftmesh.demo.cluster import Replica
+from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.processes import Process, python
+from raftmesh.demo.proxies import Service
+from raftmesh.demo.scenario import until
+from raftmesh.demo.traffic import Traffic
+from tests.support.cp.process.run import store_of
+from tests.support.process.fixtures import add_probe, default_mesh, ready
+
+pytestmark = [pytest.mark.process, pytest.mark.envoy]
+
+INTERVAL_S = 2.0
+SETTLED_S = 0.5
+
+
+def with_a_long_drain(mesh: LocalMesh, service: Service) -> Service:
+    """The service with a proxy that has enough time to be taken out of the traffic."""
+    files = {
+        "--dataplane-file": mesh.directory / f"{service.name}.yaml",
+        "--ca-cert-file": mesh.ca_path,
+        "--dataplane-token-file": service.token_path,
+        "--work-dir": mesh.directory / f"{service.name}-proxy",
+    }
+    command = python("raftmesh.cli", "dp", "run", "--concurrency", "1", "--drain-time", "16s")
+    for flag, path in files.items():
+        command += [flag, str(path)]
+    for replica in mesh.replicas:
+        command += ["--cp-address", replica.cp]
+    return replace(service, proxy=Process(service.proxy.name, command, service.proxy.log_path))
+
+
+async def start(mesh: LocalMesh, api: Api) -> None:
+    """Start a mesh whose services are all probed. Nothing is retried, so that each failure is counted."""
+    mesh.services[1] = with_a_long_drain(mesh, mesh.services[1])
+    for replica in mesh.replicas:
+        config = yaml.safe_load(replica.config_path.read_text())
+        config["dpServer"]["hds"] = {"interval": f"{INTERVAL_S}s"}
+        replica.config_path.write_text(yaml.safe_dump(config))
+        await replica.process.start()
+    await ready(api, mesh.replicas)
+    await default_mesh(api, mesh)
+    await api.delete(mesh.replicas[0].api, "/meshes/default/meshretries/mesh-retry-all-default")
+    for service in mesh.services:
+        path = mesh.directory / f"{service.name}.yaml"
+        document = yaml.safe_load(path.read_text())
+        document["networking"]["inbound"][0]["serviceProbe"] = {"interval": "500ms", "tcp": {}}
+        path.write_text(yaml.safe_dump(document))
+        await mesh.start_service(service, api)
+
+
+async def state(api: Api, mesh: LocalMesh, service: Service) -> tuple[str, str]:
+    """The state of the inbound, and when the Dataplane was written; ("", "") if there is none."""
+    path = f"/meshes/default/dataplanes/{service.name}"
+    try:
+        found = await api.get(mesh.running_replicas()[0].api, path)
+    except ApiError:
+        return "", ""
+    return found["networking"]["inbound"][0].get("state", "Ready"), found["modificationTime"]
+
+
+async def wait_for(api: Api, mesh: LocalMesh, service: Service, wanted: str) -> None:
+    """Wait until the inbound has the state."""
+
+    async def has_it() -> bool:
+        return (await state(api, mesh, service))[0] == wanted
+
+    await until(f"{service.name} is {wanted}", has_it)
+
+
+def answered_by(traffic: Traffic, *versions: str) -> Callable[[], Awaitable[bool]]:
+    """Whether exactly these versions have answered lately."""
+
+    async def check() -> bool:
+        return set(traffic.tally.versions_since(time.monotonic() - SETTLED_S)) == set(versions)
+
+    return check
+
+
+async def test_only_services_that_answer_get_traffic(mesh: LocalMesh, api: Api) -> None:
+    await start(mesh, api)
+    first, second, _ = mesh.services
+    for service in mesh.services:
+        await wait_for(api, mesh, service, "Ready")
+    async with Traffic(mesh.url, workers=2) as traffic:
+        await until("both backends answer", answered_by(traffic, "v1", "v2"))
+        await first.process.kill()
+        await wait_for(api, mesh, first, "NotReady")
+        await until("only the other one is asked", answered_by(traffic, "v2"))
+        failed = traffic.tally.failed
+        await asyncio.sleep(INTERVAL_S)
+        assert traffic.tally.failed == failed, list(traffic.tally.failures)
+
+        await first.process.start()
+        await wait_for(api, mesh, first, "Ready")
+        await until("both answer again", answered_by(traffic, "v1", "v2"))
+
+        # Another replica takes over: the states stay, without a write.
+        before = [await state(api, mesh, service) for service in mesh.services]
+        await mesh.replicas[0].process.kill()
+        await asyncio.sleep(4 * INTERVAL_S)
+        assert [await state(api, mesh, service) for service in mesh.services] == before
+
+        # A proxy that drains is taken out while it still answers.
+        admin = Admin(Address(str(mesh.directory / f"{second.name}-proxy" / "kuma-envoy-admin.sock")))
+        await admin.request("POST", "/healthcheck/fail")
+        await wait_for(api, mesh, second, "NotReady")
+        await until("the other one has all traffic", answered_by(traffic, "v1"))
+        await admin.request("POST", "/healthcheck/ok")
+        await wait_for(api, mesh, second, "Ready")
+        await until("both answer after the drain", answered_by(traffic, "v1", "v2"))
+        await second.proxy.stop()
+        assert traffic.tally.failed == failed, list(traffic.tally.failures)
+
+
+async def active(admin: Admin, replica: Replica) -> tuple[int, ...]:
+    """Envoy's connections and streams to a replica for health and load."""
+    _, clusters = await admin.request("GET", "/clusters")
+    host = re.escape(replica.cp.removeprefix("https://"))
+    return tuple(
+        map(int, re.findall(rf"^system_reports::{host}::(?:cx|rq)_active::(\d+)$", clusters, re.MULTILINE))
+    )
+
+
+@pytest.mark.parametrize("fault", ["killed", "without power", "without a quorum"])
+async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
+    cluster: LocalMesh, api: Api, fault: str
+) -> None:
+    service = cluster.services[0]
+    add_probe(cluster, service)
+    # Written by a user: a Dataplane that its proxy registered is deleted if its replica is cut off (ADR 4).
+    path = f"/meshes/default/dataplanes/{service.name}"
+    document = yaml.safe_load((cluster.directory / f"{service.name}.yaml").read_text())
+    await api.put(cluster.replicas[0].api, path, document)
+    await cluster.start_service(service, api)
+    await wait_for(api, cluster, service, "Ready")
+    admin = Admin(Address(str(cluster.directory / f"{service.name}-proxy" / "kuma-envoy-admin.sock")))
+    counts: list[tuple[int, ...]] = []
+
+    async def both_streams_are_at(replicas: list[Replica]) -> bool:
+        counts[:] = [await active(admin, each) for each in replicas]
+        return sum(streams for _, streams in counts) == 2
+
+    await until("both streams are open", partial(both_streams_are_at, cluster.replicas))
+    assert sorted(counts) == [(0, 0), (0, 0), (1, 2)]
+    failed = cluster.replicas[counts.index((1, 2))]
+    others = [each for each in cluster.replicas if each is not failed]
+
+    async def is_recorded() -> bool:
+        found = await api.get(others[0].api, path)
+        return bool(found["networking"]["inbound"][0].get("state") == "NotReady")
+
+    try:
+        if fault == "without a quorum":  # its worker still answers
+            os.kill(store_of(failed.process.pid), signal.SIGSTOP)
+        else:
+            os.killpg(failed.process.pid, signal.SIGKILL if fault == "killed" else signal.SIGSTOP)
+            await until("both streams have moved", partial(both_streams_are_at, others))
+        await service.process.kill()
+        await until("another replica has recorded the failure", is_recorded)
+    finally:
+        await failed.process.kill()
+    counters = statistics.parse((await admin.request("GET", "/stats"))[1])
+    assert not [each for each in statistics.failures("", counters, None, {}) if "system_" in each.message]

@@ -1,0 +1,150 @@
+"""The one-way imports of docs/design.md, and who may import pysyncobj."""
+
+from __future__ import annotations
+
+import ast
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.paths import ROOT
+
+PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos")
+
+
+def modules() -> list[Path]:
+    return [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
+
+
+def imported(path: Path) -> set[str]:
+    names: set[str] = set()
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            names.update(alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module and node.level == 0:
+            names.add(node.module)
+    return names
+
+
+def test_the_contracts_of_one_way_imports_hold() -> None:
+    linter = Path(sys.executable).parent / "lint-imports"
+    done = subprocess.run([linter, "--no-cache"], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_only_the_engine_imports_pysyncobj() -> None:
+    offenders = [
+        str(path.relative_to(ROOT))
+        for path in modules()
+        if any(name.split(".")[0] == "pysyncobj" for name in imported(path))
+    ]
+    assert offenders == ["raftstore/consensus/engine.py"]
+
+
+def test_nobody_imports_pickle() -> None:
+    offenders = [str(path) for path in modules() if imported(path) & {"pickle", "shelve", "marshal", "dill"}]
+    assert offenders == []
+
+
+def test_mesh_is_pure() -> None:
+    impure = {"asyncio", "time", "random", "socket", "os", "threading", "subprocess", "aiohttp", "uvloop"}
+    offenders = {
+        str(path.relative_to(ROOT)): sorted(found)
+        for path in sorted((ROOT / "mesh").rglob("*.py"))
+        if (found := {name.split(".")[0] for name in imported(path)} & impure)
+    }
+    assert offenders == {"mesh/concurrency.py": ["asyncio"]}, "all other packages share that module"
+
+
+def test_only_one_module_waits_for_the_first_of_several_jobs() -> None:
+    """Use `race`, `run_all` or `hedge`. (raftstore cannot import them.)"""
+    users = [path for path in modules() if re.search("FIRST_(COMPLETED|EXCEPTION)", path.read_text())]
+    names = [str(path.relative_to(ROOT)) for path in users]
+    assert [name for name in names if not name.startswith(("raftstore/", "chaos/"))] == [
+        "mesh/concurrency.py"
+    ]
+
+
+def test_yaml_is_read_in_one_place() -> None:
+    """PyYAML's own loaders change their meaning between releases, and have no limits."""
+    reading = re.compile(r"(safe_|full_|unsafe_)?load|parse|compose|scan|.*Loader")
+    paths = [*modules(), *(ROOT / "bench").rglob("*.py"), *(ROOT / "scripts").rglob("*.py")]
+    offenders = {
+        str(path.relative_to(ROOT))
+        for path in paths
+        for node in ast.walk(ast.parse(path.read_text()))
+        if (isinstance(node, ast.ImportFrom) and node.module == "yaml")
+        or (
+            isinstance(node, ast.Attribute) and reading.match(node.attr) and ast.unparse(node.value) == "yaml"
+        )
+    }
+    assert offenders == {"mesh/formats/yaml_loader.py"}
+
+
+# An identity: (text that computes it, the module that may contain it). See ADR 75.
+RECIPES = {
+    "display name": (r"labels\.get\(DISPLAY_NAME\) or (?!labels)", "mesh/resource.py"),
+    "zone of a resource": (r'(?<!str\()labels\.get\(ZONE, ""\)', "mesh/resource.py"),
+    "namespace": (r"labels\.get\(K8S_NAMESPACE(, \"\")?\)(?! !=)", "mesh/resource.py"),
+    "section": (r"or str\([\w.]*(port|\[\"port\"\])\)", "mesh/resource.py"),
+    "zone of a zone proxy": (r"\.spec\.zone or", "mesh/proxies/identity.py"),
+    "name of a caller": (r"\.get\(WORKLOAD\) or \w+\.(display_)?name", "mesh/proxies/identity.py"),
+    "KRI": (r'f"kri_|\bKri\((?!short_name\(self|NamedTuple)', "mesh/naming.py"),
+    "server name": (r'f?"sni\.|\("sni", \w+\.short|\{digest:016x\}\.', "mesh/naming.py"),
+    "SPIFFE ID of a service": (r'f"spiffe://\{[\w.]+\}/', "mesh/naming.py"),
+    "protocol of an inbound": (r"\.protocol or .*PROTOCOL_TAG", "mesh/kinds/proxies/dataplane_networking.py"),
+    "advertised address": (
+        r"\.advertised_address or .*\.address",
+        "mesh/kinds/proxies/dataplane_networking.py",
+    ),
+    "mode of a mesh": (r'mesh_services\.mode|get\("meshServices"\)', "mesh/kinds/mesh.py"),
+    "admin listener": (r"\.free_admin_port", "xds/envoy/inputs/client.py"),
+}
+
+
+def test_each_identity_is_computed_in_one_place() -> None:
+    texts = {
+        str(path.relative_to(ROOT)): path.read_text()
+        for path in modules()
+        if not path.is_relative_to(ROOT / "chaos")
+    }
+    found = {
+        identity: [name for name, text in texts.items() if re.search(recipe, text)]
+        for identity, (recipe, _) in RECIPES.items()
+    }
+    assert found == {identity: [module] for identity, (_, module) in RECIPES.items()}
+
+
+def test_fixtures_store_what_admission_gives() -> None:
+    """A fixture that made stored resources itself hid that production never wrote a zone into a Dataplane."""
+    of_the_codec = {"documents/test_codec.py", "test_samples.py", "test_conformance_documents.py"}
+    # What real control planes answered is compared as it is.
+    # A hostile peer sends what was never admitted, and copies from other clusters are not admitted again.
+    exempt = {
+        "chaos/stored_resources.py",
+        "tests/support/zones/stores.py",
+        "tests/unit/kds/rules/test_containment.py",
+        "chaos/zones/expected.py",
+    } | {f"tests/unit/mesh/{name}" for name in of_the_codec}
+    offenders = [
+        name
+        for folder in ("tests", "bench", "chaos")
+        for path in sorted((ROOT / folder).rglob("*.py"))
+        if (name := str(path.relative_to(ROOT))) not in exempt
+        and _stores_unadmitted(ast.parse(path.read_text()))
+    ]
+    assert offenders == []
+
+
+def _stores_unadmitted(module: ast.Module) -> bool:
+    """Whether it encodes resources for a log, or fills a View with documents that were only decoded."""
+    return any(
+        (isinstance(node, ast.alias) and node.name == "encode_value")
+        or (
+            isinstance(node, ast.Call)
+            and ast.unparse(node.func) == "View.of"
+            and "decode(" in ast.unparse(node)
+        )
+        for node in ast.walk(module)
+    )

@@ -1,0 +1,246 @@
+"""Everything that the documentation names exists: files, tests, commands, judges, faults, validators and errors.
+
+If a test is renamed, the documentation must follow; otherwise readers cannot find the test of a guarantee.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from chaos import guarantees
+from chaos.containers import faults as container_faults
+from chaos.hostile import broken_builds as insecure
+from chaos.hostile import promises, trial
+from chaos.outages import promises as outage_promises
+from chaos.outages import trial as outage_trial
+from chaos.processes import faults
+from chaos.sim.broken_builds import BROKEN
+from chaos.sim.schedules.directed import SCENARIOS
+from chaos.sim.world import invariants
+from chaos.workload import linearizability
+from chaos.wrong_servers import WRONG
+from chaos.zones import broken_links
+from tests.support.paths import ROOT
+
+DOCUMENTS = sorted([ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md")], key=str)
+FOLDERS = (
+    "bench",
+    "chaos",
+    "compose",
+    "cp",
+    "docs",
+    "dp",
+    "findings",
+    "kds",
+    "mesh",
+    "raftstore",
+    "requirements",
+    "scripts",
+    "tests",
+    "xds",
+)
+SOURCES = {".py", ".md", ".sh", ".yml", ".txt", ".c"}
+# The guarantees of the log: each must be a row of the table.
+PROMISES = {
+    *("Durable", "Linearizable", "ExactlyOnce", "ReadYourWrites", "Convergent", "Fenced"),
+    *("Ordered", "Unique", "Atomic", "Reliable", "Resumable", "Bookmarkable"),
+}
+DESIGN, GUARANTEES, FAULTS = (ROOT / "docs" / f"{name}.md" for name in ("design", "guarantees", "faults"))
+
+
+def quoted(document: Path) -> list[str]:
+    """Inline code of a document."""
+    return re.findall(r"`([^`\n]+)`", document.read_text())
+
+
+def is_path(name: str) -> bool:
+    """Whether it is a path of this repository, without a placeholder in capitals."""
+    inside = name.split("/")[0] in FOLDERS and re.fullmatch(r"[\w./-]+/[\w./-]*", name)
+    return bool(inside) and not re.search(r"\b[A-Z]{3,}\b", name.removesuffix("README.md"))
+
+
+@cache
+def function_files() -> dict[str, list[str]]:
+    """Test function -> the files that define it."""
+    found: dict[str, list[str]] = {}
+    for path in sorted((ROOT / "tests").rglob("test_*.py")):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name.startswith("test_"):
+                found.setdefault(node.name, []).append(str(path.relative_to(ROOT)))
+    return found
+
+
+def rows(document: Path, heading: str) -> dict[str, str]:
+    """First cell -> the whole line, of the table whose first line holds `heading`."""
+    lines = iter(document.read_text().splitlines())
+    for line in lines:
+        if line.startswith("|") and heading in line:
+            break
+    next(lines)
+    found = {}
+    for line in lines:
+        if not line.startswith("|"):
+            break
+        found[line.split("|")[1].strip()] = line
+    return found
+
+
+@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+def test_files_and_tests_that_a_document_names_exist(document: Path) -> None:
+    missing = []
+    for name in quoted(document):
+        if re.fullmatch(r"test_\w+", name):
+            if name not in function_files():
+                missing.append(name)
+        elif test := re.fullmatch(r"(tests/\S+\.py)::(\w+)(\[\S+\])?", name):
+            if test[1] not in function_files().get(test[2], ()):
+                missing.append(name)
+        elif name.startswith("scenarios/") or re.fullmatch(r"\w+\.txt", name):
+            if not list((ROOT / "tests/fixtures/raft-scenarios").rglob(name.removeprefix("scenarios/"))):
+                missing.append(name)
+        elif is_path(name) and not ((ROOT / name).exists() or (ROOT / f"{name}.py").exists()):
+            missing.append(name)
+    assert missing == []
+
+
+def test_files_and_decisions_that_comments_name_exist() -> None:
+    """In code, scripts and compose files: a renamed module leaves its old name behind there, too."""
+    sources = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*") if path.suffix in SOURCES]
+    folders = "|".join(FOLDERS)
+    pattern = re.compile(
+        rf"(?<![\w/.-])(?:{folders})/[\w./-]+\.(?:py|md|txt|sh|yml|c|bin)\b|docs/adr/\d{{4}}"
+    )
+    missing = {
+        f"{path.relative_to(ROOT)}: {name}"
+        for path in [*sources, ROOT / "Makefile", ROOT / "pyproject.toml"]
+        for name in pattern.findall(path.read_text())
+        if not (ROOT / name).exists() and not list(ROOT.glob(f"{name}-*.md"))
+    }
+    assert missing == set()
+
+
+@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+def test_links_lead_somewhere(document: Path) -> None:
+    links = re.findall(r"\]\(([^)#\s]+)(?:#[^)\s]*)?\)", document.read_text())
+    dead = [link for link in links if "://" not in link and not (document.parent / link).exists()]
+    assert dead == []
+
+
+def test_every_promise_has_its_validator_its_error_and_who_tries_to_break_it() -> None:
+    table = rows(GUARANTEES, "| validator |")
+    assert set(table) == PROMISES
+    validators = {name for name in vars(guarantees) if name.startswith("check_")}
+    errors = {name for module in (guarantees, invariants, linearizability) for name in vars(module)}
+    for promise, row in table.items():
+        *_, validator, error, _ = row.split("|")
+        named = set(re.findall(r"`(check_\w+)`", validator))
+        assert named <= validators, promise
+        assert named or "chaos/" in validator, promise
+        assert set(re.findall(r"`(\w+)`", error)) <= errors, promise
+        assert promise in error, promise
+    broken = rows(GUARANTEES, "broken on purpose")
+    assert {name for names in broken for name in names.split(", ")} == PROMISES
+    for names, row in broken.items():
+        assert re.search(r"`(test_\w+|scenarios/\w+\.txt)`", row), names
+
+
+def test_every_error_of_a_validator_is_a_promise_that_is_written_down() -> None:
+    """Users can only rely on a guarantee that is documented."""
+    assert set(guarantees.GUARANTEES) | {"Linearizable"} == PROMISES
+
+
+def test_what_is_broken_on_purpose_is_what_the_judges_know() -> None:
+    known = {build.name for build in BROKEN} | {wrong.name for wrong in WRONG}
+    known |= {link.name for link in broken_links.BROKEN}
+    named = {
+        name
+        for row in rows(GUARANTEES, "broken on purpose").values()
+        for name in re.findall(r"`([^`]+)`", row.split("|")[-2])
+    }
+    assert len(named) > 12 and named <= known
+
+
+def test_every_security_guarantee_names_its_attacks_and_insecure_builds() -> None:
+    table = rows(GUARANTEES, "insecure builds")
+    assert set(table) == {name for name, each in vars(promises).items() if isinstance(each, type)} - {
+        "Violation"
+    }
+    assert {build.attack for build in insecure.BROKEN} == trial.ATTACKS.keys()
+    for promise, row in table.items():
+        attacks, builds = (set(re.findall(r"`([^`]+)`", cell)) for cell in row.split("|")[-3:-1])
+        known = [build for build in insecure.BROKEN if build.breaks == promise]
+        assert (attacks, builds) == ({each.attack for each in known}, {each.name for each in known}), promise
+
+
+def test_every_scenario_of_an_outage_has_its_row_and_every_promise_a_broken_build() -> None:
+    scenarios = outage_trial.declared().values()
+    assert {name: row.split("|")[3].strip() for name, row in rows(FAULTS, "| scenario |").items()} == {
+        f"`{each.name}`{' *' * each.is_quick}": each.promise.__name__ for each in scenarios
+    }
+    table = rows(GUARANTEES, "that the scenarios detect")
+    documented = {name: set(re.findall(r"`([^`]+)`", row.split("|")[-2])) for name, row in table.items()}
+    assert documented == {
+        name: {build for each in scenarios if each.promise is promise for build in each.broken}
+        for name, promise in vars(outage_promises).items()
+        if isinstance(promise, type) and name != "Violation"
+    }
+
+
+def test_directed_schedules_that_are_named_exist() -> None:
+    text = GUARANTEES.read_text() + FAULTS.read_text()
+    named = set(re.findall(r"`([a-z]+(?:_[a-z]+)+)` in `chaos/sim/schedules/directed.py`", text))
+    assert named and named <= set(SCENARIOS)
+
+
+def test_every_fault_has_its_row() -> None:
+    known = {fault.name for fault in (*faults.FAULTS, *container_faults.FAULTS)}
+    text = FAULTS.read_text()
+    documented = {name for row in rows(FAULTS, "| fault |") for name in re.findall(r"`([a-z-]+)`", row)}
+    assert documented == known
+    asked = re.findall(r'FAULT="?([a-z -]*[a-z])', text + GUARANTEES.read_text())
+    assert {name for names in asked for name in names.split()} - {"name"} <= known
+
+
+def test_the_folders_of_the_design_are_those_that_exist() -> None:
+    """Newcomers begin with this list: it has each package with all its folders, and no other."""
+    listed: dict[Path, set[str]] = {}
+    for line in DESIGN.read_text().split("## Folders")[1].split("\n\n")[1].splitlines():
+        names = re.findall(r"(?<=[\s(])([a-z_]+)/(?=\s|$)", line)
+        if not line.startswith(" " * 8):
+            package = ROOT / names.pop(0)
+            listed[package] = set(names)
+        elif names:
+            listed[package].add(names[0])
+            missing = [name for name in names[1:] if not (package / names[0] / name).is_dir()]
+            assert missing == [], line
+    for package, folders in listed.items():
+        sources = [*package.glob("*/*.py"), *package.glob("*/*.html")]
+        assert {path.parent.name for path in sources} == folders, package
+
+
+def test_answers_for_newcomers_name_definitions_that_exist() -> None:
+    """Each row of "Where to find it" names a file and what is defined there, found in at most four steps."""
+    answers = rows(DESIGN, "| question |")
+    assert len(answers) >= 10
+    for question, row in answers.items():
+        *_, where, trail, opened, _ = row.split("|")
+        path, *names = re.findall(r"`([^`]+)`", where)
+        assert names, question
+        defined = set(
+            re.findall(r"^ *(?:class|def|async def) (\w+)", (ROOT / path).read_text(), re.MULTILINE)
+        )
+        assert set(names) <= defined, question
+        assert Path(path).parent.parts == tuple(trail.strip().split(", ")), question
+        assert all(int(count) <= 4 for count in opened.split(",")), question
+
+
+def test_make_targets_that_a_document_names_exist() -> None:
+    known = set(re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
+    for document in DOCUMENTS:
+        named = set(re.findall(r"`make ([\w-]+)", document.read_text()))
+        assert named <= known, document

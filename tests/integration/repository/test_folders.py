@@ -1,0 +1,100 @@
+"""Limits for the modules in a folder and the lines of a function, and no circular imports.
+
+Exceptions are listed by name. The lists may only shrink: an entry that is not needed any more fails, too.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections import Counter
+from pathlib import Path
+
+import grimp
+
+from tests.support.paths import ROOT
+
+PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos", "bench")
+MODULES_MAX = 15
+FUNCTION_LINES_MAX = 65
+
+FULL_FOLDERS: set[str] = set()
+LONG_FUNCTIONS: set[str] = set()
+# Modules with circular imports, including those for type annotations.
+IN_CIRCLES: set[str] = set()
+
+
+def sources() -> list[Path]:
+    return [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
+
+
+def full_folders() -> set[str]:
+    """Folders with more than MODULES_MAX modules."""
+    counts = Counter(path.parent for path in sources() if path.name != "__init__.py")
+    return {str(folder.relative_to(ROOT)) for folder, count in counts.items() if count > MODULES_MAX}
+
+
+def long_functions() -> set[str]:
+    """Functions with more than FUNCTION_LINES_MAX lines, as `path: name`."""
+    return {
+        f"{path.relative_to(ROOT)}: {node.name}"
+        for path in sources()
+        for node in ast.walk(ast.parse(path.read_text()))
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        and (node.end_lineno or 0) - node.lineno >= FUNCTION_LINES_MAX
+    }
+
+
+def circles() -> list[list[str]]:
+    """Groups of modules of which each reaches each by imports, those for types included."""
+    graph = grimp.build_graph(*PACKAGES, cache_dir=None)
+    imported = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+    # What imports nothing that is left, or is imported by nothing that is left, is in no circle.
+    while ends := [m for m, others in imported.items() if not others] + sorted(
+        imported.keys() - {other for others in imported.values() for other in others}
+    ):
+        imported = {m: others - set(ends) for m, others in imported.items() if m not in ends}
+    found: list[list[str]] = []
+    for module in sorted(imported):
+        if not any(module in circle for circle in found):
+            together = reached(module, imported) & reached(module, reverse(imported))
+            if together:
+                found.append(sorted(together))
+    return found
+
+
+def reached(start: str, edges: dict[str, set[str]]) -> set[str]:
+    """What can be reached from `start` in one step or more."""
+    found: set[str] = set()
+    waiting = [start]
+    while waiting:
+        new = edges.get(waiting.pop(), set()) - found
+        found |= new
+        waiting += new
+    return found
+
+
+def reverse(edges: dict[str, set[str]]) -> dict[str, set[str]]:
+    found: dict[str, set[str]] = {}
+    for one, others in edges.items():
+        for other in others:
+            found.setdefault(other, set()).add(one)
+    return found
+
+
+def test_no_folder_has_more_modules_than_fit_a_head() -> None:
+    assert full_folders() - FULL_FOLDERS == set()
+    assert FULL_FOLDERS - full_folders() == set(), "not full any more: take it from the list"
+
+
+def test_no_function_is_longer_than_a_screen() -> None:
+    assert long_functions() - LONG_FUNCTIONS == set()
+    assert LONG_FUNCTIONS - long_functions() == set(), "short enough by now: take it from the list"
+
+
+def test_no_imports_go_in_a_circle() -> None:
+    now = circles()
+    new = [circle for circle in now if not IN_CIRCLES.issuperset(circle)]
+    assert new == []
+    assert IN_CIRCLES - {module for circle in now for module in circle} == set(), (
+        "untangled: take it from the list"
+    )

@@ -1,0 +1,56 @@
+"""No stored schema changes without a decision about the cluster version (ADR 71)."""
+
+from __future__ import annotations
+
+import hashlib
+import tomllib
+
+from mesh.features import FIRST, Feature
+from raftstore import build
+from tests.support.paths import FIXTURES
+from tests.support.stored_schemas import ROOT, stored_schema
+
+SCHEMAS = FIXTURES / "stored-schemas"
+HELP = """The schema of the log has changed. Decide what a replica of the former release does with the new records:
+
+- it cannot decode them, or ignoring or dropping the change is unsafe: add a row to `Feature` in mesh/features.py, and
+  write them only if it is enabled. The decision is `feature: NAME`.
+- it ignores the change and behaves as it did before, or the struct is not stored: `harmless: REASON`.
+
+Then add the decision and these lines to tests/fixtures/stored-schemas/changes.txt:
+"""
+
+
+def decisions() -> dict[str, str]:
+    """The decision above each line of changes.txt that begins with + or -."""
+    found, decision = {}, ""
+    for line in (SCHEMAS / "changes.txt").read_text().splitlines():
+        if line.startswith(("+ ", "- ")):
+            found[line] = decision
+        elif not line.startswith("#"):
+            decision = line
+    return found
+
+
+def test_each_change_of_a_stored_schema_has_a_decision() -> None:
+    first, now = set((SCHEMAS / "version-1.txt").read_text().splitlines()), stored_schema()
+    changes = {f"+ {line}" for line in now - first} | {f"- {line}" for line in first - now}
+    undecided, obsolete = changes - decisions().keys(), decisions().keys() - changes
+    assert not undecided, "\n".join((HELP, *sorted(undecided)))
+    assert not obsolete, "\n".join(("Remove these lines from changes.txt:", *sorted(obsolete)))
+
+
+def test_a_decision_names_a_feature_or_a_reason() -> None:
+    for line, decision in decisions().items():
+        kind, _, rest = decision.partition(": ")
+        assert (kind == "feature" and rest in Feature.__members__) or (kind == "harmless" and rest), line
+        assert kind == "feature" or not line.startswith("+ kind "), f"{line}: a new kind is never harmless"
+
+
+def test_the_schema_of_the_first_version_is_never_edited() -> None:
+    assert hashlib.sha256((SCHEMAS / "version-1.txt").read_bytes()).hexdigest().startswith("abe61d59f939d8f9")
+
+
+def test_the_build_states_its_release_and_supports_all_features() -> None:
+    assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == build.RELEASE
+    assert (FIRST, max(feature.version for feature in Feature)) == (build.FIRST_VERSION, build.VERSION)

@@ -1,0 +1,213 @@
+"""Health streams over real gRPC: quiet, admitted like the others, and ended when their token is no longer good."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+
+import grpc
+import grpc.aio
+import pytest
+
+from tests.support.virtualtime import run
+from tests.support.xds.fixtures import StaticSource
+from tests.support.xds.server.ads_server import TokenAdmission
+from xds.config_source import AdmitAll, AlwaysFresh, NodeInfo, StreamRefused
+from xds.limits import HEALTH_ADMISSION_S, HEALTH_REPORT_PAUSE_S, STREAMS_PER_PROXY_MAX
+from xds.proto import msg, serialize
+from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, STOPPING, AdsServer
+from xds.server.health import HealthHandle, HealthStreams, Statuses
+
+TOKEN = (("authorization", "secret"),)
+
+
+def asking(node: str = "default.dp-1") -> bytes:
+    message = msg("envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse")
+    return serialize(message(health_check_request={"node": {"id": node}}))
+
+
+async def requests(*messages: bytes) -> AsyncIterator[bytes]:
+    for message in messages:
+        yield message
+    await asyncio.Event().wait()
+
+
+async def sent_nowhere(data: bytes) -> None:
+    """For streams to which nothing is sent."""
+
+
+async def ended(streams: HealthStreams, *messages: bytes, address: str = "") -> str:
+    """The status with which a stream ends."""
+    with pytest.raises(StreamRefused) as caught:
+        await streams.serve(requests(*messages), {}, address, sent_nowhere)
+    return caught.value.code
+
+
+async def test_it_is_kept_waiting_until_the_end() -> None:
+    server = AdsServer(StaticSource(), authentication=TokenAdmission())
+    port = await server.start("127.0.0.1:0")
+    async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(30):
+        call = channel.stream_stream(f"/{HEALTH_SERVICE}/{HEALTH_METHOD}")(metadata=TOKEN)
+        await call.write(asking())
+        reading = asyncio.ensure_future(call.read())
+        assert not (await asyncio.wait([reading], timeout=0.2))[0], "nothing comes, and the stream stays"
+        await server.stop(1)
+        with pytest.raises(grpc.aio.AioRpcError):
+            await reading
+        assert (await call.code(), await call.details()) == (grpc.StatusCode.UNAVAILABLE, STOPPING)
+
+
+async def test_who_has_no_token_is_sent_away() -> None:
+    server = AdsServer(StaticSource(), authentication=TokenAdmission())
+    port = await server.start("127.0.0.1:0")
+    try:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(30):
+            call = channel.stream_stream(f"/{HEALTH_SERVICE}/{HEALTH_METHOD}")()
+            await call.write(asking())
+            assert await call.code() == grpc.StatusCode.UNAUTHENTICATED
+    finally:
+        await server.stop(0)
+
+
+def test_who_says_nothing_or_nonsense_is_sent_away() -> None:
+    async def work() -> None:
+        streams = HealthStreams(AdmitAll(), 10.0)
+        assert await ended(streams) == "DEADLINE_EXCEEDED"
+        assert asyncio.get_running_loop().time() == pytest.approx(10.0)
+        assert await ended(streams, b"") == "INVALID_ARGUMENT"
+        assert await ended(streams, b"\xff") == "INVALID_ARGUMENT"
+        assert len(streams) == 0
+
+    run(work())
+
+
+def test_a_token_that_is_revoked_later_ends_the_stream() -> None:
+    class ControlledAdmission:
+        revoked = False
+
+        async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+            if self.revoked:
+                raise StreamRefused("UNAUTHENTICATED", "the token is revoked")
+
+    async def work() -> None:
+        admission = ControlledAdmission()
+        streams = HealthStreams(admission, 10.0)
+        stream = asyncio.create_task(ended(streams, asking()))
+        await asyncio.sleep(10 * HEALTH_ADMISSION_S)
+        assert not stream.done()
+        admission.revoked = True
+        assert await stream == "UNAUTHENTICATED"
+
+    run(work())
+
+
+def test_a_proxy_has_so_many_and_the_newest_live() -> None:
+    async def work() -> None:
+        streams = HealthStreams(AdmitAll(), 10.0)
+        opened = [asyncio.create_task(ended(streams, asking())) for _ in range(STREAMS_PER_PROXY_MAX + 2)]
+        other = asyncio.create_task(ended(streams, asking("default.dp-2")))
+        await asyncio.sleep(1)
+        assert [each.done() for each in opened] == [True, True] + [False] * STREAMS_PER_PROXY_MAX
+        assert await opened[0] == "RESOURCE_EXHAUSTED" and not other.done()
+        streams.end("UNAVAILABLE", STOPPING)
+        assert await other == "UNAVAILABLE"
+
+    run(work())
+
+
+class Checks:
+    """A source with one specifier at a time."""
+
+    def __init__(self) -> None:
+        self.wanted: bytes | None = None
+        self.reports: list[Statuses] = []
+        self.is_open = False
+        self.on_change: Callable[[], None] = lambda: None
+
+    def connect(self, node: NodeInfo, on_change: Callable[[], None]) -> HealthHandle:
+        self.on_change, self.is_open = on_change, True
+        return self
+
+    def specifier(self) -> bytes | None:
+        return self.wanted
+
+    def report(self, statuses: Statuses) -> None:
+        self.reports.append(statuses)
+
+    def close(self) -> None:
+        self.is_open = False
+
+
+def reporting(status: str) -> bytes:
+    endpoint = {"health_status": status}
+    cluster = {"cluster_name": "a", "locality_endpoints_health": [{"endpoints_health": [endpoint]}]}
+    message = msg("envoy.service.health.v3.HealthCheckRequestOrEndpointHealthResponse")
+    return serialize(message(endpoint_health_response={"cluster_endpoints_health": [cluster]}))
+
+
+def test_a_proxy_is_told_what_to_check_and_reports() -> None:
+    async def work() -> None:
+        checks, sent = Checks(), []
+        streams = HealthStreams(AdmitAll(), 10.0, checks)
+
+        async def send(data: bytes) -> None:
+            sent.append(data)
+
+        incoming: asyncio.Queue[bytes] = asyncio.Queue()
+
+        async def requests() -> AsyncIterator[bytes]:
+            while data := await incoming.get():
+                yield data
+
+        incoming.put_nowait(asking())
+        serving = asyncio.create_task(streams.serve(requests(), {}, "", send))
+        await asyncio.sleep(1)
+        assert (sent, checks.is_open) == ([], True), "its Dataplane may come later"
+        for checks.wanted in (b"first", b"first", b"second"):
+            checks.on_change()
+            await asyncio.sleep(1)
+        assert sent == [b"first", b"second"]
+        for status in ("HEALTHY", "TIMEOUT"):
+            incoming.put_nowait(reporting(status))
+        await asyncio.sleep(1)
+        assert checks.reports == [{"a": "HEALTHY"}, {"a": "TIMEOUT"}]
+        incoming.put_nowait(b"")
+        await serving
+        assert not checks.is_open
+
+    run(work())
+
+
+def test_reports_are_read_at_a_limited_rate() -> None:
+    async def work() -> None:
+        checks = Checks()
+        streams = HealthStreams(AdmitAll(), 10.0, checks)
+        many = [asking(), *[reporting("HEALTHY")] * 1000]
+        serving = asyncio.create_task(streams.serve(requests(*many), {}, "", sent_nowhere))
+        await asyncio.sleep(10)
+        assert len(checks.reports) <= 10 / HEALTH_REPORT_PAUSE_S + 1
+        serving.cancel()
+
+    run(work())
+
+
+@pytest.mark.parametrize(("confirmed", "received"), [(0, 0), (1, 1), (2, 4)])
+def test_a_replica_without_a_quorum_ends_a_new_stream_and_one_with_a_new_result(
+    confirmed: int, received: int
+) -> None:
+    class Quorum(AlwaysFresh):
+        left = confirmed
+
+        async def confirm(self) -> None:
+            self.left -= 1
+            if self.left < 0:
+                raise StreamRefused("UNAVAILABLE", "no quorum")
+
+    async def work() -> None:
+        checks = Checks()
+        streams = HealthStreams(AdmitAll(), 10.0, checks, freshness=Quorum())
+        results = map(reporting, ("HEALTHY", "HEALTHY", "HEALTHY", "TIMEOUT"))
+        assert await ended(streams, asking(), *results) == "UNAVAILABLE"
+        assert (len(checks.reports), checks.is_open) == (received, False)
+
+    run(work())

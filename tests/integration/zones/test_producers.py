@@ -1,0 +1,32 @@
+"""Real zones of Kuma accept the policies of a producer in the form in which Global passes them on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from mesh.documents.codec import to_document
+from tests.support.kds.rules.producers import WEB, route, service, timeout
+from tests.support.zones.changes import mesh_document
+from tests.support.zones.peers import RAFTMESH, linked
+
+pytestmark = pytest.mark.process
+
+
+async def test_kuma_accepts_confined_policies(tmp_path: Path) -> None:
+    """The zone `east` is not connected: its copies are imported, as when a Global is taken over."""
+    backend = WEB | {"port": 80}
+    mirrored = {"type": "RequestMirror", "requestMirror": {"backendRef": backend}}
+    of_route = timeout(WEB | {"name": "web_shop_svc_80"})
+    async with linked(tmp_path, RAFTMESH, west="2", north="3") as world:
+        top = world.top
+        await top.put(mesh_document(RAFTMESH))
+        await top.client.put(top.address, "/zone-links/east/permissions", {"producerPolicies": True})
+        for copy in (service("web"), route(backendRefs=[backend], filters=[mirrored]), of_route):
+            body = {"kind": copy.kind, "resources": [to_document(copy)]}
+            await top.client.put(top.address, "/zone-links/east/copies", body)
+        for zone in world.zones.values():
+            await zone.until_has("MeshHTTPRoute", "p")
+            await zone.until_has("MeshTimeout", "p")
+        world.assert_connected()

@@ -1,0 +1,139 @@
+"""What happens when Global or a zone restarts, with and without its state, with a real Kuma at the other end.
+
+Kuma deletes what a peer that has lost its state no longer lists. raftmesh holds these deletions, and says so.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from raftmesh.demo.scenario import until
+from tests.support.zones.changes import dataplane, mesh_document, timeout
+from tests.support.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked, linked
+from tests.support.zones.stores import until_equal
+from tests.support.zones.stories import both_ends, pytestmark
+
+__all__ = ["pytestmark"]
+POLICIES = tuple(f"t{number}" for number in range(4))
+PROXIES = tuple(f"dp-{number}" for number in range(4))
+
+
+@both_ends
+async def test_restarts(tmp_path: Path, top: str, east: str, west: str) -> None:
+    async with linked(tmp_path, top, east=east, west=west) as world:
+        await world.top.put(mesh_document(top))
+        await fill(world)
+        await raftmesh_restarts(world)
+        await a_zone_restarts_empty(world)
+        await global_restarts_empty(world)
+        await zones_start_before_global(world)
+
+
+async def fill(world: Linked) -> None:
+    for name in POLICIES:
+        await world.top.put(timeout(name))
+    for zone in world.zones.values():
+        await zone.until_has("MeshTimeout", *POLICIES)
+    for name in PROXIES:
+        await world.zones["east"].put(dataplane(name))
+    await world.zones["west"].put(dataplane("other", "web"))
+    await world.top.until_has("Dataplane", *PROXIES, "other")
+    await until_equal(world)
+
+
+async def raftmesh_restarts(world: Linked) -> None:
+    """It keeps its state, and both sides change meanwhile."""
+    for side in (world.top, *world.zones.values()):
+        if side.program == RAFTMESH:
+            await side.process.kill()
+    if world.top.program == RAFTMESH:
+        await world.zones["east"].put(dataplane("new"))
+        await world.zones["east"].delete("Dataplane", "dp-3")
+        await world.top.process.start()
+        await world.top.until_has("Dataplane", "new")
+        await world.top.until_lacks("Dataplane", "dp-3")
+    else:
+        await world.top.put(timeout("new"))
+        await world.top.delete("MeshTimeout", "t3")
+        await world.zones["east"].process.start()
+        await world.zones["east"].until_has("MeshTimeout", "new")
+        await world.zones["east"].until_lacks("MeshTimeout", "t3")
+    await until_equal(world)
+
+
+async def a_zone_restarts_empty(world: Linked) -> None:
+    east, west = world.zones.values()
+    await east.lose_state()
+    await east.process.start()
+    await east.until_has("MeshTimeout", "t0", "t1", "t2")
+    if world.top.program == RAFTMESH:
+        await until_held(world.top, "Dataplane")
+        assert {"dp-0", "dp-1", "dp-2"} <= await world.top.names("Dataplane")
+        await allow_deletions(world.top)
+    await world.top.until_lacks("Dataplane", *PROXIES)
+    assert "other" in await west.names("Dataplane")
+    await east.put(dataplane("again"))
+    await world.top.until_has("Dataplane", "again", "other")
+    await until_equal(world)
+
+
+async def global_restarts_empty(world: Linked) -> None:
+    """Kuma's zones delete what it lacks. But a raftmesh Global has lost their exceptions, too, and refuses them."""
+    east = world.zones["east"]
+    await world.top.lose_state()
+    await world.top.process.start()
+    await world.top.until_has("Mesh", "default")
+    await world.top.put(timeout("fresh"))
+    if world.top.program == RAFTMESH:
+        await until_refused(world)
+        for zone in world.zones.values():
+            assert {"t0", "t1", "t2"} <= await zone.names("MeshTimeout")
+        await world.let_in()
+        for name in world.zones:
+            await world.top.client.put(world.top.address, f"/zone-links/{name}/takeover", {})
+    else:
+        await east.until_has("MeshTimeout", "fresh")
+        await until_held(east, "Config")
+        assert {"t0", "t1", "t2"} <= await east.names("MeshTimeout")
+        await allow_deletions(east)
+    for zone in world.zones.values():
+        await zone.until_has("MeshTimeout", "fresh")
+        await zone.until_lacks("MeshTimeout", "t0", "t1", "t2")
+    await world.top.until_has("Dataplane", "again", "other")
+    await until_equal(world)
+
+
+async def zones_start_before_global(world: Linked) -> None:
+    for side in (world.top, *world.zones.values()):
+        await side.lose_state()
+    for zone in world.zones.values():
+        await zone.process.start()
+        await zone.until_answers()
+    await world.top.process.start()
+    await world.top.until_has("Mesh", "default")
+    await world.let_in()
+    await world.top.put(mesh_document(world.top.program))
+    await fill(world)
+
+
+async def until_refused(world: Linked) -> None:
+    """Wait until Global has refused all its zones."""
+
+    async def refused() -> bool:
+        log = world.top.process.log_path.read_text()
+        return all(f"zone '{zone}': a control plane at 127.0.0.1 was refused" in log for zone in world.zones)
+
+    await until("Global refuses zones that it does not know", refused, STEP_S)
+
+
+async def until_held(side: ControlPlane, kind: str) -> None:
+    async def held() -> bool:
+        found: list[dict[str, Any]] = (await side.link("east")).get("held", [])
+        return any(each["kind"] == kind for each in found)
+
+    await until(f"{side.name} holds deletions of {kind}", held, STEP_S)
+
+
+async def allow_deletions(side: ControlPlane) -> None:
+    await side.client.put(side.address, "/zone-links/east/allowed-deletions", {})

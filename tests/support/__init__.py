@@ -1,0 +1,1 @@
+"""Everything that tests share: rigs, documents and fixtures. No test module imports another."""

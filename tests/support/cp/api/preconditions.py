@@ -1,0 +1,11 @@
+"""Documents and rigs that the tests of api preconditions share with others."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.cp.api.resources.crud import TIMEOUT
+
+
+def timeout(idle: str) -> dict[str, Any]:
+    return TIMEOUT | {"spec": {"to": [{"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": idle}}]}}

@@ -1,0 +1,160 @@
+"""Authorities for tests: a real Vault (or OpenBao), an emulated AWS Private CA, and a command."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import time
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cp.net.api_client import ApiClient
+from cp.pki.certificates.x509 import new_authority
+from dp.ports import free_ports
+from raftmesh.demo.processes import Process
+from raftmesh.demo.scenario import until
+from tests.support.paths import ROOT
+
+VAULT = os.environ.get("VAULT_BINARY", "")
+needs_vault = pytest.mark.skipif(not VAULT, reason="set VAULT_BINARY to the path of vault or bao")
+ROOT_TOKEN = "root-token-of-a-test"
+# As in docs/external-authorities.md and docs/encryption.md.
+ROLE = {
+    "require_cn": False,
+    "key_type": "any",
+    "no_store": True,
+    "allowed_uri_sans": "spiffe://default/*,kuma://*",
+}
+POLICY = "".join(
+    f'path "{path}" {{ capabilities = ["update"] }}\n'
+    for path in ("pki/sign/proxies", "transit/encrypt/raftmesh", "transit/decrypt/raftmesh")
+)
+
+
+def environ_with(**authorities: dict[str, Any]) -> dict[str, str]:
+    """The environment of a control plane with these authorities for the mesh `default`."""
+    listed = [{"name": name, "meshes": ["default"], **each} for name, each in authorities.items()]
+    return {"RAFTMESH_EXTERNAL_AUTHORITIES": json.dumps(listed)}
+
+
+def mesh_with(kind: str, authority: str = "corp", name: str = "default", **backend: Any) -> dict[str, Any]:
+    """A Mesh with an external authority."""
+    backends = [{"name": "ca-1", "type": kind, "conf": {"authority": authority}, **backend}]
+    return {"type": "Mesh", "name": name, "mtls": {"enabledBackend": "ca-1", "backends": backends}}
+
+
+class RealVault:
+    """A server with an intermediate CA at `pki`, a transit key, and an AppRole that may use both."""
+
+    def __init__(self, directory: Path, client: ApiClient) -> None:
+        self.client = client
+        port, _ = free_ports(2)  # it also listens on the next one
+        self.address = f"http://127.0.0.1:{port}"
+        flags = [
+            "-dev-no-store-token",
+            f"-dev-root-token-id={ROOT_TOKEN}",
+            f"-dev-listen-address=127.0.0.1:{port}",
+        ]
+        self.process = Process("vault", [VAULT, "server", "-dev", *flags], directory / "vault.log")
+        self.login = app_role(directory) | {"address": self.address}
+
+    async def write(self, path: str, **body: Any) -> Any:
+        headers = {"X-Vault-Token": ROOT_TOKEN}
+        answer = await self.client.ask("POST", f"{self.address}/v1/{path}", body=body, headers=headers)
+        assert answer.status < 300, (path, answer.body)
+        return answer.body and answer.body.get("data")
+
+    async def seal(self) -> None:
+        await self.write("sys/seal")
+
+    async def unseal(self) -> None:
+        await self.write(
+            "sys/unseal", key=self.process.log_path.read_text().split("Unseal Key: ")[1].split()[0]
+        )
+
+    async def prepare(self) -> None:
+        async def has_started() -> bool:
+            return "Root Token" in self.process.log_path.read_text()
+
+        await until("Vault runs", has_started, 120)
+        write = self.write
+        for mount, kind in (("top", "pki"), ("pki", "pki"), ("transit", "transit")):
+            await write(f"sys/mounts/{mount}", type=kind)
+        await write("top/root/generate/internal", common_name="root", key_type="ec")
+        request = await write("pki/intermediate/generate/internal", common_name="mesh", key_type="ec")
+        signed = await write("top/root/sign-intermediate", csr=request["csr"], ttl="240h")
+        await write(
+            "pki/intermediate/set-signed", certificate=f"{signed['certificate']}\n{signed['issuing_ca']}"
+        )
+        await write("pki/roles/proxies", **ROLE)
+        await write("transit/keys/raftmesh")
+        await write("sys/policies/acl/raftmesh", policy=POLICY)
+        await write("sys/auth/approle", type="approle")
+        await write("auth/approle/role/raftmesh", token_policies="raftmesh", role_id="role-id")
+        await write("auth/approle/role/raftmesh/custom-secret-id", secret_id="secret-id-of-a-test")
+
+
+def app_role(directory: Path) -> dict[str, str]:
+    """The settings for the login at a RealVault."""
+    (directory / "secret-id").write_text("secret-id-of-a-test\n")
+    return {"roleId": "role-id", "secretIdFile": str(directory / "secret-id")}
+
+
+@contextlib.asynccontextmanager
+async def real_vault(directory: Path) -> AsyncIterator[RealVault]:
+    async with ApiClient() as client:
+        vault = RealVault(directory, client)
+        await vault.process.start()
+        try:
+            await vault.prepare()
+            yield vault
+        finally:
+            await vault.process.kill()
+
+
+@contextlib.contextmanager
+def emulated_pca() -> Iterator[str]:
+    """The ARN of an active authority. moto answers all requests of botocore in this process."""
+    from botocore.session import Session
+    from moto import mock_aws
+
+    with mock_aws():
+        client = Session().create_client("acm-pca", region_name="eu-west-1")
+        algorithm = {"SigningAlgorithm": "SHA256WITHRSA"}
+        created = client.create_certificate_authority(
+            CertificateAuthorityConfiguration={"KeyAlgorithm": "RSA_2048", "Subject": {"CommonName": "root"}}
+            | algorithm,
+            CertificateAuthorityType="ROOT",
+        )
+        own = {"CertificateAuthorityArn": created["CertificateAuthorityArn"]}
+        issued = client.issue_certificate(
+            Csr=client.get_certificate_authority_csr(**own)["Csr"],
+            TemplateArn="arn:aws:acm-pca:::template/RootCACertificate/V1",
+            Validity={"Type": "YEARS", "Value": 1},
+            **own | algorithm,
+        )
+        root = client.get_certificate(CertificateArn=issued["CertificateArn"], **own)["Certificate"]
+        client.import_certificate_authority_certificate(Certificate=root, **own)
+        yield own["CertificateAuthorityArn"]
+
+
+class Script:
+    """The script of docs/external-authorities.md, which signs with openssl. It fails while `broken` exists."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.broken = directory, directory / "broken"
+        page = (ROOT / "docs" / "external-authorities.md").read_text()
+        script = page.split("    #!/bin/sh\n")[1].split("\n\n")[0].replace("/etc/mesh-ca", str(directory))
+        fault = f"test -e {self.broken} && echo the HSM is unplugged >&2 && exit 3\n"
+        (directory / "sign.sh").write_text(fault + script)
+        self.settings = {"command": ["/bin/sh", str(directory / "sign.sh")]}
+        self.new_root()
+
+    def new_root(self) -> None:
+        self.pair = new_authority("corp", time.time(), 1e7, key_type="ecdsa")
+        (self.directory / "ca.pem").write_bytes(self.pair.certificate)
+        (self.directory / "ca.key").write_bytes(self.pair.key)

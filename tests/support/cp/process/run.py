@@ -1,0 +1,13 @@
+"""Documents and rigs that the tests of run share with others."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+
+def store_of(parent: int) -> int:
+    """The process of a replica's store."""
+    for child in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
+        if Path(f"/proc/{child}/cmdline").read_bytes().split(b"\0")[-2] == b"store":
+            return int(child)
+    raise AssertionError("it has none")

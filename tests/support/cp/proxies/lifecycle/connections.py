@@ -1,0 +1,40 @@
+"""Documents and rigs that the tests of connections share with others."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cp.proxies.lifecycle.connections import Connections
+from tests.support.xds.fixtures import StaticSource
+from xds.config_source import AdmitAll, NodeInfo
+from xds.protocol.delta import DeltaSession
+from xds.protocol.effects import Acked, Nacked
+from xds.server.stream import Stream
+from xds.types import CLUSTER
+
+ACKED = Acked(CLUSTER, ("a",), (), 0.1)
+NACKED = Nacked(CLUSTER, ("a",), "bad")
+
+
+class Silent:
+    """A transport that nobody is at the other end of."""
+
+    def send(self, *messages: bytes) -> None:
+        """Nobody reads it."""
+
+    def end(self, code: str, detail: str) -> None:
+        """Nobody hears it."""
+
+
+def stream(name: str) -> Stream:
+    headers: Mapping[str, str] = {}
+    made = Stream(DeltaSession(), Silent(), StaticSource(), AdmitAll(), headers)
+    made.session.status.node = NodeInfo(f"default.{name}")
+    return made
+
+
+def opened(connections: Connections, *names: str) -> list[Stream]:
+    made = [stream(name) for name in names]
+    for each in made:
+        connections.stream_opened(each)
+    return made

@@ -1,0 +1,19 @@
+"""Documents and rigs that the tests of lost identities share with others."""
+
+from __future__ import annotations
+
+from chaos.stored_resources import view_of
+from cp.runtime.settings.loader import load
+from cp.write.denied_traffic import with_warnings
+from cp.write.operations import Operation
+from cp.write.planner import Plan, plan
+from cp.write.writer import allow_everything
+from tests.support.identity.documents import Document
+
+
+def planned(stored: list[Document], *operations: Operation) -> Plan:
+    return plan(view_of(stored, "default"), operations, load(None, {}).config, allowed=allow_everything)
+
+
+def warned(made: Plan) -> str:
+    return "; ".join(text for each in with_warnings(made.results, made.view) for text in each.warnings)

@@ -1,0 +1,131 @@
+"""Fields whose effect is not in the configuration of proxies: each has a test of its own that shows it."""
+
+from __future__ import annotations
+
+# They say which of the fields beside them holds; those could not be there without them.
+CHOICES = frozenset({"type", "kind"})
+
+_ROLES = "tests/unit/cp/auth/test_roles.py::"
+_ZONES = "tests/unit/xds/model/test_other_zones.py::"
+_AUTHORITIES = "tests/unit/cp/pki/certificates/test_authorities.py::"
+_GENERATED = "tests/integration/cp/services/test_core.py::"
+_GATEWAY = "tests/unit/xds/envoy/resources/gateway/test_gateway.py::"
+_MEMBERS = "tests/unit/mesh/kinds/proxies/test_dataplane_membership.py::"
+_CHECKS = "tests/unit/xds/envoy/observability/test_health_checks.py::test_a_probe_sets_how_it_is_checked"
+_STATUS = "tests/unit/cp/pki/controllers/test_identity_status.py::"
+_BUNDLED = "tests/unit/cp/pki/certificates/test_bundled.py::"
+_SPIFFE = "tests/unit/xds/envoy/identity/test_spiffe.py::"
+_TARGETS = f"{_ROLES}test_the_target_of_a_policy"
+
+# Kind -> test -> fields.
+_SHOWN: dict[str, dict[str, str]] = {
+    "AccessRole": {
+        f"{_ROLES}test_what_a_rule_covers": "rules[].access[] rules[].types[] rules[].names[] rules[].mesh",
+        f"{_ROLES}test_selectors_of_a_gateway_and_wildcards": "rules[].when[].selectors.match",
+        f"{_ROLES}test_tokens": "rules[].when[].dpToken.tags[].name rules[].when[].dpToken.tags[].value",
+        _TARGETS: " ".join(
+            f"rules[].when[].{where}targetRef.{field}"
+            for where in ("", "to.", "from.")
+            for field in ("kind", "name", "namespace", "labels", "sectionName", "tags")
+        ),
+        f"{_ROLES}test_a_qualifier_of_what_the_kind_does_not_have": (
+            "rules[].when[].sources.match rules[].when[].destinations.match"
+        ),
+    },
+    "AccessRoleBinding": {
+        f"{_ROLES}test_roles_are_given_by_name_and_by_group": "subjects[].type subjects[].name roles[]"
+    },
+    "Dataplane": {
+        _CHECKS: " ".join(
+            f"networking.inbound[].serviceProbe.{field}"
+            for field in ("interval", "timeout", "unhealthyThreshold", "healthyThreshold", "tcp")
+        )
+    },
+    "GlobalSecret": {
+        "tests/integration/cp/auth/test_token_life.py::test_keys_are_rotated_without_an_outage": "data"
+    },
+    "Mesh": {
+        "tests/unit/xds/envoy/test_kuma_lines.py::test_services_by_tags_exist_unless_only_resources_are_services": (
+            "compatibility"
+        ),
+        f"{_MEMBERS}test_requirements": "constraints.dataplaneProxy.requirements[].tags",
+        f"{_MEMBERS}test_restrictions_win_over_requirements": "constraints.dataplaneProxy.restrictions[].tags",
+        "tests/unit/xds/envoy/observability/test_mesh_metrics.py::test_where_prometheus_scrapes": (
+            "metrics.backends[].name"
+        ),
+        "tests/unit/mesh/admission/test_defaults.py::test_policies_can_be_skipped": "skipCreatingInitialPolicies[]",
+        f"{_AUTHORITIES}test_certificates_live_a_day_unless_told_otherwise_and_never_no_time": (
+            "mtls.backends[].dpCert.rotation.expiration"
+        ),
+        f"{_AUTHORITIES}test_settings_of_an_authority_to_be_made": "mtls.backends[].conf",
+        f"{_AUTHORITIES}test_a_builtin_authority_is_in_secrets_with_kumas_names": "mtls.backends[].name",
+    },
+    "MeshGateway": {
+        f"{_GATEWAY}test_tls_may_end_at_the_gateway": "conf.listeners[].tls.mode",
+    },
+    "MeshIdentity": {
+        "tests/unit/mesh/proxies/test_identity.py::test_the_most_labels_win": "selector.dataplane.matchLabels",
+        "tests/unit/mesh/proxies/test_identity.py::test_own_templates": "spiffeID.trustDomain spiffeID.path",
+        f"{_STATUS}test_a_generated_authority_is_trusted_until_its_identity_is_deleted": (
+            "provider.bundled.autogenerate.enabled"
+        ),
+        f"{_STATUS}test_ready_without_a_trust": "provider.type provider.bundled.meshTrustCreation",
+        f"{_STATUS}test_why_it_is_not_ready": "provider.bundled.insecureAllowSelfSigned",
+        f"{_BUNDLED}test_the_lifetime_of_certificates": "provider.bundled.certificateParameters.expiry",
+        f"{_BUNDLED}test_each_source": " ".join(
+            f"provider.bundled.ca.{part}.{field}"
+            for part in ("certificate", "privateKey")
+            for field in (
+                "type",
+                "file.path",
+                "secretRef.kind",
+                "secretRef.name",
+                "envVar.name",
+                "insecureInline.value",
+            )
+        ),
+        f"{_SPIFFE}test_envoy_asks_the_spire_agent": "provider.spire.agent.timeout",
+    },
+    "MeshTrust": {
+        f"{_SPIFFE}test_the_bundle_has_each_domain_with_its_own_authorities": (
+            "trustDomain caBundles[].type caBundles[].pem.value"
+        )
+    },
+    "MeshService": {
+        f"{_GENERATED}test_a_service_by_hand_is_available_if_a_proxy_serves_all_its_ports": "state",
+        "tests/unit/xds/envoy/resources/test_zone_proxy.py::test_clients_ask_for_the_ids_that_a_service_declares": (
+            "identities[].value"
+        ),
+    },
+    "MeshZoneAddress": {f"{_ZONES}test_a_service_of_another_zone_is_at_its_zone_address": "address port"},
+    "Secret": {
+        "tests/integration/cp/auth/test_token_life.py::test_keys_are_rotated_without_an_outage": "data"
+    },
+    "Zone": {f"{_ZONES}test_a_disabled_zone_gets_nothing": "enabled"},
+    "ZoneIngress": {
+        f"{_ZONES}test_old_services_are_weighted_by_the_instances_behind_an_ingress": (
+            "availableServices[].tags availableServices[].instances availableServices[].mesh"
+        ),
+        f"{_ZONES}test_or_at_the_public_address_of_its_ingresses_each_once": (
+            "networking.advertisedAddress networking.advertisedPort"
+        ),
+    },
+}
+# Kind -> field -> test.
+TESTED = {
+    kind: {field: test for test, fields in tests.items() for field in fields.split()}
+    for kind, tests in _SHOWN.items()
+}
+
+_MATCHING = "tests/unit/mesh/policy/matching/test_targetref.py::"
+# Field of a policy's targetRef -> test.
+REFERENCES = {
+    "kind": f"{_MATCHING}test_selected_inbounds",
+    "name": f"{_MATCHING}test_selected_inbounds",
+    "namespace": f"{_MATCHING}test_consumers_stay_in_their_namespace",
+    "labels": f"{_MATCHING}test_selected_inbounds",
+    "sectionName": f"{_MATCHING}test_selected_inbounds",
+    "tags": f"{_MATCHING}test_selected_inbounds",
+    "mesh": "tests/unit/effects/test_fields.py::test_no_reference_names_another_mesh",
+    "proxyTypes": f"{_MATCHING}test_why_a_policy_is_passed_over",
+}

@@ -1,0 +1,118 @@
+"""A person at the page, who finds things by their role and name, as a screen reader does.
+
+With RAFTMESH_SCREENSHOTS=docs/gui, the tests save the pictures of docs/gui.md there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.async_api import Browser, Locator, Page, expect
+
+from tests.support.gui import chromium
+
+DEADLINE_MS = 60_000
+SCREENSHOTS = os.environ.get("RAFTMESH_SCREENSHOTS")
+TABS_MAX = 80
+DESKTOP = {"viewport": {"width": 1360, "height": 900}}
+PHONE = {"viewport": {"width": 390, "height": 844}, "is_mobile": True, "has_touch": True}
+MARKS = [pytest.mark.process, pytest.mark.skipif(not chromium.PATH, reason=chromium.MISSING)]
+
+expect.set_options(timeout=DEADLINE_MS)
+
+
+class Visitor:
+    def __init__(self, page: Page, base: str) -> None:
+        self.page = page
+        self.main = page.get_by_role("main")
+        self.problems = page.get_by_role("list", name="Problems")
+        self._base = base
+        self._clicks = 0
+
+    async def open(self, address: str = "") -> None:
+        await self.page.goto(f"{self._base}/gui#/{address}")
+        await self.settled()
+
+    async def settled(self) -> None:
+        """Wait until the view of the present address has all its data."""
+        await self.page.evaluate(
+            "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))"
+        )
+        await expect(self.main).to_be_visible()
+        await expect(self.page.locator(".loading")).to_have_count(0)
+
+    def card(self, title: str) -> Locator:
+        return self.page.get_by_role("region", name=title)
+
+    def control(self, name: str, within: Locator | None = None) -> Locator:
+        """The first link or button with this name."""
+        scope = within or self.page
+        link, button = (scope.get_by_role(role, name=name, exact=True) for role in ("link", "button"))
+        return link.or_(button).first
+
+    def on_map(self, name: str) -> Locator:
+        """A service, or a call: "web calls backend"."""
+        return self.page.locator("svg.map").get_by_role("link", name=re.compile(f"^{name}:"))
+
+    async def click(self, target: str | Locator, within: Locator | None = None) -> None:
+        self._clicks += 1
+        await (self.control(target, within) if isinstance(target, str) else target).click()
+
+    async def sees(self, where: str | Locator, *patterns: str) -> None:
+        """Wait until a card or another element has a text that matches each regular expression."""
+        for pattern in patterns:
+            await expect(self.card(where) if isinstance(where, str) else where).to_contain_text(
+                re.compile(pattern, re.DOTALL)
+            )
+
+    async def tab_to(self, target: Locator) -> None:
+        """Press Tab until the element has the focus."""
+        for _ in range(TABS_MAX):
+            if await target.evaluate("element => element === document.activeElement"):
+                return
+            await self.page.keyboard.press("Tab")
+        raise AssertionError(f"{TABS_MAX} times Tab did not reach {target}")
+
+    @contextlib.asynccontextmanager
+    async def asks(self, question: str, *, clicks: int) -> AsyncIterator[None]:
+        """From the first view, the block finds the answer with so many clicks. `pytest -s` shows how long it took."""
+        started, self._clicks = time.monotonic(), 0
+        await self.page.goto("about:blank")
+        await self.page.goto(f"{self._base}/gui")
+        yield
+        assert self._clicks == clicks, question
+        print(f"| {question} | {clicks} | {time.monotonic() - started:.1f} s |")
+
+    async def screenshot(self, name: str, height: int = 0) -> None:
+        """Save a picture, if that was asked for. height: in pixels, if not that of the window."""
+        if SCREENSHOTS and (size := self.page.viewport_size):
+            await self.page.set_viewport_size({"width": size["width"], "height": height or size["height"]})
+            await self.page.mouse.move(0, 0)
+            await self.page.evaluate("scrollTo(0, 0)")
+            await self.settled()
+            await self.page.screenshot(path=Path(SCREENSHOTS) / f"{name}.png", caret="initial")
+            await self.page.set_viewport_size(size)
+
+
+@contextlib.asynccontextmanager
+async def visit(browser: Browser, base: str, **options: Any) -> AsyncIterator[Visitor]:
+    """A new window for the replica at `base`. Fails if a script fails, or violates the content security policy."""
+    errors: list[str] = []
+    usual = DESKTOP | {"reduced_motion": "reduce", "locale": "en-GB", "timezone_id": "UTC"}
+    async with await browser.new_context(**usual | options) as context:
+        context.set_default_timeout(DEADLINE_MS)
+        page = await context.new_page()
+        page.on("pageerror", lambda error: errors.append(error.stack or error.message))
+        page.on("console", lambda message: errors.append(message.text) if message.type == "error" else None)
+        page.on("dialog", lambda dialog: dialog.accept())
+        try:
+            yield Visitor(page, base)
+        finally:
+            assert [each for each in errors if not each.startswith("Failed to load resource")] == []

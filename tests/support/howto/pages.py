@@ -1,0 +1,119 @@
+"""Runs the blocks of a page of docs/howto as they are written, on a machine with nothing but loopback addresses.
+
+A block `sh` runs once, and must succeed. Each command of a block `console` only looks, and is repeated until it prints
+what the page shows.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support.paths import ROOT
+
+PAGES = ROOT / "docs/howto"
+BLOCK_S = 400
+OUTPUT_S = 90
+# When the first process of the namespace ends, the kernel ends all that the pages have started.
+UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+
+
+class Step(NamedTuple):
+    """shown: the output that the page shows; None for a block that changes something."""
+
+    script: str
+    shown: str | None
+
+
+def reading_order() -> list[str]:
+    """The file names of the pages, as their links "Next" lead from one to the other."""
+    names = ["README.md"]
+    while following := re.search(r"^Next: \[.*\]\((.*)\)", (PAGES / names[-1]).read_text(), re.MULTILINE):
+        assert following[1] not in names
+        names.append(following[1])
+    return names
+
+
+def steps(text: str) -> Iterator[Step]:
+    """All code of a page; it may have no block that is not run."""
+    fenced = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+    assert "\n\n    " not in fenced.sub("", text), "an indented block would not be run"
+    for language, block in fenced.findall(text):
+        if language == "sh":
+            yield Step(block, None)
+            continue
+        assert language == "console" and block.startswith("$ "), f"this block would not be run:\n{block}"
+        for each in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
+            yield Step(*each.split("\n", 1))
+
+
+def matches(shown: str, printed: str) -> bool:
+    """Whether it is the whole output, apart from spacing. `…` is any text in a line or, alone, any lines."""
+
+    def lines(text: str) -> list[str]:
+        return [" ".join(line.split()) + "\n" for line in text.splitlines()]
+
+    parts = (r"(?:.*\n)*" if each == "…\n" else re.escape(each).replace("…", ".*") for each in lines(shown))
+    return re.fullmatch("".join(parts), "".join(lines(printed))) is not None
+
+
+class Terminal(NamedTuple):
+    """Where a reader pastes. pid: of the `unshare` that holds the namespaces."""
+
+    pid: int
+    directory: Path
+
+    def run(self, script: str) -> subprocess.CompletedProcess[str]:
+        enter = [
+            "nsenter",
+            f"--target={self.pid}",
+            "--net",
+            "--mount",
+            f"--pid=/proc/{self.pid}/ns/pid_for_children",
+        ]
+        environment = {
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "PYTHONPATH": str(ROOT),
+            "HOME": str(self.directory),
+            "XDG_RUNTIME_DIR": "/run",
+            "TMPDIR": "/run",
+        }
+        return subprocess.run(
+            [*enter, "env", f"--chdir={self.directory}", "bash", "-ec", script], env=environment, text=True,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=BLOCK_S,
+        )  # fmt: skip
+
+    def follow(self, step: Step) -> None:
+        """Raises AssertionError if the step does not do what its page says."""
+        deadline = time.monotonic() + OUTPUT_S
+        done = self.run(step.script)
+        if step.shown is None:
+            assert done.returncode == 0, self._failure(step, done.stdout)
+            return
+        while not matches(step.shown, done.stdout):
+            assert time.monotonic() < deadline, self._failure(step, done.stdout)
+            time.sleep(0.3)
+            done = self.run(step.script)
+
+    def _failure(self, step: Step, printed: str) -> str:
+        logs = self.run("tail -n 8 *.log").stdout
+        return (
+            f"{step.script}\n--- the page shows:\n{step.shown or ''}--- printed:\n{printed}--- logs:\n{logs}"
+        )
+
+
+@contextmanager
+def terminal(directory: Path) -> Iterator[Terminal]:
+    """New namespaces, in which all default ports are free."""
+    first = "ip link set lo up; mount -t tmpfs -o mode=700 tmpfs /run; echo ready; cat; exit"
+    pipe = subprocess.PIPE
+    with subprocess.Popen([*UNSHARE, "bash", "-ec", first], stdin=pipe, stdout=pipe) as holder:
+        assert holder.stdout and holder.stdout.readline() == b"ready\n"
+        yield Terminal(holder.pid, directory)

@@ -1,0 +1,110 @@
+"""What a worker does with some documents, in the steps between which its event loop turns, and the work of each.
+
+Work is counted as calls of functions, also of those in C, by the profiler: independently of the product's own count.
+"""
+
+from __future__ import annotations
+
+import cProfile
+import time
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+import orjson
+
+from chaos.stored_resources import value_of
+from cp.net.request_body import check_document
+from cp.services.core import Generators
+from cp.write.operations import PutOp
+from cp.write.planner import plan
+from cp.write.writer import allow_everything
+from mesh.documents.codec import decode_value, to_json
+from mesh.health.troubles import unenforced_policies
+from mesh.policy.inspection import attachments, documents
+from mesh.view import View
+from mesh.work import Meter, Overrun, metered
+from tests.support.effects.observed import CONFIG, ZONE
+from xds.config_source import NodeInfo
+from xds.engine.turns import Breakers
+from xds.envoy.proxies.mesh_sources import MeshSources
+
+T = TypeVar("T")
+Json = dict[str, Any]
+
+
+class Loop:
+    """Stands in for the event loop. calls: the most that one step of each stage has made."""
+
+    def __init__(self) -> None:
+        self.calls: dict[str, int] = {}
+        self.cpu_s: dict[str, float] = {}
+        self.ready: list[Callable[[], object]] = []
+
+    def step(self, stage: str, function: Callable[[], T]) -> T:
+        profile, began = cProfile.Profile(), time.thread_time()
+        try:
+            return profile.runcall(function)
+        finally:
+            calls = sum(each.callcount for each in profile.getstats())
+            self.calls[stage] = max(self.calls.get(stage, 0), calls)
+            self.cpu_s[stage] = max(self.cpu_s.get(stage, 0.0), time.thread_time() - began)
+
+    def after(self, seconds: float, call: Callable[[], object]) -> None:
+        self.ready.append(call)
+
+    def run(self, stage: str) -> None:
+        while self.ready:
+            self.step(stage, self.ready.pop(0))
+
+
+def written(loop: Loop, view: View, document: Json) -> View:
+    """The view after a document was sent to the API, and came back from the log."""
+    text = orjson.dumps(document)
+    loop.step("decoding", lambda: check_document(orjson.loads(text)))
+    planned = partial(plan, view, [PutOp(document)], CONFIG, allowed=allow_everything, own=True)
+    resource = loop.step("admission", partial(metered, Meter("admission"), planned)).results[0].resource
+    assert resource is not None
+    value, index = value_of(resource), view.index + 1
+
+    def fold() -> View:
+        return view.with_changes(index, [(resource.key, decode_value(resource.key, value, index, 1, 1))])[0]
+
+    loop.step("reading", partial(to_json, resource))
+    return loop.step("view", fold)
+
+
+def serve(loop: Loop, view: View, nodes: Sequence[NodeInfo]) -> Breakers:
+    """Run the generators, derive the proxies, and inspect them."""
+    breakers = Breakers()
+    generators = loop.step("generators", partial(Generators, CONFIG, view, breakers))
+    while loop.step("generators", generators.step):
+        pass
+    loop.step("generators", lambda: list(generators.take(0, 0.0)))
+    sources = MeshSources(view, breakers, loop.ready.append, loop.after, zone=ZONE)
+    for node in nodes:
+        loop.step("derivation", partial(sources.connect, node, lambda deltas: None))
+        loop.run("derivation")
+    loop.step("troubles", lambda: list(unenforced_policies(view)))
+    for inspection in _inspections(view, nodes):
+        loop.step("inspection", partial(_refusable, inspection))
+    return breakers
+
+
+def _inspections(view: View, nodes: Sequence[NodeInfo]) -> Iterable[Callable[[], object]]:
+    for node_id in dict.fromkeys(node.id for node in nodes):
+        if dataplane := view.get("Dataplane", *node_id.split(".", 1)):
+            for function in (
+                documents.rules_document,
+                documents.policies_document,
+                attachments.attached_policies,
+            ):
+                yield partial(function, view, dataplane)
+
+
+def _refusable(inspection: Callable[[], object]) -> None:
+    """The API may refuse to inspect what is too costly, as long as it finds that out within its budget."""
+    try:
+        metered(Meter("inspection"), inspection)
+    except Overrun:
+        return

@@ -1,0 +1,6 @@
+"""Documents and rigs that the tests of refusals share with others."""
+
+from __future__ import annotations
+
+# A cluster that every check but Envoy's own lets pass.
+BROKEN = "name: broken\ntype: LOGICAL_DNS\nconnect_timeout: 1s\n"

@@ -1,0 +1,12 @@
+"""Documents and rigs that the tests of silent endpoints share with others."""
+
+from __future__ import annotations
+
+from mesh.kinds.observability.insights import DataplaneInsight, DiscoverySubscription
+from mesh.resource import Resource
+
+STREAMS = (DiscoverySubscription(connect_time="t", disconnect_time="t", silent=True),)
+
+
+def silent(name: str) -> Resource:
+    return Resource("DataplaneInsight", "default", name, spec=DataplaneInsight(subscriptions=STREAMS))

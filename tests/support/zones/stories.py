@@ -1,0 +1,12 @@
+"""Documents and rigs that the tests of stories share with others."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.zones.peers import RAFTMESH
+
+pytestmark = pytest.mark.process
+# Global, and the zones east and west.
+LAYOUTS = ((RAFTMESH, "2", "2"), (RAFTMESH, "2", "3"), ("2", RAFTMESH, "2"), ("3", RAFTMESH, "3"))
+both_ends = pytest.mark.parametrize(("top", "east", "west"), LAYOUTS)

@@ -1,0 +1,118 @@
+"""Workers of real replicas answer for each other, and keep calls across restarts and the loss of a replica."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from cp.observability.traffic.edges import Query
+from cp.observability.traffic.service import Traffic
+from cp.runtime.background_tasks import BackgroundTasks
+from cp.runtime.settings.schema import Config, Raft
+from raftstore.service.client import SocketStore
+from raftstore.service.server import Service
+from tests.support.cp.observability.traffic.zone import API, START, Zone, load
+from tests.support.raftstore.replicas import Replicas, put
+from tests.support.waiting import eventually
+
+Cluster = tuple[Replicas, list[Traffic]]
+NOW = Query(window_s=0)
+
+
+def worker(directory: Path, store: SocketStore | None = None, number: int = 0, now: float = START) -> Traffic:
+    view = Zone().view
+    config = Config(raft=Raft(data_dir=str(directory)), workers=2 if store else 1)
+    return Traffic(config, lambda: view, store, number, lambda: now)
+
+
+def report(traffic: Traffic) -> None:
+    traffic.collector.connect("default.web", lambda: None).report(30, iter([load(API, 30)]))
+
+
+async def restarted(directory: Path) -> Traffic:
+    found, tasks = worker(directory, now=START + 3600), BackgroundTasks()
+    found.start(tasks)
+    await tasks.stop()
+    return found
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
+    """Two replicas with two workers each."""
+    replicas, workers, tasks = Replicas(tmp_path, 2), [], BackgroundTasks()
+    async with contextlib.AsyncExitStack() as stack:
+        sockets = stack.enter_context(TemporaryDirectory())
+        stack.push_async_callback(replicas.close)
+        await replicas.start()
+        for name, replica in replicas.running.items():
+            service = Service(replica, f"{sockets}/{name}")
+            await service.start()
+            stack.push_async_callback(service.close)
+            for number in range(2):
+                store = SocketStore(f"{sockets}/{name}")
+                stack.push_async_callback(store.close)
+                workers.append(worker(tmp_path / name, store, number))
+                workers[-1].start(tasks)
+                tasks.keep("queries", partial(store.answer_queries, workers[-1].answer))
+        stack.push_async_callback(tasks.stop)
+        await replicas.leader()
+        await eventually(
+            lambda: all(len(r.queries.workers) == 2 for r in replicas.running.values()), "workers answer"
+        )
+        yield replicas, workers
+
+
+async def test_each_worker_answers_for_all_and_names_who_is_missing(cluster: Cluster) -> None:
+    replicas, workers = cluster
+    for each in workers:
+        report(each)
+    await workers[0].copy_calls()
+    for each in workers:
+        found = await each.summary(NOW)
+        assert ([values.rate for values in found.edges.values()], found.warnings) == ([4], [])
+    replicas.running["n2"].queries.workers.pop()
+    assert "1 of 2 workers of replica n2 did not" in (await workers[0].summary(NOW)).warnings[0]
+
+
+async def test_queries_leave_the_frames_of_forwarded_writes_alone(cluster: Cluster) -> None:
+    (follower,) = await cluster[0].followers()
+    assert (await follower.submit(put("a"), timeout_s=30)).index
+
+
+async def test_a_replica_of_an_older_release_is_not_asked(cluster: Cluster) -> None:
+    replicas, workers = cluster
+    transport = replicas.running["n1"].transport
+    assert transport is not None
+    transport._links["n2"].answers_queries = False
+    assert (await workers[0].summary(NOW)).warnings[0].startswith("replica n2 did not answer")
+
+
+async def test_calls_outlive_their_replica_and_downtime_is_not_observed(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    _, workers = cluster
+    report(workers[3])
+    await workers[0].copy_calls()
+    await workers[0].save()
+    alone = await restarted(tmp_path / "n1")
+    report(alone)
+    found = await alone.summary(NOW)
+    assert [values.first_seen for values in found.edges.values()] == [START - 30]
+    assert found.observed_s() == 60
+    assert (found.restarted, (await workers[0].summary(NOW)).restarted) == (START + 3600, 0)
+
+
+async def test_a_corrupt_file_counts_as_not_observed(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    report(first := worker(tmp_path))
+    await first.save()
+    (file,) = (tmp_path / "traffic").iterdir()
+    file.write_bytes(file.read_bytes()[:-1])
+    assert (await (await restarted(tmp_path)).summary(NOW)).observed_s() == 0
+    assert "cannot be read" in caplog.text

@@ -1,0 +1,53 @@
+"""Suggested documents keep the calls that were seen, and end the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.observability.traffic.suggestions import permissions, reachable_backends
+from tests.support.cp.observability.traffic.zone import API, DB, Zone, allowing, identities, load, routed
+from tests.support.xds.envoy.worlds import Json, dataplane, mesh_service
+
+LABELS = {"kuma.io/workload": "api"}
+UNTAGGED = [
+    dataplane("api")
+    | {
+        "labels": LABELS,
+        "networking": {"address": "10.0.0.3", "inbound": [{"port": 80, "protocol": "http"}]},
+    },
+    mesh_service("api", vip="241.0.0.1", selector={"dataplaneLabels": {"matchLabels": LABELS}}),
+]
+
+
+@pytest.mark.parametrize("more", [[], UNTAGGED], ids=["tags", "labels"])
+def test_permissions_allow_exactly_what_was_seen(more: list[Json]) -> None:
+    zone = Zone(*more)
+    zone.report(web=[load(API), load(DB)], job=[load(DB)])
+    found = permissions(zone.summary(), zone.reachability(), "default")
+    assert found.notes == ["what these permissions allow stays allowed until they are deleted: all"]
+    zone.report(job=[load(API)])
+    assert zone.ended_by(*found.items, ("MeshTrafficPermission", "all")) == {"job api denied"}
+
+
+def test_denied_attempts_earn_no_permission() -> None:
+    zone = Zone(allowing("web"))
+    zone.report(web=[load(API)], job=[load(API)])
+    (item,), notes = permissions(zone.summary(), zone.reachability(), "default")
+    assert item["spec"]["rules"] == [{"default": {"allow": identities("web")}}]
+    assert "calls from job to api:80" in notes[0]
+
+
+def test_a_service_that_never_reported_is_not_limited() -> None:
+    zone = Zone()
+    zone.report(web=[load(API)])
+    found = reachable_backends(zone.summary(), zone.reachability(), "default")
+    zone.report(web=[load(DB)], job=[load(DB)])
+    assert zone.ended_by(*found.items) == {"web db unreachable"}
+
+
+def test_the_destination_before_a_route_stays_reachable() -> None:
+    zone = Zone(routed("next"))
+    zone.report(web=[load("default_next___msvc_80")])
+    (item,), _ = reachable_backends(zone.summary(), zone.reachability(), "default")
+    refs = item["networking"]["transparentProxying"]["reachableBackends"]["refs"]
+    assert [each["name"] for each in refs] == ["api", "next"]

@@ -1,0 +1,139 @@
+"""The status of a MeshIdentity, and the MeshTrust and keys that come and go with it."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from chaos.stored_resources import resource, view_of
+from cp.pki.certificates.provisioned_authorities import identity_authorities
+from cp.pki.certificates.x509 import Pair
+from cp.pki.controllers.identity_status import UNUSED_KEY_S, changes_of
+from mesh.proxies.identity import is_in_use, is_ready
+from mesh.resource import Resource
+from mesh.view import View
+from tests.support.identity.documents import (
+    DAY_S,
+    Document,
+    identity,
+    inline,
+    intermediate,
+    mesh,
+    root,
+    trust,
+)
+
+DOMAIN = "default.east.mesh.local"
+ROOT = root()
+
+
+def reconciled(view: View, later_s: float = 0.0) -> View:
+    """The view after one round, after which nothing is left to do."""
+    asked = "default", "east", lambda _: b"", time.time() + later_s
+    after, _ = view.with_changes(view.index + 1, list(changes_of(view, *asked)))
+    assert not list(changes_of(after, *asked))
+    return after
+
+
+def judged(*documents: Document | Resource) -> View:
+    return reconciled(view_of([mesh(), *documents], "east"))
+
+
+def conditions(view: View) -> list[tuple[str, str, str]]:
+    return [(each.type, each.status, each.reason) for each in view.list("MeshIdentity")[0].status.conditions]
+
+
+def edited(view: View, document: Document) -> View:
+    changed = replace(view.list("MeshIdentity")[0], spec=resource(document).spec)
+    return reconciled(view.with_changes(view.index + 1, [(changed.key, changed)])[0])
+
+
+def generated() -> list[Resource]:
+    view, now_s = view_of([mesh(), identity()], "east"), time.time()
+    (need,) = identity_authorities(view, "default", "east")
+    return [replace(resource(each, "east"), modified_ms=int(now_s * 1000)) for each in need.make(view, now_s)]
+
+
+def test_a_generated_authority_is_trusted_until_its_identity_is_deleted() -> None:
+    view = judged(identity(), *generated())
+    assert conditions(view) == [
+        ("Provider", "True", "ProviderInitialized"),
+        ("MeshTrustCreated", "True", "MeshTrustCreated"),
+        ("Ready", "True", "Ready"),
+    ]
+    (made,), (key, certificate) = view.list("MeshTrust"), view.list("Secret")
+    assert (made.name, key.name, certificate.name) == ("main", "main-private-key", "main-root-ca")
+    assert (made.spec.trust_domain, made.status.origin.kri) == (DOMAIN, "kri_mid_default_east__main_")
+    assert made.spec.ca_bundles[0].pem.value.encode() == certificate.spec.value()
+    assert reconciled(view, UNUSED_KEY_S).list("Secret")
+    without, _ = view.with_changes(9, [(view.list("MeshIdentity")[0].key, None)])
+    assert [each.kind for each in reconciled(without)] == ["Mesh"]
+
+
+def test_imported_keys_wait_for_their_identity() -> None:
+    view = judged(*generated(), trust(DOMAIN, ROOT.certificate))
+    assert len(view.list("Secret")) == 2
+    assert {each.kind for each in reconciled(view, UNUSED_KEY_S)} == {"Mesh", "MeshTrust"}
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        identity(bundled=inline(intermediate(with_root=False)) | {"meshTrustCreation": "Disabled"}),
+        identity(provider={"type": "Spire", "spire": {}}),
+    ],
+)
+def test_ready_without_a_trust(document: Document) -> None:
+    view = judged(document)
+    assert is_ready(view.list("MeshIdentity")[0]) and not view.list("MeshTrust")
+
+
+def test_without_a_provider_it_only_announces() -> None:
+    assert conditions(judged(identity(provider=None))) == [
+        ("SpiffeIDProvider", "True", "SpiffeIDProvided"),
+        ("Ready", "False", "PartiallyReady"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("documents", "text"),
+    [
+        ([identity(bundled=inline(ROOT) | {"insecureAllowSelfSigned": False})], "is self-signed"),
+        ([identity(bundled=inline(Pair(ROOT.certificate, root().key)))], "does not belong"),
+        ([identity(bundled=inline(root(age_s=3 * DAY_S)))], "has expired"),
+        ([identity(bundled=inline(intermediate(with_root=False)))], "up to the root"),
+        ([identity()], "'main-root-ca' does not exist"),
+        ([identity(provider={"type": "Extension", "extension": {"name": "x"}})], "no extensions"),
+        ([identity(spiffeID={"trustDomain": '{{ label "team" }}'})], "team"),
+        ([identity(bundled=inline(ROOT)), trust("other", ROOT.certificate, "main")], "another trust domain"),
+    ],
+)
+def test_why_it_is_not_ready(documents: list[Document], text: str) -> None:
+    (found,) = judged(*documents).list("MeshIdentity")
+    assert not is_in_use(found) and text in found.status.conditions[-2].message
+
+
+def test_it_stays_in_use_when_its_authority_fails() -> None:
+    view = edited(judged(identity(bundled=inline(ROOT))), identity())
+    (found,) = view.list("MeshIdentity")
+    assert is_in_use(found) and not is_ready(found) and view.list("MeshTrust")
+
+
+def test_an_edit_keeps_the_trust_domain_and_the_old_authority() -> None:
+    other = root()
+    with_key = inline(Pair(other.certificate + other.key, other.key))
+    view = edited(
+        judged(identity(bundled=inline(ROOT))), identity(bundled=with_key, spiffeID={"trustDomain": "new"})
+    )
+    (made,) = view.list("MeshTrust")
+    assert made.spec.trust_domain == view.list("MeshIdentity")[0].status.trust_domain == DOMAIN
+    assert [each.pem.value.encode() for each in made.spec.ca_bundles] == [ROOT.certificate, other.certificate]
+
+
+@pytest.mark.parametrize("label", ["k8s.kuma.io/namespace", "kuma.io/display-name"])
+def test_the_trust_goes_with_an_identity_whose_kri_cannot_be_parsed(label: str) -> None:
+    view = judged(identity(bundled=inline(ROOT)) | {"labels": {label: "a_b"}})
+    without, _ = view.with_changes(9, [(view.list("MeshIdentity")[0].key, None)])
+    assert view.list("MeshTrust") and not reconciled(without).list("MeshTrust")

@@ -1,0 +1,349 @@
+"""Proxies come and go: what the log says then, and who is refused. In virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from typing import Any
+
+import pytest
+
+from chaos.stored_resources import transaction_of
+from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplanes, sign
+from cp.proxies.lifecycle.presence import RECONNECT_S
+from cp.proxies.lifecycle.registration import Registrar
+from cp.proxies.server.stream_authorization import TokenAdmission
+from cp.runtime.settings.schema import SilentProxies
+from mesh.documents.codec import to_document
+from raftstore.types import Op
+from tests.support.cp.proxies.world import OPERATOR, Client, EmptySource, World, document, node
+from tests.support.virtualtime import run
+from xds.config_source import NodeInfo, StreamRefused
+
+DELAY_S = 10.0
+
+
+def subscriptions(world: World, name: str = "web") -> list[dict[str, Any]]:
+    insight = world.insight(name)
+    return list(to_document(insight)["subscriptions"]) if insight is not None else []
+
+
+async def served(world: World, at: int = 0, **options: Any) -> Client:
+    """A proxy whose connection the log has."""
+    before = len(subscriptions(world))
+    client = world.connect(at=at, **options)
+    await world.until(lambda: client.is_open and world.is_online())
+    await asyncio.sleep(0.1)
+    assert len(subscriptions(world)) == min(before + 1, 2)
+    return client
+
+
+def test_a_proxy_is_registered_with_a_subscription() -> None:
+    async def story() -> None:
+        async with World() as world:
+            await served(world)
+            assert world.dataplane() is not None
+            (subscription,) = subscriptions(world)
+            assert subscription["controlPlaneInstanceId"] == "host-cp-0-1"
+            assert "disconnectTime" not in subscription
+
+    run(story())
+
+
+def test_a_proxy_that_is_registered_while_it_waits_is_checked_like_any_other() -> None:
+    """By name alone: what its token's tags have to be compared with comes later."""
+
+    async def story() -> None:
+        async with World() as world:
+            pem, replica = new_key(), world.replicas[0]
+            await world.put(key_document(of_dataplanes("default"), pem))
+            admission = TokenAdmission(replica.live, replica.config)
+            registrar = Registrar(
+                *(replica.config, replica.link, replica.live, EmptySource(), replica.connections),
+                authentication=admission,
+                instance="cp",
+            )
+            claims = dataplane_claims("web", "default", {"kuma.io/service": ["web"]}, "dataplane")
+            headers = {"authorization": sign(pem, "1", claims, int(time.time()), 600)}
+            await asyncio.sleep(1.0)
+            arriving = world.spawn(registrar.admit(node(with_resource=False), headers))
+            await asyncio.sleep(1.0)
+            await world.put(document(service="bank"))
+            with pytest.raises(StreamRefused, match="'bank' which is not allowed"):
+                await arriving
+            await registrar.stop()
+
+    run(story())
+
+
+def test_what_a_node_tells_is_recorded_but_for_its_resource_and_token() -> None:
+    async def story() -> None:
+        told = {"features": ["feature-reuse-port"], "dataplane.admin.port": 9901.0}
+        version = {"kumaDp": {"version": "2.14.3"}, "envoy": {"version": "1.40.0"}}
+        async with World() as world:
+            await served(world, **told, **{"dataplane.token": "t"}, version=version)
+            insight = world.insight()
+            assert insight is not None
+            # where its Envoy may be asked, too
+            assert to_document(insight)["metadata"] == told | {"dataplane.address": "127.0.0.1"}
+            assert subscriptions(world)[0]["version"] == version
+
+    run(story())
+
+
+def test_a_node_that_tells_too_much_is_served_but_not_recorded() -> None:
+    async def story() -> None:
+        async with World() as world:
+            await served(world, more="x" * (8 << 10))
+            insight = world.insight()
+            assert insight is not None
+            assert not to_document(insight).get("metadata")
+
+    run(story())
+
+
+def test_a_proxy_that_leaves_is_taken_away_after_the_delay() -> None:
+    async def story() -> None:
+        async with World(delay_s=DELAY_S) as world:
+            (await served(world)).cut()
+            await asyncio.sleep(DELAY_S - 0.1)
+            assert world.dataplane() is not None
+            await asyncio.sleep(0.5)
+            assert world.dataplane() is world.insight() is None
+
+    run(story())
+
+
+@pytest.mark.parametrize("at", [0, 1])
+def test_a_proxy_that_comes_back_stays(at: int) -> None:
+    async def story() -> None:
+        async with World(2) as world:
+            (await served(world)).cut()
+            await served(world, at)
+            await asyncio.sleep(3 * DELAY_S)
+            assert world.dataplane() is not None
+            assert world.is_online()
+
+    run(story())
+
+
+def test_the_end_of_an_old_stream_says_nothing_of_the_new_one() -> None:
+    async def story() -> None:
+        async with World(delay_s=DELAY_S) as world:
+            first, second = await served(world), await served(world)
+            first.cut()
+            await asyncio.sleep(3 * DELAY_S)
+            assert world.is_online()
+            second.cut()
+            await asyncio.sleep(DELAY_S + 0.5)
+            assert world.dataplane() is None
+
+    run(story())
+
+
+def test_a_proxy_of_the_api_is_not_taken_away() -> None:
+    async def story() -> None:
+        async with World(delay_s=DELAY_S) as world:
+            await world.put(document())
+            (await served(world, with_resource=False)).cut()
+            await asyncio.sleep(3 * DELAY_S)
+            assert world.dataplane() is not None
+            assert not world.is_online()
+
+    run(story())
+
+
+def test_what_an_operator_writes_while_a_proxy_waits_to_be_registered_stays() -> None:
+    async def story() -> None:
+        async with World(delay_s=DELAY_S) as world:
+            world.replicas[0].link.is_cut = True
+            client = world.connect()
+            await asyncio.sleep(1.0)
+            await world.put(document(service="rewritten"))
+            world.replicas[0].link.is_cut = False
+            await world.until(lambda: client.is_open and world.is_online())
+            client.cut()
+            await asyncio.sleep(3 * DELAY_S)
+            stored = world.dataplane()
+            assert stored is not None
+            assert "rewritten" in str(stored.spec)
+
+    run(story())
+
+
+def test_a_proxy_that_brings_what_an_operator_wrote_does_not_take_it_with_it() -> None:
+    async def story() -> None:
+        async with World(delay_s=DELAY_S) as world:
+            await world.put(document())
+            (await served(world)).cut()
+            await asyncio.sleep(3 * DELAY_S)
+            assert world.dataplane() is not None
+            assert {event.actor for event in world.events if event.key.kind == "Dataplane"} == {OPERATOR}
+
+    run(story())
+
+
+def test_what_is_registered_already_is_not_written_again() -> None:
+    async def story() -> None:
+        async with World() as world:
+            await served(world)
+            before = world.dataplane()
+            await served(world)
+            assert world.dataplane() is before
+
+    run(story())
+
+
+@pytest.mark.parametrize(
+    ("who", "said"),
+    [
+        (NodeInfo(id="nodots"), "<mesh>.<name>"),
+        (NodeInfo(id=".zoneproxy"), "<mesh>.<name>"),
+        (NodeInfo(id="default.web", metadata={"dataplane.resource": "{"}), "not JSON"),
+        (NodeInfo(id="default.web", metadata={"dataplane.resource": "[]"}), "JSON object"),
+        (NodeInfo(id="default.web", metadata={"dataplane.resource": 7}), "JSON of at most"),
+        (NodeInfo(id="default.other", metadata=node().metadata), "name"),
+        (node(mesh="nowhere"), "nowhere"),
+    ],
+)
+def test_a_bad_node_is_refused_with_the_reason(who: NodeInfo, said: str) -> None:
+    async def story() -> None:
+        async with World() as world:
+            client = world.connect_as(who)
+            await world.until(lambda: client.ended)
+            assert client.ended is not None
+            assert client.ended[0] == "INVALID_ARGUMENT"
+            assert said in client.ended[1]
+
+    run(story())
+
+
+def test_a_proxy_without_a_dataplane_is_refused_after_a_while() -> None:
+    async def story() -> None:
+        async with World() as world:
+            client = world.connect(with_resource=False)
+            await world.until(lambda: client.ended)
+            assert client.ended is not None and client.ended[0] == "NOT_FOUND"
+            assert all(word in client.ended[1] for word in ("Dataplane 'web'", "mesh 'default'"))
+            waiting = world.connect(with_resource=False)
+            await asyncio.sleep(1.0)
+            await world.put(document())
+            await world.until(lambda: waiting.is_open, 1.0)
+
+    run(story())
+
+
+def test_the_insight_of_a_dataplane_goes_with_it() -> None:
+    async def story() -> None:
+        async with World() as world:
+            await world.put(document())
+            (await served(world, with_resource=False)).cut()
+            await world.until(lambda: not world.is_online())
+            await world.delete()
+            await world.until(lambda: world.dataplane() is None)
+            assert world.insight() is None
+
+    run(story())
+
+
+def test_zone_proxies_come_and_go_like_others() -> None:
+    async def story() -> None:
+        networking = {"address": "127.0.0.1", "port": 10002}
+        brought = {"type": "ZoneEgress", "name": "out", "networking": networking}
+        metadata = {"dataplane.proxyType": "egress", "dataplane.resource": json.dumps(brought)}
+        async with World(delay_s=DELAY_S) as world:
+            client = world.connect_as(NodeInfo(id=".out", metadata=metadata))
+            view = world.live
+            await world.until(lambda: view.view.get("ZoneEgressInsight", "", "out"))
+            assert view.view.get("ZoneEgress", "", "out") is not None
+            client.cut()
+            await asyncio.sleep(DELAY_S + 0.5)
+            assert (
+                view.view.get("ZoneEgress", "", "out")
+                is view.view.get("ZoneEgressInsight", "", "out")
+                is None
+            )
+
+    run(story())
+
+
+def test_what_a_proxy_registered_with_an_earlier_release_goes_with_it() -> None:
+    """Then, an insight did not tell the Dataplane's version, and ids of streams named no worker."""
+
+    async def story() -> None:
+        async with World(delay_s=DELAY_S) as world:
+            insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web"}
+            stream = {"id": "9f86d081", "connectTime": "2026-01-01T00:00:00Z"}
+            await world.put(document())
+            await world.log.submit(transaction_of({**insight, "subscriptions": [stream]}))
+            client = world.connect()
+            await world.until(lambda: len(subscriptions(world)) == 2)
+            client.cut()
+            await asyncio.sleep(DELAY_S + 0.5)
+            assert world.dataplane() is None
+
+    run(story())
+
+
+def test_proxies_have_time_to_come_back_from_when_there_is_a_quorum() -> None:
+    async def story() -> None:
+        async with World(delay_s=DELAY_S) as world:
+            await served(world)
+            await world.replicas[0].kill()
+            await world.restart(0)
+            world.replicas[0].link.is_cut = True
+            await asyncio.sleep(300.0)
+            world.replicas[0].link.is_cut = False
+            await asyncio.sleep(RECONNECT_S - 1)
+            world.connect()
+            await asyncio.sleep(300.0)
+            assert world.is_online()
+            assert not [event for event in world.events if event.cause == "proxies fell silent"]
+
+    run(story())
+
+
+def silent_names(world: World) -> set[str]:
+    return {each.name for each in world.live.view.list("DataplaneInsight") if each.spec.is_silent}
+
+
+def test_a_proxy_that_died_during_the_restart_of_a_single_replica_is_silent_and_then_deleted() -> None:
+    async def story() -> None:
+        async with World(silent=SilentProxies()) as world:
+            names = [f"web-{number}" for number in range(5)]
+            for name in names:
+                world.connect(name)
+            await asyncio.sleep(1.0)
+            await world.replicas[0].kill()
+            await world.restart(0)
+            for name in names[1:]:
+                world.connect(name)
+            await asyncio.sleep(RECONNECT_S + 1)
+            assert silent_names(world) == {"web-0"}
+            await asyncio.sleep(SilentProxies().retention)
+            world.check()
+
+    run(story())
+
+
+def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptureFixture) -> None:
+    async def story() -> None:
+        async with World(silent=SilentProxies(retention=60.0)) as world:
+            names = {f"web-{number}" for number in range(5)}
+            clients = [world.connect(name) for name in names]
+            await asyncio.sleep(1.0)
+            for client in clients:
+                client.cut()
+            await asyncio.sleep(300.0)
+            assert silent_names(world) == names
+            world.connect("web-0")
+            await asyncio.sleep(300.0)
+            assert silent_names(world) == names - {"web-0"}
+            for name in names - {"web-0", "web-4"}:
+                world.connect(name)
+            await asyncio.sleep(70.0)
+            assert {event.key.name for event in world.events if event.op is Op.DELETE} == {"web-4"}
+
+    run(story())
+    assert "mesh 'default': the removal of 5 silent proxies is held" in caplog.text

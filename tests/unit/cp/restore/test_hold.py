@@ -1,0 +1,279 @@
+"""A proxy meets a restored control plane: real derivations and sessions, a simulated Envoy, and no clock."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from chaos.fake_envoy import FakeEnvoy
+from cp.proxies.lifecycle.applied_steps import is_past
+from cp.restore.epoch import epoch_of, new_epoch
+from cp.restore.hold import Facts, NewProxy, RunningProxy
+from cp.restore.witnesses import Witnesses
+from mesh.kinds.observability.insights import HeldChanges
+from mesh.proxies.mtls_rollout import OFF, PERMISSIVE, STRICT
+from mesh.resource import ResourceKey
+from mesh.view import View
+from raftstore.limits import RESTORE_EPOCH_GAP
+from tests.support.xds.envoy.worlds import Json, dataplane, mesh, node, policy, view_of
+from tests.support.xds.model.silent_endpoints import silent
+from xds.encode import encode
+from xds.envoy.inputs.identity_provider import authority_secret, certificate_secret
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.proto import msg, serialize
+from xds.protocol.delta import DeltaSession
+from xds.protocol.effects import Send
+from xds.protocol.session import Session
+from xds.protocol.sotw import SotwSession
+from xds.types import CHECKED, CLUSTER, ENDPOINT, LISTENER, SECRET, Snapshot
+
+WEB = ResourceKey("Dataplane", "default", "web")
+OUTBOUND = {"outbound": [{"port": 2000, "tags": {"kuma.io/service": "backend"}}]}
+BASE = [mesh(), dataplane("web", networking=OUTBOUND)]
+TIMEOUT = policy(
+    "MeshTimeout", "later", to=[{"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}]
+)
+PATCH = policy(
+    "MeshProxyPatch",
+    "patch",
+    default={"appendModifications": [{"cluster": {"operation": "Patch", "value": "connectTimeout: 9s"}}]},
+)
+
+
+def backend(number: int) -> Json:
+    return dataplane(f"backend-{number}", service="backend", address=f"10.0.0.{number}")
+
+
+def insight(name: str, *, connected: bool = True, held: str = "") -> Json:
+    status = {"lastUpdateTime": "2026-01-01T00:00:00Z"} | ({"held": {"reason": held}} if held else {})
+    end = {} if connected else {"disconnectTime": "2026-01-01T00:00:01Z"}
+    stream = {"id": "cp-1/0/1", "connectTime": "2026-01-01T00:00:00Z", "status": status, **end}
+    return {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": [stream]}
+
+
+def derived(documents: Iterable[Json]) -> Snapshot:
+    snapshot = (
+        DerivedConfigSource(view_of(list(documents))).connect(node("web"), lambda deltas: None).snapshot()
+    )
+    assert snapshot is not None
+    return snapshot
+
+
+def facts(documents: Iterable[Json], *confirmed: str, has_waited: bool = True) -> Facts:
+    return Facts(Witnesses(view_of(list(documents))), set(confirmed), has_waited, False)
+
+
+def exchange(session: Session, envoy: FakeEnvoy, requests: Iterable[bytes] = ()) -> None:
+    """Pass messages until both sides are quiet."""
+    effects = [effect for each in requests for effect in session.receive(each, 0.0)] + session.tick(0.0)
+    if responses := [each.data for each in effects if isinstance(each, Send)]:
+        exchange(session, envoy, [request for each in responses for request in envoy.receive(each)])
+
+
+class Reconnected:
+    """The proxy of web, which got its configuration from these documents in the epoch "old", on its next stream."""
+
+    def __init__(self, documents: Iterable[Json]) -> None:
+        self.envoy, former = FakeEnvoy("default.web"), DeltaSession()
+        former.set_epoch("old")
+        former.note(derived(documents), ())
+        exchange(former, self.envoy, self.envoy.hello())
+        self.envoy.received.clear()
+        self.session = DeltaSession()
+        exchange(self.session, self.envoy, self.envoy.hello())
+        self.hold = RunningProxy(WEB, self.session)
+
+    def meets(self, documents: list[Json], *confirmed: str, has_waited: bool = True) -> HeldChanges | None:
+        snapshot = derived(documents)
+        self.session.note(snapshot, ())
+        held = self.hold.judge(snapshot, (), facts(documents, *confirmed, has_waited=has_waited))
+        self.session.withhold(held and self.hold.is_withheld)
+        exchange(self.session, self.envoy)
+        return held
+
+    def has_endpoint(self, number: int) -> bool:
+        return f"10.0.0.{number}".encode() in self.envoy.resources[ENDPOINT]["backend"]
+
+
+def test_a_proxy_presents_its_epoch_and_an_equal_configuration_is_not_held() -> None:
+    proxy = Reconnected([*BASE, backend(1)])
+    assert set(proxy.session.presented_epochs) == {"old"}
+    assert proxy.meets([*BASE, backend(1)], has_waited=False) is None
+    assert not proxy.envoy.received
+    proxy.session.set_epoch("new")
+    exchange(proxy.session, proxy.envoy)
+    assert sum(each.endswith("@new") for each in proxy.envoy.versions[CLUSTER].values()) == 1
+
+
+def test_the_epoch_moves_to_another_cluster_when_its_own_is_removed() -> None:
+    envoy, session = FakeEnvoy("default.web"), DeltaSession()
+    session.set_epoch("old")
+    for names, requests in (("ab", envoy.hello()), ("b", [])):
+        session.note({CLUSTER: {each: encode(CLUSTER, each, b"") for each in names}}, ())
+        session.withhold(None)
+        exchange(session, envoy, requests)
+    assert [(name, each[-4:]) for name, each in envoy.versions[CLUSTER].items()] == [("b", "@old")]
+
+
+def test_an_older_policy_is_held_until_it_is_confirmed() -> None:
+    proxy, backup = Reconnected([*BASE, backend(1), TIMEOUT]), [*BASE, backend(1)]
+    held = proxy.meets(backup)
+    assert held is not None and "cluster 'backend' would be replaced" in held.changes
+    assert proxy.meets(backup, "of other changes") and proxy.meets(backup, held.token, has_waited=False)
+    assert not proxy.envoy.received
+    assert proxy.meets(backup, held.token) is None and proxy.envoy.received
+
+
+def test_a_dead_endpoint_of_the_backup_does_not_replace_a_live_one() -> None:
+    proxy, dead = Reconnected([*BASE, backend(2)]), [backend(1), insight("backend-1", connected=False)]
+    for returned in ([], [backend(2), insight("backend-2")]):
+        held = proxy.meets([*BASE, *dead, *returned])
+        assert held is not None and held.reason == "endpoints"
+    assert proxy.meets(BASE), "nor do no endpoints"
+    assert proxy.has_endpoint(2) and not proxy.has_endpoint(1)
+    scaled = [*BASE, backend(2), insight("backend-2"), backend(3), insight("backend-3")]
+    assert proxy.meets(scaled, has_waited=False), "more of them may be about to return"
+    assert proxy.meets(scaled) is None and proxy.has_endpoint(3)
+
+
+def test_a_held_proxy_needs_no_step_of_a_switch_that_it_has_made() -> None:
+    proxy = Reconnected([*BASE, backend(1)])
+    secured = {SECRET: {"mesh_ca:secret:default": encode(SECRET, "mesh_ca:secret:default", b"")}}
+    step = {**derived([*BASE, backend(1)]), **secured, LISTENER: {}}
+    proxy.session.note(step, ())
+    assert is_past(proxy.session, OFF) and is_past(proxy.session, STRICT)
+    assert not is_past(proxy.session, PERMISSIVE), "its listeners may refuse plain text"
+    proxy.session.note(derived([*BASE, backend(1), TIMEOUT]), ())
+    assert not is_past(proxy.session, STRICT), "its clusters may send plain text"
+
+
+def gone(*numbers: int) -> list[Any]:
+    return [each for number in numbers for each in (backend(number), silent(f"backend-{number}"))]
+
+
+@pytest.mark.parametrize("patches", [[], [PATCH]])
+@pytest.mark.parametrize("is_early", [False, True])
+def test_the_checks_of_the_silent_instances_of_a_backup_need_no_operator(
+    is_early: bool, patches: list[Json]
+) -> None:
+    base = [*BASE, *patches]
+    proxy = Reconnected([*base, backend(3)])
+    if is_early:  # before they have fallen silent
+        assert proxy.meets([*base, backend(1), backend(2)], has_waited=False)
+    held = proxy.meets([*base, *gone(1, 2)])
+    assert held is not None and held.reason == "endpoints" and not proxy.envoy.received
+    assert proxy.meets([*base, *gone(1, 2), backend(3), insight("backend-3")]) is None
+    assert b"10.0.0.3" in proxy.envoy.resources[ENDPOINT]["backend" + CHECKED]
+
+
+def test_checks_hide_no_other_difference() -> None:
+    held = Reconnected([*BASE, backend(1), TIMEOUT]).meets([*BASE, *gone(1)])
+    assert held is not None and "cluster 'backend' would be replaced" in held.changes
+
+
+def test_a_held_proxy_learns_of_new_instances() -> None:
+    proxy = Reconnected([*BASE, backend(1), TIMEOUT])
+    assert proxy.meets([*BASE, backend(2), insight("backend-2")])
+    assert proxy.has_endpoint(2) and {type_url for type_url, _, _ in proxy.envoy.received} == {ENDPOINT}
+
+
+def with_secrets(ca: bytes, certificate: bytes) -> Snapshot:
+    secrets = authority_secret("mesh_ca:secret:default", ca), certificate_secret("own", certificate, b"key")
+    return {
+        CLUSTER: {"a": encode(CLUSTER, "a", b"")},
+        LISTENER: {},
+        SECRET: {each.name: each for each in secrets},
+    }
+
+
+def sotw_stream(snapshot: Snapshot | None, versions: dict[str, str], endpoints: str = "") -> Session:
+    session = SotwSession()
+    session.set_epoch("old")
+    if snapshot is not None:
+        session.note(snapshot, ())
+    wanted = (SECRET, ["mesh_ca:secret:default", "own"]) if not endpoints else (ENDPOINT, [endpoints])
+    for type_url, names in ((CLUSTER, []), (LISTENER, []), wanted):
+        fields: dict[str, Any] = {"resource_names": names, "version_info": versions.get(type_url, "")}
+        request = msg("envoy.service.discovery.v3.DiscoveryRequest")(
+            type_url=type_url, node={"id": "a.b"}, **fields
+        )
+        for sent in (each for each in session.receive(serialize(request), 0.0) if isinstance(each, Send)):
+            response = msg("envoy.service.discovery.v3.DiscoveryResponse").FromString(sent.data)
+            versions[sent.type_url] = response.version_info
+    return session
+
+
+@pytest.mark.parametrize("ca", [b"present", b"retired"])
+def test_a_state_of_the_world_client_is_held_for_its_ca_but_not_for_its_certificate(ca: bytes) -> None:
+    versions: dict[str, str] = {}
+    sotw_stream(with_secrets(b"present", b"first"), versions)
+    session, snapshot = sotw_stream(None, versions), with_secrets(ca, b"second")
+    assert set(session.presented_epochs) == {"old"}
+    session.note(snapshot, ())
+    hold = RunningProxy(WEB, session)
+    held = hold.judge(snapshot, {"own"}, facts(BASE))
+    if ca == b"present":
+        assert held is None
+    else:
+        assert held is not None and "the trusted CA" in held.changes[0]
+        assert hold.is_withheld(SECRET, "own"), "nobody would trust a certificate of the retired CA"
+
+
+def test_a_state_of_the_world_client_keeps_all_clusters_until_the_checked_one_is_witnessed() -> None:
+    def met(*documents: Any) -> HeldChanges | None:
+        found = derived([*BASE, *documents])
+        snapshot = {each: found[each] for each in (CLUSTER, ENDPOINT)}
+        session.note(snapshot, ())
+        return hold.judge(snapshot, (), facts([*BASE, *documents]))
+
+    versions, before = dict[str, str](), derived([*BASE, backend(3)])
+    sotw_stream({each: before[each] for each in (CLUSTER, ENDPOINT)}, versions, "backend")
+    session = sotw_stream(None, versions, "backend")
+    hold = RunningProxy(WEB, session)
+    held = met(*gone(1, 2))
+    assert held is not None and held.reason == "endpoints"
+    assert all(hold.is_withheld(CLUSTER, name) for name in before[CLUSTER])
+    assert met(*gone(1, 2), backend(3), insight("backend-3")) is None
+
+
+def waits(name: str, *documents: Json) -> bool:
+    hold = NewProxy(ResourceKey("Dataplane", "default", name), None)
+    return hold.judge({}, (), facts([*BASE, backend(1), backend(2), backend(3), *documents])) is not None
+
+
+def test_a_new_proxy_waits_while_all_instances_of_its_service_or_most_services_are_held() -> None:
+    held = insight("backend-1", held="differs")
+    assert waits("backend-2", held)
+    assert not waits("backend-2", held, insight("backend-3"))
+    assert waits("web", held, dataplane("stock"), insight("stock", held="differs"))
+
+
+def test_a_lying_service_holds_up_no_other() -> None:
+    assert not waits("web", *(insight(f"backend-{n}", held="differs") for n in (1, 2, 3)))
+
+
+def restored(view: View) -> View:
+    return view.with_changes(view.index + RESTORE_EPOCH_GAP, ())[0]
+
+
+def test_a_new_proxy_waits_for_those_of_the_backup_but_not_for_ever() -> None:
+    witnesses = Witnesses(restored(view_of([*BASE, backend(1), insight("backend-1")])))
+    hold = NewProxy(WEB, None)
+    assert hold.judge({}, (), Facts(witnesses, set(), True, False))
+    assert hold.judge({}, (), Facts(witnesses, set(), True, True)) is None
+
+
+def test_a_restart_is_no_confirmation() -> None:
+    hold = NewProxy(WEB, HeldChanges("differs", "token"))
+    assert hold.judge({}, (), facts(BASE))
+    assert hold.judge({}, (), facts(BASE, "token")) is None
+
+
+def test_each_restore_of_one_backup_begins_another_epoch() -> None:
+    (need,) = new_epoch(view_of([]))
+    made: Any = [need.make(view_of([]), 0.0) for _ in range(2)]
+    first, second = map(view_of, made)
+    assert epoch_of(first).id != epoch_of(second).id and not list(new_epoch(first))
+    assert not epoch_of(restored(first)).id and list(new_epoch(restored(first)))

@@ -1,0 +1,161 @@
+"""No write leads to plain text by omission."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from chaos.memory.store import MemoryStore
+from chaos.stored_resources import resource, transaction_of, view_of
+from cp.problems import Problem
+from cp.runtime.settings.loader import load
+from cp.write.lost_identities import plain_text_faults, without_identity
+from cp.write.operations import DeleteOp, Operation, PutOp
+from cp.write.planner import plan
+from cp.write.writer import allow_everything
+from mesh.view import View
+from raftstore.types import Txn, VersionIs
+from tests.support.cp.write.lost_identities import planned, warned
+from tests.support.identity.documents import (
+    MTLS,
+    PERMISSIVE,
+    Document,
+    identity,
+    mesh,
+    secret,
+    sidecar,
+    trust,
+)
+
+WEB, API = sidecar("web"), sidecar("api")
+
+
+def refusal(stored: list[Document], operation: Operation) -> str:
+    with pytest.raises(Problem) as refused:
+        planned(stored, operation)
+    return "; ".join(f"{each.field}: {each.reason}" for each in refused.value.invalid)
+
+
+@pytest.mark.parametrize(
+    ("stored", "operation"),
+    [
+        ([mesh(), API, identity()], DeleteOp(resource(identity()).key)),
+        ([mesh(), WEB, API, identity()], PutOp(identity(only="web"))),
+        ([mesh(), API, identity()], PutOp(identity(provider=None))),
+        ([mesh(**MTLS), WEB, API, identity(only="web")], PutOp(mesh())),
+        ([mesh(), API, identity(only="api")], PutOp(sidecar("api", labelled=False))),
+        ([mesh(), WEB, identity(only="web")], PutOp(API)),
+    ],
+)
+def test_plain_text_has_to_be_allowed(stored: list[Document], operation: Operation) -> None:
+    assert ": api would have no identity, and use plain text" in refusal(stored, operation)
+    assert refusal([*stored, PERMISSIVE | {"labels": {"kuma.io/effect": "shadow"}}], operation)
+    assert "plain text for api: " in warned(planned(stored, operation, PutOp(PERMISSIVE)))
+
+
+@pytest.mark.parametrize(
+    ("stored", "document", "listed"),
+    [
+        ([mesh(**MTLS), API], mesh(), [("api", True)]),
+        ([mesh(), WEB, API], identity(only="web"), [("api", True)]),
+        ([mesh(), API, identity(only="web")], sidecar("db"), [("db", True)]),
+        ([mesh(**MTLS), WEB, sidecar("api", labelled=False)], identity(), [("api", False)]),
+        ([mesh(**MTLS), WEB, API], identity(only="web"), []),
+        ([mesh(), API], mesh(), []),
+    ],
+)
+def test_others_are_only_listed(stored: list[Document], document: Document, listed: list[object]) -> None:
+    assert [
+        (each.proxy.name, each.gap.is_plain) for each in planned(stored, PutOp(document)).unidentified
+    ] == listed
+
+
+@pytest.mark.parametrize(("before", "after"), [(mesh(), mesh(**MTLS)), (mesh(**MTLS), mesh())])
+def test_proxies_with_identities_need_no_steps_through_plain_text(before: Document, after: Document) -> None:
+    assert not planned([before, API, identity()], PutOp(after)).view.list("Config")
+
+
+def test_only_the_older_line_lets_templates_change() -> None:
+    edit = PutOp(identity(spiffeID={"path": "/other"}))
+    assert "spec.spiffeID.path: requests may fail" in warned(planned([mesh(), identity()], edit))
+    assert "spec.spiffeID.path: cannot be changed" in refusal([mesh(compatibility="3.0"), identity()], edit)
+
+
+def test_the_secrets_of_identities_are_protected() -> None:
+    key = secret("main-private-key", b"key")
+    assert "holds the authority" in refusal([mesh(), identity(), key], DeleteOp(resource(key).key))
+    assert "is reserved" in refusal([mesh()], PutOp(secret("identity-transition", b"other")))
+
+
+def test_advice() -> None:
+    assert "migrate-identity" in warned(planned([mesh(**MTLS), API], PutOp(identity())))
+    empty = b"-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
+    assert "caBundles[0].pem.value: is no certificate" in warned(planned([mesh()], PutOp(trust("a", empty))))
+
+
+@pytest.mark.parametrize(("name", "is_refused"), [("a-strict", True), ("z-strict", False)])
+def test_only_the_mode_in_force_allows_plain_text(name: str, is_refused: bool) -> None:
+    strict = PERMISSIVE | {"name": name, "spec": {"rules": [{"default": {"mode": "Strict"}}]}}
+    stored, deletion = [mesh(), API, identity(), PERMISSIVE, strict], DeleteOp(resource(identity()).key)
+    assert refusal(stored, deletion) if is_refused else planned(stored, deletion).unidentified
+
+
+@pytest.mark.parametrize(("zone", "is_refused"), [("west", True), ("east", False)])
+def test_a_zone_allows_plain_text_only_for_its_own_proxies(zone: str, is_refused: bool) -> None:
+    main = resource(identity(), "east")
+    before = view_of([mesh(), API, main, resource(PERMISSIVE, zone)], "east")
+    after, _ = before.with_changes(9, [(main.key, None)])
+    found = without_identity(before, after, [main.key], on_global=True)
+    assert bool(list(plain_text_faults(before, after, found, on_global=True))) == is_refused
+
+
+def test_two_writes_at_once_do_not_each_rely_on_what_the_other_removes() -> None:
+    stored = [mesh(**MTLS), API, identity()]
+    for operation in (PutOp(mesh()), DeleteOp(resource(identity()).key)):
+        guards = planned(stored, operation).guards
+        assert {each.key.kind for each in guards if isinstance(each, VersionIs)} == {"Mesh", "MeshIdentity"}
+
+
+async def applied_at_once(stored: list[Document], *operations: Operation) -> list[bool]:
+    """Plan each operation on the same state, then commit them in turn. Returns whether each was applied."""
+    store, config = MemoryStore(), load(None, {}).config
+    try:
+        index = (await store.submit(transaction_of(*stored))).index
+        view = View.of(replace(resource(each), version=index) for each in stored)
+        plans = [plan(view, [each], config, allowed=allow_everything) for each in operations]
+        return [(await store.submit(Txn(tuple(each.writes), tuple(each.guards)))).applied for each in plans]
+    finally:
+        await store.close()
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["proxy first", "proxy second"])
+@pytest.mark.parametrize(
+    ("stored", "narrowing"),
+    [
+        ([mesh(), WEB, identity()], PutOp(identity(only="web"))),
+        ([mesh(), identity()], DeleteOp(resource(identity()).key)),
+        ([mesh(**MTLS), WEB, identity(only="web")], PutOp(mesh())),
+    ],
+)
+async def test_a_new_proxy_conflicts_with_the_loss_of_its_issuer(
+    stored: list[Document], narrowing: Operation, order: int
+) -> None:
+    assert await applied_at_once(stored, *[PutOp(API), narrowing][::order]) == [True, False]
+
+
+async def test_new_proxies_conflict_neither_with_each_other_nor_with_a_wider_selector() -> None:
+    proxies = (PutOp(WEB | {"name": name}) for name in "ab")
+    assert await applied_at_once([mesh(), identity(only="web")], *proxies, PutOp(identity())) == [True] * 3
+
+
+def test_a_denial_that_certificates_cannot_express_is_reported_in_any_order() -> None:
+    guest = {"kind": "MeshSubset", "tags": {"kuma.io/service": "guest"}}
+    spec = {"from": [{"targetRef": guest, "default": {"action": "Deny"}}]}
+    denial = {"type": "MeshTrafficPermission", "mesh": "default", "name": "no-guest", "spec": spec}
+    for first, second in ((identity(), denial), (denial, identity())):
+        assert '"no-guest" selects clients by tags' in warned(planned([mesh(), first], PutOp(second)))
+    assert '"no-guest" has no effect, because its mesh has no mTLS' in warned(
+        planned([mesh()], PutOp(denial))
+    )
+    assert "no-guest" not in warned(planned([mesh(**MTLS)], PutOp(denial)))

@@ -1,0 +1,53 @@
+"""Inbounds to which no MeshService leads are reported when they are written, and by the diagnosis."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from cp.write.denied_traffic import with_warnings
+from cp.write.operations import PutOp
+from mesh.health.troubles import unserved_inbounds
+from tests.support.cp.write.lost_identities import planned
+
+Json = dict[str, Any]
+GENERATED = {"kuma.io/managed-by": "meshservice-generator"}
+
+
+def instance(name: str, service: str, port: int) -> Json:
+    networking = {"address": "10.0.0.1", "inbound": [{"port": port, "tags": {"kuma.io/service": service}}]}
+    return {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking}
+
+
+def service(tag: str, labels: Json) -> Json:
+    spec = {"selector": {"dataplaneTags": {"kuma.io/service": tag}}, "ports": [{"port": 80}]}
+    return {"type": "MeshService", "mesh": "default", "name": "web", "labels": labels, "spec": spec}
+
+
+@pytest.mark.parametrize(
+    ("mode", "stored", "written", "text"),
+    [
+        ("Exclusive", [instance("a", "web", 80)], instance("b", "web", 81), "port 81 at Dataplane b, but 80"),
+        (
+            "Exclusive",
+            [instance("b", "web", 80), service("web", GENERATED)],
+            instance("a", "web", 81),
+            "but 80",
+        ),
+        ("Exclusive", [instance("a", "web", 80)], instance("b", "web", 80), ""),
+        ("Exclusive", [instance("a", "web", 80), service("web", GENERATED)], instance("a", "web", 81), ""),
+        ("Exclusive", [instance("a", "web", 80), service("web", {})], instance("b", "web", 81), ""),
+        ("Disabled", [instance("a", "web", 80)], instance("b", "web", 81), ""),
+        ("Everywhere", [], instance("a", "OrderAPI", 80), "gets no MeshService"),
+        ("Exclusive", [service("api.v2", {})], instance("a", "api.v2", 80), ""),
+    ],
+)
+def test_an_inbound_without_traffic_is_reported(
+    mode: str, stored: list[Json], written: Json, text: str
+) -> None:
+    mesh = {"type": "Mesh", "name": "default", "meshServices": {"mode": mode}}
+    made = planned([mesh, *stored], PutOp(written))
+    warnings = [each for result in with_warnings(made.results, made.view) for each in result.warnings]
+    for found in ([each for each in warnings if "MeshService" in each], list(unserved_inbounds(made.view))):
+        assert [text in str(each) for each in found] == ([True] if text else [])

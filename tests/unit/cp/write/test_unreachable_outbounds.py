@@ -1,0 +1,31 @@
+"""The response to the write of a Dataplane names each outbound that its certificate does not allow."""
+
+from __future__ import annotations
+
+import pytest
+
+from cp.write.operations import PutOp
+from tests.support.cp.write.lost_identities import planned
+from tests.support.identity.documents import MTLS, Document, identity, mesh, sidecar
+
+FAR = {"backendRef": {"kind": "MeshService", "labels": {"kuma.io/zone": "far"}, "port": 80}}
+OTHER_MESH = {"tags": {"kuma.io/service": "edge", "kuma.io/mesh": "other"}}
+
+
+@pytest.mark.parametrize(
+    ("stored", "outbound", "is_warned"),
+    [
+        ([mesh()], FAR, True),
+        ([mesh(**MTLS)], FAR, False),
+        ([mesh(), identity()], FAR, False),
+        ([mesh()], OTHER_MESH, True),
+        ([mesh(**MTLS)], OTHER_MESH, False),
+        ([mesh(**MTLS), identity()], OTHER_MESH, True),
+        ([mesh(**MTLS), identity(only="another")], OTHER_MESH, False),
+    ],
+)
+def test_an_outbound_needs_the_right_certificate(
+    stored: list[Document], outbound: Document, is_warned: bool
+) -> None:
+    (result,) = planned(stored, PutOp(sidecar("web", {"port": 1001, **outbound}))).results
+    assert any(each.startswith("networking.outbound[0]: has no") for each in result.warnings) == is_warned

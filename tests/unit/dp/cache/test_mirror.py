@@ -1,0 +1,67 @@
+"""The runner has what Envoy has: no more, and no less."""
+
+import pytest
+
+from dp.cache.mirror import UNKNOWN_VERSION, Mirror, Replay, Resources
+from tests.support.dp.cache.messages import Request, Response, accept, request, response, versions_in
+from xds.types import LISTENER, ROUTE, SECRET
+
+
+@pytest.fixture
+def resources() -> Resources:
+    found: Resources = {}
+    accept(Mirror(found), LISTENER, a="1", b="1")
+    accept(Mirror(found), SECRET, own="1")
+    return found
+
+
+def test_a_response_counts_when_envoy_has_accepted_it(resources: Resources) -> None:
+    mirror = Mirror(resources)
+    mirror.response(response(LISTENER, "b", a="2"))
+    assert (versions_in(resources), mirror.changes) == ({"a": "1", "b": "1", "own": "1"}, 0)
+    mirror.request(request(LISTENER, response_nonce="1"))
+    mirror.request(request(SECRET, resource_names_unsubscribe=["own"]))
+    assert (versions_in(resources), mirror.changes) == ({"a": "2"}, 3)
+
+
+@pytest.mark.parametrize(("error", "a"), [("Error adding/updating listener(s) b: no", "2"), ("", "1")])
+def test_what_envoy_rejected_is_not_kept(resources: Resources, error: str, a: str) -> None:
+    mirror = Mirror(resources)
+    mirror.response(response(LISTENER, a="2", b="2"))
+    mirror.request(request(LISTENER, response_nonce="1", error_detail={"code": 13, "message": error}))
+    mirror.prune()
+    assert versions_in(resources) == {"a": a, "b": "1", "own": "1"}
+
+
+def test_only_what_the_runner_lacks_is_asked_for_again(resources: Resources) -> None:
+    sent = Mirror(resources).request(
+        request(LISTENER, initial_resource_versions={"a": "1", "b": "2", "c": "1"})
+    )
+    assert Request.FromString(sent).initial_resource_versions == {
+        "a": "1",
+        "b": UNKNOWN_VERSION,
+        "c": UNKNOWN_VERSION,
+    }
+
+
+def test_what_only_a_former_envoy_had_goes_once_the_control_plane_has_answered(resources: Resources) -> None:
+    mirror = Mirror(resources)
+    mirror.request(request(LISTENER))
+    mirror.prune()
+    assert set(resources[LISTENER]) == {"a", "b"}
+    accept(mirror, LISTENER, a="1")
+    mirror.prune()
+    assert set(resources[LISTENER]) == {"a"}
+
+
+def test_a_replay_adds_what_envoy_lacks(resources: Resources) -> None:
+    replay = Replay(resources)
+
+    def answer(type_url: str, **fields: object) -> tuple[list[str], list[str]]:
+        found = Response.FromString(replay.answer(request(type_url, **fields)))
+        return [each.name for each in found.resources], list(found.removed_resources)
+
+    assert answer(LISTENER, initial_resource_versions={"a": "newer", "c": "1"}) == (["b"], [])
+    assert replay.answer(request(LISTENER, response_nonce="cache")) is None
+    assert answer(SECRET, resource_names_subscribe=["own", "missing"]) == (["own"], [])
+    assert answer(ROUTE, resource_names_subscribe=["missing"]) == ([], ["missing"])

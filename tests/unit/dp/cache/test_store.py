@@ -1,0 +1,120 @@
+"""What is on disk when the power fails, in virtual time: the times of docs/guarantees.md."""
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+
+from chaos.virtual_time import run
+from cp.pki.certificates.x509 import new_authority
+from dp.cache.store import Cache
+from dp.control_plane import Bootstrap
+from tests.support.cp.pki.certificates.issuer import Opened, World, in_virtual_time
+from tests.support.dp.cache.messages import Resource, accept, versions_in
+from xds.proto import msg_of_url
+from xds.types import CLUSTER, SECRET
+
+SAVED_S = 5
+HOUR_S = 3600
+BOOTSTRAP = Bootstrap(b"node: {}", "10.0.0.8", [{"port": 1}])
+
+
+def on_disk(directory: Path, proxy: str = "web") -> Cache:
+    cache = Cache(directory / "file", bytes(32), proxy)
+    cache.load()
+    return cache
+
+
+@contextlib.contextmanager
+def saving(directory: Path) -> Iterator[Cache]:
+    cache = on_disk(directory)
+    cache.bootstrap = BOOTSTRAP
+    cache.initialized()
+    task = asyncio.create_task(cache.run())
+    yield cache
+    task.cancel()
+
+
+def test_a_change_is_on_disk_after_five_seconds_however_many_follow(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        saved = []
+        with saving(tmp_path) as cache:
+            for tenths in range(300):
+                accept(cache, CLUSTER, a=str(tenths))
+                saved.append(int(versions_in(on_disk(tmp_path).resources).get("a", -1)))
+                assert tenths - saved[-1] <= SAVED_S * 10 + 1
+                await asyncio.sleep(0.1)
+            assert len(set(saved) - {-1}) == 30 / SAVED_S  # writes
+            await asyncio.sleep(SAVED_S)
+            last = (tmp_path / "file").read_bytes()
+            await asyncio.sleep(HOUR_S)
+            assert (tmp_path / "file").read_bytes() == last
+
+    run(scenario())
+
+
+def test_whenever_the_outage_begins_the_saved_certificate_lasts_half_its_life(tmp_path: Path) -> None:
+    async def scenario(world: World) -> None:
+        loop, began_s = asyncio.get_running_loop(), world.now_s
+        world.issuer._clock._system = lambda: began_s + loop.time()
+        await world.authority(new_authority("default", began_s, 1e8, key_type="ecdsa"))
+        opened = Opened(world)
+
+        def left_s() -> float:
+            body = Resource.FromString(on_disk(tmp_path).resources[SECRET]["own"]).resource.value
+            pem = msg_of_url(SECRET).FromString(body).tls_certificate.certificate_chain.inline_bytes
+            return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp() - began_s - loop.time()
+
+        with saving(tmp_path) as cache:
+            for renewal in range(5):
+                await opened.changed.wait()
+                opened.changed.clear()
+                accept(cache, SECRET, body=opened.handle.secrets()["own"].body, own=str(renewal))
+                for _ in range(2 * SAVED_S):  # the least is left just before the new one is saved
+                    assert not renewal or left_s() >= 12 * HOUR_S - SAVED_S
+                    await asyncio.sleep(0.5)
+                assert left_s() > 23 * HOUR_S
+
+    in_virtual_time(scenario)
+
+
+def test_half_a_configuration_is_not_saved(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        with saving(tmp_path) as cache:
+            accept(cache, CLUSTER, old="1")
+            await cache.save()
+            cache.stream_opened()
+            accept(cache, CLUSTER, new="1")
+            await asyncio.sleep(HOUR_S)
+            await cache.save()
+            assert versions_in(on_disk(tmp_path).resources) == {"old": "1"}
+            cache.initialized(is_new=True)
+            await asyncio.sleep(SAVED_S)
+            assert versions_in(on_disk(tmp_path).resources) == {"new": "1"}
+
+    run(scenario())
+
+
+def test_a_failed_write_is_reported_once_and_repeated(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    directory = tmp_path / "missing"
+
+    async def scenario() -> None:
+        with saving(directory) as cache:
+            accept(cache, CLUSTER, **{f"c{number}": "1" for number in range(200)})
+            await asyncio.sleep(60)
+            directory.mkdir()
+            await asyncio.sleep(SAVED_S)
+            assert (on_disk(directory).bootstrap, on_disk(directory).resources) == (
+                BOOTSTRAP,
+                cache.resources,
+            )
+
+    run(scenario())
+    assert caplog.text.count("is outdated") == 1
+    assert on_disk(directory, "another proxy").bootstrap is None
+    assert "is for another Dataplane" in caplog.text

@@ -1,0 +1,77 @@
+"""What a receiver keeps of writes that a restored sender makes anew, and what it never holds."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from kds.received_copies import Message, ReceivedCopies
+from kds.rules.held_changes import RETURN, Age, LinkHold
+from kds.rules.incoming import FromZone
+from mesh.kinds.security.transition import RECORD, Side, Transition
+from mesh.resource import K8S_NAMESPACE, Resource
+from mesh.view import View
+from tests.support.kds.rules.known_global import DATAPLANE, KEY, MESH, MTLS, resource
+
+
+def secret(name: str, value: bytes) -> Resource:
+    return resource("Secret", name, data=base64.b64encode(value).decode())
+
+
+def record(command: str) -> Resource:
+    return secret(RECORD, msgspec.json.encode(Transition(command, Side(), Side())))
+
+
+CA = secret("default.ca-builtin-key-ca-1", b"newer")
+REVOKED = secret("dataplane-token-revocations-default", b"a,b")
+VIEW = View.of([MESH, CA, KEY, REVOKED, secret("password", b"1")])
+
+
+def behind() -> LinkHold:
+    hold = LinkHold(from_global=True)
+    hold.begin(is_behind=True)
+    return hold
+
+
+@pytest.mark.parametrize(
+    ("sent", "flows"),
+    [
+        (secret("password", b"2"), True),
+        (secret("dataplane-token-signing-key-default-2", b"2"), True),
+        (resource("Mesh", "default", mtls=MTLS, routing={"zoneEgress": True}), True),
+        (record(RETURN), True),
+        (resource("Mesh", "default", routing={"zoneEgress": True}), False),
+        (secret(CA.name, b"generated again"), False),
+        (secret(KEY.name, b"generated again"), False),
+        (record("rotate-ca"), False),
+    ],
+)
+def test_a_new_write_flows_unless_it_builds_on_what_was_lost(sent: Resource, flows: bool) -> None:
+    hold = behind()
+    assert (hold.admit(sent, VIEW.get(*sent.key), VIEW, Age()) is sent) is flows
+    assert bool(hold.summary()) is not flows
+
+
+def test_a_new_revocation_is_added_to_those_that_the_backup_lacks() -> None:
+    hold = behind()
+    kept = hold.admit(secret(REVOKED.name, b"a,c"), REVOKED, VIEW, Age())
+    assert kept is not None and kept.spec.value() == b"a,b,c"
+    assert [each.changes for each in hold.summary()] == [(f"~ default/{REVOKED.name}: data",)]
+
+
+def test_the_ca_that_the_zone_uses_is_not_deleted() -> None:
+    hold = behind()
+    assert not hold.admits_deletion(CA.key, VIEW) and hold.admits_deletion(KEY.key, VIEW)
+
+
+@pytest.mark.parametrize("namespace", ["shop", ""], ids=["Kubernetes", "VMs"])
+def test_a_zone_that_is_scaled_to_zero_while_it_restarts(namespace: str) -> None:
+    labels = {"kuma.io/origin": "zone", "kuma.io/zone": "east"} | (
+        {K8S_NAMESPACE: namespace} if namespace else {}
+    )
+    pods = View.of([MESH, *(replace(DATAPLANE, name=f"pod-{n}", labels=labels) for n in range(12))])
+    judged = ReceivedCopies(FromZone("east")).judge(pods, Message("Dataplane", (), is_complete=True))
+    assert (len(judged.changes), judged.held is None) == ((12, True) if namespace else (0, False))

@@ -1,0 +1,161 @@
+"""Resources other than policies in the form of the receiver."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from chaos.hostile.samples import sample
+from kds.rules.outgoing import ToZone
+from kds.rules.receiver import Receiver, Withheld
+from kds.rules.rewriting import rewritten
+from kds.rules.sent import all_copies, changed_copies
+from mesh.documents.codec import decode
+from mesh.documents.json_form import plain
+from mesh.registry import KINDS
+from mesh.resource import Resource
+from mesh.view import View
+from tests.support.kds.rules.clusters import kuma_2_14, kuma_3_0
+
+RAFTMESH, OLD, NEW = Receiver(name="z", is_kuma=False), kuma_2_14("z"), kuma_3_0("z")
+LAST_2_14 = replace(OLD, version=(2, 14, 7))
+EXCLUSIVE = {"meshServices": {"mode": "Exclusive"}}
+EVERYWHERE = {"meshServices": {"mode": "Everywhere"}}
+
+
+@pytest.mark.parametrize(
+    ("receiver", "mesh", "expected"),
+    [
+        (RAFTMESH, {"compatibility": "3.0"}, {"compatibility": "3.0"}),
+        (OLD, {}, {}),
+        (OLD, {"compatibility": "2.14"}, {}),
+        # Without a mode, a zone of 2.14 deletes its MeshServices.
+        (OLD, {"compatibility": "3.0"}, EXCLUSIVE),
+        (OLD, EVERYWHERE, EVERYWHERE),
+        (OLD, EXCLUSIVE, EXCLUSIVE),
+        (NEW, {}, {}),
+        (NEW, EVERYWHERE, EXCLUSIVE),
+        (NEW, {"compatibility": "3.0"}, EXCLUSIVE),
+    ],
+)
+def test_the_mode_of_mesh_services(
+    receiver: Receiver, mesh: dict[str, Any], expected: dict[str, Any]
+) -> None:
+    new = rewritten(decode({"type": "Mesh", "name": "m"} | mesh), receiver.abilities)
+    assert isinstance(new, Resource)
+    assert plain(new.spec) == expected
+
+
+INLINE = {"inline": base64.b64encode(b"pem").decode()}
+INSECURE = {"type": "InsecureInline", "insecureInline": {"value": "pem"}}
+SECRET = {"type": "Secret", "secretRef": {"kind": "Secret", "name": "ca"}}
+
+
+@pytest.mark.parametrize(
+    ("receiver", "source", "expected"),
+    [
+        (NEW, INLINE, INSECURE),
+        (NEW, {"inlineString": "pem"}, INSECURE),
+        (NEW, {"secret": "ca"}, SECRET),
+        (NEW, SECRET, SECRET),
+        (OLD, INSECURE, {"inlineString": "pem"}),
+        (OLD, SECRET, {"secret": "ca"}),
+        (OLD, INLINE, INLINE),
+        (LAST_2_14, SECRET, SECRET),
+        (RAFTMESH, INLINE, INLINE),
+    ],
+)
+def test_keys_of_external_services(
+    receiver: Receiver, source: dict[str, Any], expected: dict[str, Any]
+) -> None:
+    new = rewritten(external(source), receiver.abilities)
+    assert isinstance(new, Resource)
+    assert plain(new.spec)["tls"]["verification"]["caCert"] == expected
+
+
+def external(source: dict[str, Any]) -> Resource:
+    document = sample(KINDS["MeshExternalService"])
+    tls = {"enabled": True, "verification": {"caCert": source}}
+    return decode(document | {"spec": document["spec"] | {"tls": tls}})
+
+
+def test_a_key_that_is_not_text() -> None:
+    withheld = rewritten(external({"inline": "/w=="}), NEW.abilities)
+    assert isinstance(withheld, Withheld)
+    assert "caCert.inline" in withheld.reason
+
+
+@pytest.mark.parametrize(
+    "tls", [{}, {"tls": {"enabled": True}}, {"tls": {"enabled": True, "verification": {}}}]
+)
+def test_external_services_without_keys_stay_as_they_are(tls: dict[str, Any]) -> None:
+    document = sample(KINDS["MeshExternalService"])
+    service = decode(document | {"spec": document["spec"] | tls})
+    assert rewritten(service, NEW.abilities) is service
+
+
+def test_services_for_kuma_3_0() -> None:
+    ports = [{"port": 1, "appProtocol": "kafka"}, {"port": 2, "appProtocol": "http"}]
+    identities = [{"type": "ServiceTag", "value": "web"}, {"type": "SpiffeID", "value": "spiffe://a/b"}]
+    document = {"type": "MeshService", "name": "web", "spec": {"ports": ports, "identities": identities}}
+    new = rewritten(decode(document), NEW.abilities)
+    assert isinstance(new, Resource)
+    assert [port.app_protocol for port in new.spec.ports] == ["tcp", "http"]
+    assert [each.type for each in new.spec.identities] == ["SpiffeID"]
+    assert rewritten(decode(document), OLD.abilities) == decode(document)
+
+
+def test_features_of_older_versions() -> None:
+    without = Receiver(name="z", version=(2, 9, 0)).abilities
+    selector = {"meshMultiZoneService": {"matchLabels": {"a": "b"}}}
+    generator = {"type": "HostnameGenerator", "name": "g", "spec": {"template": "x", "selector": selector}}
+    withheld = rewritten(decode(generator), without)
+    assert isinstance(withheld, Withheld)
+    assert "meshMultiZoneService" in withheld.reason
+    assert rewritten(decode(generator), OLD.abilities) == decode(generator)
+
+    of_services = generator | {"spec": {"template": "x", "selector": {"meshService": {}}}}
+    assert rewritten(decode(of_services), without) == decode(of_services)
+
+    to = {"targetRef": {"kind": "Mesh"}, "default": {"idleTimeout": "1s"}}
+    policy = rewritten(decode({"type": "MeshTimeout", "name": "t", "spec": {"to": [to]}}), without)
+    assert isinstance(policy, Resource)
+    assert policy.spec.target_ref.kind == "Mesh"
+
+
+@pytest.mark.parametrize("kind", ["MeshGateway", "ZoneIngress"])
+def test_kinds_that_kuma_3_0_does_not_have(kind: str) -> None:
+    withheld = rewritten(decode(sample(KINDS[kind])), NEW.abilities)
+    assert isinstance(withheld, Withheld)
+    assert kind in withheld.reason
+
+
+def test_the_fields_that_a_mesh_loses_are_reported() -> None:
+    mtls = {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]}
+    mesh = decode({"type": "Mesh", "name": "m", "mtls": mtls, "routing": {"zoneEgress": True}} | EXCLUSIVE)
+    view = View.of([mesh])
+    found = all_copies(ToZone(NEW), "Mesh", view)
+    assert [copy.name for copy in found.copies] == ["m"]
+    (withheld,) = found.withheld
+    assert withheld.key.name == "m (in part)"
+    assert "mtls, routing" in withheld.reason
+    assert not all_copies(ToZone(OLD), "Mesh", view).withheld
+
+    plain_mesh = decode({"type": "Mesh", "name": "m"} | EXCLUSIVE)
+    after, changes = view.with_changes(2, [(mesh.key, plain_mesh)])
+    assert changed_copies(ToZone(NEW), view, after, changes).withheld == ()
+    assert changed_copies(ToZone(NEW), after, view, changes).withheld == (withheld,)
+
+
+def test_a_proxy_for_a_global_of_kuma_3_0() -> None:
+    """It would refuse the whole Dataplane for an outbound by tags."""
+    ref = {"kind": "MeshService", "name": "web", "port": 80}
+    outbound = [{"port": 1, "tags": {"kuma.io/service": "web"}}, {"port": 2, "backendRef": ref}]
+    document = {"type": "Dataplane", "name": "a", "networking": {"address": "10.0.0.1", "outbound": outbound}}
+    new = rewritten(decode(document), NEW.abilities)
+    assert isinstance(new, Resource)
+    assert [each.port for each in new.spec.networking.outbound] == [2]
+    assert rewritten(decode(document), OLD.abilities) == decode(document)

@@ -1,0 +1,73 @@
+"""The author of a document learns what in it has no effect."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesh.admission.admit import admit_document
+from mesh.admission.effects import stored_without_effect
+from mesh.admission.labels import ControlPlane
+from mesh.view import View
+from tests.support.xds.envoy.worlds import dataplane, mesh, policy, view_of
+
+TLS = {"mode": "TERMINATE", "certificates": [{"secret": "tls"}], "options": {}}
+HTTPS = {"port": 443, "protocol": "HTTPS", "tls": TLS}
+HTTP = {"port": 80, "protocol": "HTTP"}
+
+
+def gateway(name: str, *listeners: dict[str, Any]) -> dict[str, Any]:
+    selectors = [{"match": {"kuma.io/service": name}}]
+    conf = {"listeners": list(listeners)}
+    return {"type": "MeshGateway", "mesh": "default", "name": name, "selectors": selectors, "conf": conf}
+
+
+def told(document: dict[str, Any], view: View | None = None) -> list[str]:
+    """The paths without an effect."""
+    admitted = admit_document(document, ControlPlane(mode="zone"), view)
+    assert not admitted.faults
+    return [each.partition(": ")[0] for each in admitted.warnings if "has no effect" in each]
+
+
+def test_each_place_is_named() -> None:
+    assert told(gateway("edge", HTTP, HTTPS)) == ["conf.listeners[1].tls.options"]
+    assert told(mesh(logging={"defaultBackend": ""})) == ["logging"]
+    assert told(mesh()) == []
+
+
+def timeout(labels: dict[str, str]) -> dict[str, Any]:
+    entry = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "7s"}}
+    return policy("MeshTimeout", "t", targetRef={"kind": "Dataplane", "labels": labels}, to=[entry])
+
+
+@pytest.mark.parametrize(
+    ("labels", "stored", "count"),
+    [
+        ({"kuma.io/service": "web"}, None, 1),
+        ({"app": "web"}, None, 0),
+        ({"version": "v1"}, {}, 1),
+        ({"version": "v2"}, {}, 0),
+        ({"version": "v1"}, {"version": "v1"}, 0),
+    ],
+)
+def test_tags_are_not_labels(labels: dict[str, str], stored: dict[str, str] | None, count: int) -> None:
+    """stored: the labels of a Dataplane with the tag `version: v1`; None if nothing is stored."""
+    view = None
+    if stored is not None:
+        view = view_of([mesh(), dataplane("web", tags={"version": "v1"}) | {"labels": stored}])
+    assert len(told(timeout(labels), view)) == count
+
+
+def test_selectors_of_services_are_read_alike() -> None:
+    selector = {"dataplaneLabels": {"matchLabels": {"kuma.io/service": "web"}}}
+    spec = {"selector": selector, "ports": [{"port": 80, "targetPort": 80}]}
+    service = {"type": "MeshService", "mesh": "default", "name": "web", "spec": spec}
+    assert told(service) == ['spec.selector.dataplaneLabels.matchLabels["kuma.io/service"]']
+
+
+def test_the_log_at_start_names_each_field_once() -> None:
+    other = {**HTTPS, "port": 444}
+    stored = [mesh(), *(gateway(name, HTTPS, HTTP, other) for name in ("a", "b"))]
+    (line,) = stored_without_effect(view_of(stored))
+    assert line.startswith("MeshGateway 'a' in mesh 'default' and 1 more: conf.listeners[].tls.options: ")

@@ -1,0 +1,24 @@
+"""Policies are accepted, refused and warned of as by Kuma."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh.admission.admit import admit_document
+from mesh.admission.labels import ControlPlane
+from tests.support.mesh.kinds.policies.verdicts import VERDICTS, Verdict
+
+ZONE = ControlPlane(mode="zone", zone="default")
+
+
+@pytest.mark.parametrize("verdict", VERDICTS, ids=lambda verdict: verdict.document["type"])
+def test_verdict(verdict: Verdict) -> None:
+    admitted = admit_document(verdict.document, ZONE)
+    named = {fault.field for fault in admitted.faults}
+    if verdict.refused is None:
+        assert not named
+        for words in verdict.warnings:
+            assert any(words in warning for warning in admitted.warnings), admitted.warnings
+    else:
+        assert named
+        assert named >= verdict.refused

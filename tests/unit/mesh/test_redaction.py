@@ -1,0 +1,133 @@
+"""Key material: hidden by declaration in resources, by its form in text that nobody declared."""
+
+from __future__ import annotations
+
+import base64
+from typing import Any
+
+import pytest
+
+from chaos.stored_resources import view_of
+from mesh import signing_secrets
+from mesh.documents.codec import decode, to_document
+from mesh.redaction import hidden_fields, may_hold_keys, redacted, secret_references, without_keys
+from mesh.registry import KINDS
+from tests.support.costs import cost_ratio
+
+PEM = "-----BEGIN RSA PRIVATE KEY-----\nMIIEow+/abc\n-----END RSA PRIVATE KEY-----\n"
+CERTIFICATE = "-----BEGIN CERTIFICATE-----\nMIIDxyz\n-----END CERTIFICATE-----\n"
+TOKEN = "eyJhbGciOiJSUzI1NiJ9.eyJOYW1lIjoiYSJ9.c2lnbmF0dXJl"
+
+
+def provided(**conf: Any) -> dict[str, Any]:
+    backend = {"name": "ca", "type": "provided", "conf": conf}
+    return {"type": "Mesh", "name": "m", "mtls": {"enabledBackend": "ca", "backends": [backend]}}
+
+
+def test_a_provided_authority_is_shown_without_its_key() -> None:
+    mesh = decode(provided(cert={"secret": "cert"}, key={"inlineString": PEM}, caCert={"RSAbits": 2048}))
+    shown = to_document(redacted(mesh))["mtls"]["backends"][0]["conf"]
+    assert shown == {
+        "cert": {"secret": "cert"},
+        "key": {"inlineString": "(hidden)"},
+        "caCert": {"RSAbits": 2048},
+    }
+    assert mesh.spec.mtls.backends[0].conf["key"]["inlineString"] == PEM
+
+
+@pytest.mark.parametrize("conf", [{"key": {"inline_string": "k"}}, {"vault": {"token": "k"}}, {"key": "k"}])
+def test_what_a_free_mapping_is_not_declared_to_hold_is_hidden(conf: dict[str, Any]) -> None:
+    shown = to_document(redacted(decode(provided(**conf))))
+    assert "'k'" not in str(shown)
+    assert "(hidden)" in str(shown)
+
+
+def test_a_resource_without_keys_is_shown_as_it_is() -> None:
+    for document in (provided(key={"secret": "k"}), {"type": "Zone", "name": "z"}):
+        resource = decode(document)
+        assert redacted(resource) is resource
+
+
+def test_which_kinds_may_hold_keys() -> None:
+    """A kind is missing here when somebody declared a field `str` that holds keys: think, then add it."""
+    found = {name for name in KINDS if may_hold_keys(name)}
+    assert found == {
+        "Config",
+        "GlobalSecret",
+        "HostnameGenerator",
+        "Mesh",
+        "MeshExternalService",
+        "MeshGateway",
+        "MeshIdentity",
+        "MeshProxyPatch",
+        "MeshTrust",
+        "Secret",
+    }
+
+
+def test_references_and_what_was_hidden_are_found_by_their_paths() -> None:
+    certificates = [{"secret": "a"}, {"inline": "(hidden)"}]
+    listener = {"port": 443, "protocol": "HTTPS", "tls": {"certificates": certificates}}
+    gateway = decode({"type": "MeshGateway", "mesh": "m", "name": "g", "conf": {"listeners": [listener]}})
+    assert secret_references(gateway) == [("conf.listeners[0].tls.certificates[0].secret", "a")]
+    assert hidden_fields(gateway) == ["conf.listeners[0].tls.certificates[1].inline"]
+
+
+def test_keys_that_the_control_plane_signs_with_are_for_nothing_else() -> None:
+    ca = {"certificate": {"type": "File", "file": {"path": "/c"}}}
+    ca["privateKey"] = {"type": "Secret", "secretRef": {"kind": "Secret", "name": "identity-key"}}
+    identity = {"type": "MeshIdentity", "mesh": "m", "name": "i"}
+    identity["spec"] = {"provider": {"type": "Bundled", "bundled": {"ca": ca}}}
+    view = view_of([provided(cert={"secret": "cert"}, key={"secret": "ca-key"}), identity])
+    for name in ("ca-key", "identity-key", "i-private-key", "m.ca-builtin-key-ca"):
+        assert signing_secrets.signs(view, "m", name) == "certificates of proxies"
+    assert signing_secrets.signs(view, "m", "dataplane-token-signing-key-m-1") == "tokens of proxies"
+    assert (
+        signing_secrets.signs(view, "m", "m.ca-builtin-cert-ca")
+        == signing_secrets.signs(view, "m", "mine")
+        == ""
+    )
+    assert signing_secrets.faults(decode(provided(key={"secret": "m.ca-builtin-key-ca"})), view) == []
+    (fault,) = signing_secrets.faults(
+        decode(provided(key={"secret": "dataplane-token-signing-key-m-1"})), view
+    )
+    assert fault.field == "mtls.backends[0].conf.key.secret"
+
+
+# --- text ---------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        PEM,
+        PEM.replace("\n", "\\n"),
+        PEM[:50],
+        base64.b64encode((CERTIFICATE + PEM).encode()).decode(),
+        base64.encodebytes((PEM * 9).encode()).decode(),
+        base64.encodebytes((PEM * 9).encode()).decode().replace("\n", "\\n"),
+        TOKEN,
+    ],
+)
+def test_keys_and_tokens_in_any_text(text: str) -> None:
+    told = f'{{"a": "before {text}", "b": 1}}'
+    assert without_keys(told).startswith('{"a": "before (hidden)')
+    assert without_keys(told).endswith('", "b": 1}')
+    assert without_keys(told.encode()) == without_keys(told).encode()
+    assert "MIIEow" not in without_keys(told)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "PRIVATE KEY", CERTIFICATE, base64.b64encode(CERTIFICATE.encode()).decode()]
+)
+def test_other_text_stays(text: str) -> None:
+    assert without_keys(text) == text
+
+
+@pytest.mark.parametrize(
+    "part", ["eyJ", ".eyJaaaaaaaa", "-----BEGIN PRIVATE KEY-----", "LS0tLS1CRUdJTi", "LS0tLS1CRUdJTi\n\n"]
+)
+def test_no_text_takes_long(part: str) -> None:
+    """A long text costs as much as a hundred short ones; in quadratic time, it would cost a hundred times more."""
+    short, long = ("PRIVATE KEY-----LS0tLS1CRUdJTi.eyJ" + part * count for count in (200, 20_000))
+    assert cost_ratio(lambda: without_keys(long), lambda: [without_keys(short) for _ in range(100)]) < 10

@@ -1,0 +1,151 @@
+"""Group commit over a memory disk: what waits shares a sync; a full disk is waited for."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import threading
+
+from chaos.memory.disk import MemoryDisk
+from raftstore.driver.asyncio_driver import AsyncioDriver
+from raftstore.driver.interface import Lane
+from raftstore.errors import DiskFailed
+from raftstore.log.group_commit import GroupCommit, ReplicaWal
+from tests.support.waiting import eventually
+
+
+class GatedDisk(MemoryDisk):
+    """Syncs wait until they are let through; may fail as a broken disk does."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.gate = threading.Event()
+        self.gate.set()
+        self.broken = False
+
+    def datasync(self, name: str) -> None:
+        self.gate.wait(10)
+        if self.broken:
+            raise OSError(errno.EIO, "Input/output error", name)
+        super().datasync(name)
+
+
+class Written:
+    def __init__(self, disk: GatedDisk) -> None:
+        self.disk = disk
+        wal = ReplicaWal.open(disk, cluster_id="c", node_id="n1")
+        assert isinstance(wal, ReplicaWal)
+        self.wal = wal
+        self.durable: list[int] = []
+        self.failures: list[BaseException] = []
+        self.driver = AsyncioDriver()
+        self.commit = GroupCommit(
+            self.wal,
+            self.driver,
+            on_durable=lambda: self.durable.append(self.wal.durable_index),
+            on_failed=self.failures.append,
+        )
+
+    async def close(self) -> None:
+        self.commit.close()
+        await self.driver.finished(Lane.LOG, self.wal.close)
+
+    def add(self) -> None:
+        self.wal.add(b"\x00command", self.wal.last_index + 1, 1)
+
+
+async def test_what_gathers_during_a_sync_shares_the_next() -> None:
+    written = Written(GatedDisk())
+    written.disk.gate.clear()
+    written.add()
+    written.commit.schedule()
+    for _ in range(50):
+        written.add()
+        written.commit.schedule()
+    assert written.wal.durable_index == 0, "nothing is durable before its sync"
+    written.disk.gate.set()
+    await eventually(lambda: written.wal.durable_index == 51)
+    assert written.durable == [1, 51] and written.commit.syncs == 2
+    await written.close()
+
+
+async def test_a_full_disk_is_waited_for_and_nothing_is_lost() -> None:
+    written = Written(GatedDisk())
+    written.add()
+    written.commit.schedule()
+    await eventually(lambda: written.wal.durable_index == 1)
+    written.disk.capacity = written.disk.used() + 10
+    written.add()
+    written.commit.schedule()
+    await eventually(lambda: written.commit.full)
+    assert "No space left" in written.commit.full
+    written.add()
+    written.commit.schedule()
+    assert written.wal.durable_index == 1
+    written.disk.capacity = None
+    await eventually(lambda: written.wal.durable_index == 3)
+    assert written.commit.full == "" and written.failures == []
+    await written.close()
+    assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 3
+
+
+async def test_a_write_that_does_not_return_is_trouble_until_it_does() -> None:
+    written = Written(GatedDisk())
+    written.disk.gate.clear()
+    written.add()
+    written.commit.schedule()
+    assert written.commit.trouble == "", "every write takes its time"
+    await eventually(lambda: written.commit.trouble)
+    assert "stalls" in written.commit.trouble
+    written.disk.gate.set()
+    await eventually(lambda: written.wal.durable_index == 1)
+    assert written.commit.trouble == ""
+    await written.close()
+
+
+async def test_a_vote_does_not_hold_up_the_loop_and_is_withheld_until_it_is_durable() -> None:
+    written = Written(GatedDisk())
+    written.disk.gate.clear()
+    written.wal.setCurrentTerm(1, "n1")
+    written.commit.schedule()
+    assert not written.wal.hard_state_durable and written.wal.getVotedForNodeId() == "n1"
+    written.disk.gate.set()
+    await eventually(lambda: written.wal.hard_state_durable)
+    await written.close()
+
+
+async def test_a_vote_that_finds_the_disk_full_is_withheld() -> None:
+    written = Written(GatedDisk())
+    written.wal.setCurrentTerm(1, "n1")
+    written.wal.flush()
+    written.disk.capacity = written.disk.used()
+    written.wal.setCurrentTerm(2, "n2")
+    written.commit.schedule()
+    await eventually(lambda: written.commit.full)
+    assert not written.wal.hard_state_durable
+    written.disk.capacity = None
+    await eventually(lambda: written.wal.hard_state_durable)
+    assert written.wal.getVotedForNodeId() == "n2"
+    await written.close()
+
+
+async def test_a_disk_that_fails_is_reported_once_and_acknowledges_nothing() -> None:
+    written = Written(GatedDisk())
+    written.disk.broken = True
+    written.add()
+    written.commit.schedule()
+    await eventually(lambda: written.failures)
+    assert isinstance(written.failures[0], DiskFailed) and written.durable == []
+
+
+async def test_closing_writes_what_waits() -> None:
+    written = Written(GatedDisk())
+    written.disk.gate.clear()
+    written.add()
+    written.commit.schedule()
+    written.add()
+    closing = asyncio.create_task(written.close())
+    await asyncio.sleep(0)
+    written.disk.gate.set()
+    await closing
+    assert ReplicaWal.open(written.disk, cluster_id="c", node_id="n1").last_index == 2

@@ -1,0 +1,108 @@
+"""The cluster version in data directories, backups, connections and requests to join."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from raftstore import build
+from raftstore.codec import check_txn
+from raftstore.log.data_directory import read_meta
+from raftstore.membership import join_protocol
+from raftstore.net.certificate_parts import new_ec_key
+from raftstore.net.transport import Transport
+from raftstore.service import backup
+from raftstore.state.cluster_version import put_version
+from raftstore.state.membership_record import Refused
+from raftstore.types import Txn
+from tests.support.raftstore.replicas import Replicas, put
+from tests.support.waiting import eventually
+
+
+@pytest.fixture
+async def replicas(tmp_path: Path) -> AsyncIterator[Replicas]:
+    made = Replicas(tmp_path, 3)
+    await made.start()
+    yield made
+    await made.close()
+
+
+def format_of(path: Path) -> int:
+    return int(json.loads((path / "meta.json").read_text())["format"])
+
+
+async def test_directories_and_backups_have_the_format_of_the_cluster_version(
+    replicas: Replicas, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader = await replicas.leader()
+    await leader.submit(put("a"))
+    before = b"".join([chunk async for chunk in backup.stream(leader)])
+    assert (before[:7], format_of(tmp_path / leader.id)) == (b"RMSNAP\x01", 1), "release 0.1.0 reads these"
+
+    await leader.submit(Txn((put_version(2),)))
+    await eventually(
+        lambda: all(format_of(tmp_path / each) == 2 for each in replicas.configs), "all have format 2"
+    )
+    file = tmp_path / "backup"
+    file.write_bytes(b"".join([chunk async for chunk in backup.stream(leader)]))
+    backup.restore(file, tmp_path / "restored", cluster_id="new", node_id="m", voters=["m"])
+    assert format_of(tmp_path / "restored") == 2
+
+    monkeypatch.setattr(build, "VERSION", 1)
+    with pytest.raises(build.TooOld, match="backup is at cluster version 2"):
+        backup.restore(file, tmp_path / "refused", cluster_id="new", node_id="m", voters=["m"])
+    with pytest.raises(build.TooOld, match="n1 is at cluster version 2"):
+        read_meta(tmp_path / "n1")
+    assert not (tmp_path / "refused").exists()
+
+
+async def test_the_status_has_the_release_of_each_connected_member(replicas: Replicas) -> None:
+    leader, (gone, other) = await replicas.leader(), await replicas.followers()
+    await replicas.stop(gone.id)
+    links = leader.core.links
+    await eventually(
+        lambda: links.connected(other.id) and not links.connected(gone.id), "one follower is left"
+    )
+    known = {member.id: (member.release, member.version) for member in (await leader.status()).members}
+    own = (build.RELEASE, build.VERSION)
+    assert known == {leader.id: own, other.id: own, gone.id: ("", 0)}
+
+
+async def test_a_replica_ends_before_it_publishes_a_version_that_it_does_not_support(
+    replicas: Replicas,
+) -> None:
+    leader = await replicas.leader()
+    index = (await leader.submit(put("a"))).index
+    leader.core.requests.submit(check_txn(Txn((put_version(build.VERSION + 1),))), 5.0, lambda result: None)
+    with pytest.raises(build.TooOld, match=f"the log is at cluster version {build.VERSION + 1}"):
+        await leader.failed
+    assert leader.core.feed.head == index
+
+
+async def test_a_replica_ends_when_a_peer_knows_a_newer_cluster_version(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await replicas.stop("n3")
+    hello, newer = Transport.hello, {"protocol": build.VERSION + 1, "version": build.VERSION + 1}
+    monkeypatch.setattr(Transport, "hello", lambda self, to: hello(self, to) | ({} if to else newer))
+    await replicas.start("n3")  # which has the greatest id, and so connects to the others
+    with pytest.raises(build.TooOld, match=r"the cluster, according to n[12], is at cluster version"):
+        await replicas.running["n3"].failed
+
+
+async def test_an_older_build_cannot_join_and_does_not_use_up_the_token(
+    replicas: Replicas, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader = await replicas.leader()
+    await leader.submit(Txn((put_version(2),)))
+    token = join_protocol.parse_token(await leader.admin.token(False, "", 60))
+    with monkeypatch.context() as patched:
+        patched.setattr(build, "VERSION", 1)
+        older = join_protocol.make_request(token, "n4", "127.0.0.1:1", new_ec_key())
+    with pytest.raises(Refused, match="supports cluster versions up to 1, and the cluster is at version 2"):
+        await leader.admin.join(json.dumps(older))
+    current = join_protocol.make_request(token, "n4", "127.0.0.1:1", new_ec_key())
+    assert "certificate" in json.loads(await leader.admin.join(json.dumps(current)))

@@ -1,0 +1,64 @@
+"""Files with keys are created anew: never through a link, and never in what another user prepared."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from raftstore.net.certificates import create_ca
+from raftstore.private_files import private_file, remove_unfinished, write_private
+from tests.support.paths import ROOT
+
+
+@pytest.mark.parametrize("prepare", [os.symlink, os.link])
+def test_a_link_is_replaced_and_not_followed(tmp_path: Path, prepare: Callable[[Path, Path], None]) -> None:
+    other, path = tmp_path / "other", tmp_path / "key"
+    other.write_text("before")
+    other.chmod(0o666)
+    prepare(other, path)
+    write_private(path, b"marker")
+    assert (other.read_text(), path.read_text()) == ("before", "marker")
+    assert path.lstat().st_mode == stat.S_IFREG | 0o600
+
+
+def test_a_prepared_temporary_file_gets_no_key(tmp_path: Path) -> None:
+    (tmp_path / "ca.key.tmp").symlink_to(tmp_path / "other")
+    create_ca(tmp_path)
+    assert not (tmp_path / "other").exists()
+
+
+def test_a_failure_keeps_the_old_file_and_leaves_nothing(tmp_path: Path) -> None:
+    path = tmp_path / "key"
+    path.write_text("before")
+    with pytest.raises(KeyError), private_file(path) as file:
+        file.write(b"half")
+        raise KeyError
+    assert [each.read_text() for each in tmp_path.iterdir()] == ["before"]
+
+
+def test_what_a_killed_writer_left_is_removed(tmp_path: Path) -> None:
+    (tmp_path / "other").touch()
+    with pytest.raises(FileNotFoundError), private_file(tmp_path / "key"):
+        remove_unfinished(tmp_path / "key")
+    assert [each.name for each in tmp_path.iterdir()] == ["other"]
+
+
+def test_a_pipe_is_not_replaced(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    with pytest.raises(OSError, match="not a regular file"):
+        write_private(tmp_path / "pipe", b"marker")
+
+
+def test_no_other_code_truncates_a_file_that_it_calls_private() -> None:
+    pattern = re.compile(r"O_TRUNC|touch\(mode=0o600\)")
+    files = [
+        path
+        for package in ("cp", "dp", "kds", "raftmesh", "raftstore")
+        for path in (ROOT / package).rglob("*.py")
+    ]
+    assert [str(path) for path in files if pattern.search(path.read_text())] == []

@@ -1,0 +1,64 @@
+"""Which certificate a proxy gets, and which authorities it trusts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from chaos.stored_resources import view_of
+from tests.support.identity.documents import MTLS, Document, identity, mesh, root, secret, sidecar, trust
+from tests.support.xds.envoy.worlds import rendered
+from xds.config_source import NodeInfo
+from xds.engine import Engine
+from xds.envoy.identity.spiffe import spiffe_ids_of, spiffe_of, trusts
+from xds.envoy.identity.tls import SPIRE_CLUSTER
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import CLUSTER, LISTENER
+
+IN_USE = {"status": {"trustDomain": "corp"}}
+WEB = sidecar("web")
+
+
+def of_web(derivation: Any, *documents: Document) -> Any:
+    return Engine(view_of([WEB, *documents], "east")).get(derivation, "default", "web", "east")
+
+
+def test_until_an_identity_is_ready_the_former_issuer_stays() -> None:
+    coming = identity("coming", only="web")
+    assert of_web(spiffe_of, mesh(**MTLS), coming) is None
+    assert of_web(spiffe_of, mesh(), coming, identity() | IN_USE).spiffe_id == "spiffe://corp/workload/web"
+    assert of_web(spiffe_of, mesh(), coming).spiffe_id == "", "it waits, and does not use plain text"
+
+
+def test_an_identity_without_provider_only_announces() -> None:
+    announcer = identity(provider=None, spiffeID={"trustDomain": "next", "path": "/{{ .Service }}"})
+    assert of_web(spiffe_of, mesh(), announcer) is None
+    assert of_web(spiffe_ids_of, mesh(), announcer) == ("spiffe://next/web",)
+    record = secret("identity-transition", b'{"command": "rotate-ca", "old": {}, "new": {}}')
+    assert of_web(spiffe_of, mesh(), announcer, record).spiffe_id == "", "half a step is not plain text"
+
+
+def test_the_bundle_has_each_domain_with_its_own_authorities() -> None:
+    own, one, two = (root().certificate for _ in range(3))
+    empty = b"-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
+    given = [trust("corp", pem, f"t{n}") for n, pem in enumerate((one, empty, two + one))]
+    view = view_of([mesh(**MTLS), secret("default.ca-builtin-cert-ca-1", own), *given])
+    assert Engine(view).get(trusts, "default") == (("corp", one + two), ("default", own))
+
+
+def test_envoy_asks_the_spire_agent() -> None:
+    spire = identity(provider={"type": "Spire", "spire": {"agent": {"timeout": "3s"}}}) | IN_USE
+    node = NodeInfo(id="default.web", cluster="web", metadata={"spireAgent.socketPath": "/run/agent.sock"})
+    stream = DerivedConfigSource(view_of([mesh(), WEB, spire])).connect(node, lambda _: None)
+    found = rendered(stream.snapshot())
+    agent, (chain,) = found[CLUSTER][SPIRE_CLUSTER], found[LISTENER]["inbound:10.0.0.1:80"]["filterChains"]
+    assert agent["connectTimeout"] == "3s" and "/run/agent.sock" in str(agent["loadAssignment"])
+    context = chain["transportSocket"]["typedConfig"]["commonTlsContext"]
+    secrets = (
+        *context["tlsCertificateSdsSecretConfigs"],
+        context["combinedValidationContext"]["validationContextSdsSecretConfig"],
+    )
+    assert [each["name"] for each in secrets if SPIRE_CLUSTER in str(each)] == [
+        "spiffe://corp/workload/web",
+        "ALL",
+    ]
+    assert not stream.pending_secrets()

@@ -1,0 +1,93 @@
+"""`metrics` in a Mesh: the port of each proxy that Prometheus scrapes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.xds.envoy.envoy_check import validate
+from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered, view_of
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import CLUSTER, LISTENER
+
+Json = dict[str, Any]
+NAME = "kuma:metrics:prometheus"
+
+
+def config(conf: Json, own: Json | None = None, *more: Json, mtls: bool = False, **metadata: Any) -> Json:
+    """What `web` gets if its mesh has a Prometheus backend. own: the settings of the Dataplane."""
+    backend = {"name": "p", "type": "prometheus", "conf": conf}
+    settings: Json = {"metrics": {"enabledBackend": "p", "backends": [backend]}}
+    web = dataplane("web", 8080)
+    if own is not None:
+        web["metrics"] = {"type": "prometheus", "conf": own}
+    documents = [mesh(**settings | ({"mtls": MTLS} if mtls else {})), web, *more]
+    source = DerivedConfigSource(view_of(documents))
+    found = rendered(
+        source.connect(node("web", workdir="/run/web", **metadata), lambda deltas: None).snapshot()
+    )
+    assert not source.failures
+    return found
+
+
+def scraped(found: Json) -> tuple[int, str, str]:
+    """The port, the path, and the path of the source."""
+    listener = found[LISTENER][NAME]
+    (manager,) = listener["filterChains"][0]["filters"]
+    (route,) = manager["typedConfig"]["routeConfig"]["virtualHosts"][0]["routes"]
+    assert route["route"]["cluster"] in found[CLUSTER]
+    port: int = listener["address"]["socketAddress"]["portValue"]
+    return port, route["match"]["path"], route["route"]["prefixRewrite"]
+
+
+@pytest.mark.parametrize(
+    ("conf", "own", "expected"),
+    [
+        ({}, None, (5670, "/metrics", "/")),
+        ({"port": 1, "path": "/m"}, None, (1, "/m", "/")),
+        ({"port": 1, "path": "/m"}, {"port": 2}, (2, "/m", "/")),
+        (
+            {"envoy": {"filterRegex": "http.*", "usedOnly": True}},
+            None,
+            (5670, "/metrics", "/?filter=http.*&usedonly"),
+        ),
+        (
+            {"envoy": {"filterRegex": "http.*", "usedOnly": True}},
+            {"envoy": {"usedOnly": False}},
+            (5670, "/metrics", "/?filter=http.*"),
+        ),
+    ],
+)
+def test_where_prometheus_scrapes(conf: Json, own: Json | None, expected: tuple[int, str, str]) -> None:
+    assert scraped(config(conf, own)) == expected
+
+
+def test_the_source_is_the_runner() -> None:
+    source = config({})[CLUSTER]["kuma:metrics:hijacker"]["loadAssignment"]["endpoints"][0]["lbEndpoints"][0]
+    assert source["endpoint"]["address"] == {"pipe": {"path": "/run/web/kuma-mh-web-default.sock"}}
+
+
+def test_with_mtls_only_members_and_the_own_host_may_scrape() -> None:
+    def chains(conf: Json) -> list[bool]:
+        found = config(conf, mtls=True)[LISTENER][NAME]["filterChains"]
+        return ["transportSocket" in chain for chain in found]
+
+    assert chains({}) == chains({"tls": {"mode": "activeMTLSBackend"}}) == [False, True]
+    assert chains({"skipMTLS": True}) == chains({"tls": {"mode": "disabled"}}) == [False]
+
+
+def test_a_port_of_an_inbound_is_left_alone() -> None:
+    assert NAME not in config({"port": 8080})[LISTENER]
+
+
+def test_a_policy_takes_its_place() -> None:
+    backends = [{"type": "Prometheus", "prometheus": {"port": 9}}]
+    found = config({}, None, policy("MeshMetric", "m", default={"backends": backends}))
+    assert NAME not in found[LISTENER] and "_kuma:metrics:prometheus:default-backend" in found[LISTENER]
+
+
+@pytest.mark.envoy
+def test_envoy_accepts(tmp_path: Path) -> None:
+    validate(config({}, mtls=True), tmp_path)

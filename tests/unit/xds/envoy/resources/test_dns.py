@@ -1,0 +1,125 @@
+"""The host names of destinations: who resolves them, and which a proxy knows."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.xds.envoy.envoy_check import validate
+from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, rendered, view_of
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import LISTENER
+
+Json = dict[str, Any]
+REDIRECTED = TRANSPARENT["transparentProxying"]
+DNS = {"dataplane.dns.port": "15054", "features": ["feature-reuse-port"]}
+EVERYTHING = {"api.svc.mesh.local", "db.svc.mesh.local", "web.mesh", "old.mesh"}
+
+
+def service(name: str, vip: str) -> Json:
+    document = mesh_service(name, vip=vip)
+    document["status"]["addresses"] = [{"hostname": f"{name}.svc.mesh.local", "origin": "HostnameGenerator"}]
+    return document
+
+
+def config(
+    proxying: Json | None = None, mode: str = "Everywhere", outbound: Sequence[Json] = (), **metadata: Any
+) -> Json:
+    networking = {"transparentProxying": REDIRECTED | (proxying or {})} if proxying is not None else {}
+    networking["outbound"] = list(outbound)
+    documents = [
+        mesh(meshServices={"mode": mode}),
+        dataplane("web", 8080, networking=networking),
+        dataplane("old-1", 80, service="old", address="192.168.0.2"),
+        service("api", "241.0.0.1"),
+        service("db", "241.0.1.240"),
+    ]
+    source = DerivedConfigSource(view_of(documents))
+    return rendered(source.connect(node("web", **(DNS | metadata)), lambda deltas: None).snapshot())
+
+
+def names(found: Json) -> dict[str, list[str]]:
+    """Host name -> addresses, of the DNS listener."""
+    (dns,) = found[LISTENER]["kuma:dns"]["listenerFilters"]
+    table = dns["typedConfig"]["serverConfig"]["inlineDnsTable"]
+    return {
+        domain["name"]: domain["endpoint"]["addressList"]["address"]
+        for domain in table.get("virtualDomains", ())
+    }
+
+
+def test_envoy_resolves_names_for_a_runner_that_does_not() -> None:
+    found = config({})
+    listener = found[LISTENER]["kuma:dns"]
+    address = {"address": "127.0.0.1", "portValue": 15054, "protocol": "UDP"}
+    assert listener["address"]["socketAddress"] == address and listener["enableReusePort"] is True
+    assert set(names(found)) == EVERYTHING
+    assert names(found)["db.svc.mesh.local"] == ["241.0.1.240", "::ffff:f100:1f0"]
+    assert names(config({"ipFamilyMode": "IPv4"}))["db.svc.mesh.local"] == ["241.0.1.240"]
+    assert "system_dns" in config({}, features=["feature-unified-resource-naming"])[LISTENER]
+
+
+def test_otherwise_there_is_no_listener() -> None:
+    assert "kuma:dns" not in config(None)[LISTENER], "without transparent proxying"
+    assert "kuma:dns" not in config({}, **{"dataplane.dns.port": ""})[LISTENER]
+    assert "kuma:dns" not in config({}, features=["feature-embedded-dns"])[LISTENER]
+
+
+@pytest.mark.parametrize(
+    ("proxying", "mode", "expected"),
+    [
+        ({"reachableServices": ["old"]}, "Everywhere", {"old.mesh"}),
+        ({}, "ReachableBackends", {"web.mesh", "old.mesh"}),
+        ({}, "Exclusive", {"api.svc.mesh.local", "db.svc.mesh.local"}),
+        (
+            {"reachableBackends": {"refs": [{"kind": "MeshService", "name": "api"}]}},
+            "Exclusive",
+            {"api.svc.mesh.local"},
+        ),
+    ],
+)
+def test_a_proxy_knows_the_names_for_which_it_has_listeners(
+    proxying: Json, mode: str, expected: set[str]
+) -> None:
+    found = config(proxying, mode)
+    assert set(names(found)) == expected
+    addresses = {
+        listener["address"]["socketAddress"]["address"]
+        for name, listener in found[LISTENER].items()
+        if name.startswith("outbound:2")
+    }
+    assert addresses == {known[0] for known in names(found).values()}
+    embedded = json.dumps(config(proxying, mode, features=["feature-embedded-dns"]))
+    assert {name for name in EVERYTHING if f'\\"{name}\\"' in embedded} == expected
+
+
+def test_a_declared_outbound_at_a_virtual_address_has_its_name() -> None:
+    """Whatever else the proxy reaches."""
+    outbound = {
+        "address": "241.0.1.240",
+        "port": 80,
+        "backendRef": {"kind": "MeshService", "name": "db", "port": 80},
+    }
+    found = config({}, "ReachableBackends", outbound=[outbound])
+    assert set(names(found)) == {"web.mesh", "old.mesh", "db.svc.mesh.local"}
+
+
+def test_bound_outbounds_have_no_names() -> None:
+    found = config({}, features=["feature-embedded-dns", "feature-bind-outbounds"])
+    assert "_kuma:dynamicconfig" not in found[LISTENER]
+
+
+@pytest.mark.parametrize("proxying", [None, {}])
+def test_bound_outbounds_listen_on_virtual_ips_without_redirection(proxying: Json | None) -> None:
+    listeners = config(proxying, features=["feature-bind-outbounds"])[LISTENER]
+    assert listeners["outbound:241.0.0.1:80"].get("bindToPort", True)
+    assert not [name for name in listeners if "passthrough" in name]
+
+
+@pytest.mark.envoy
+def test_envoy_accepts(tmp_path: Path) -> None:
+    validate(config({}), tmp_path)

@@ -1,0 +1,151 @@
+"""Where Kuma 2.14 and 3.0 derive different configuration from the same resources, `compatibility` decides."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import pytest
+
+from cp.pki.certificates.x509 import new_authority
+from tests.support.xds.envoy.worlds import (
+    MTLS,
+    TRANSPARENT,
+    dataplane,
+    mesh,
+    mesh_service,
+    node,
+    policy,
+    rendered,
+    view_of,
+)
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import CLUSTER, LISTENER
+
+API = [dataplane("api", 8080, address="192.168.0.2"), mesh_service("api", 8080, vip="241.0.0.1")]
+
+
+def config(
+    line: str,
+    *documents: dict[str, Any],
+    settings: dict[str, Any] | None = None,
+    networking: dict[str, Any] = TRANSPARENT,
+    restrict_outbound: bool | None = False,
+) -> dict[str, Any]:
+    """The configuration of `web`, which may call everything unless `restrict_outbound` says otherwise."""
+    of_mesh = mesh(compatibility=line, **(settings or {}))
+    view = view_of([of_mesh, dataplane("web", 8080, networking=networking), *documents])
+    source = DerivedConfigSource(view, restrict_outbound=restrict_outbound)
+    stream = source.connect(node("web"), lambda deltas: None)
+    assert not source.failures
+    return rendered(stream.snapshot())
+
+
+def outbounds(found: dict[str, Any]) -> set[str]:
+    return {name for name in found[LISTENER] if name.startswith("outbound:2")}
+
+
+@pytest.mark.parametrize(("line", "by_tags"), [("2.14", True), ("3.0", False)])
+def test_services_by_tags_exist_unless_only_resources_are_services(line: str, by_tags: bool) -> None:
+    assert ("api" in config(line, *API)[CLUSTER]) is by_tags
+    assert "api" not in config(line, *API, settings={"meshServices": {"mode": "Exclusive"}})[CLUSTER]
+
+
+@pytest.mark.parametrize(
+    ("line", "setting", "reached"),
+    [
+        ("2.14", None, True),
+        ("3.0", None, False),
+        ("2.14", True, False),
+        ("3.0", False, True),
+    ],
+)
+def test_whether_a_proxy_that_declares_no_destinations_reaches_them(
+    line: str, setting: bool | None, reached: bool
+) -> None:
+    assert bool(outbounds(config(line, *API, restrict_outbound=setting))) is reached
+    declared = {"reachableBackends": {"refs": [{"kind": "MeshService", "name": "api"}]}}
+    networking = {"transparentProxying": TRANSPARENT["transparentProxying"] | declared}
+    assert outbounds(config(line, *API, restrict_outbound=setting, networking=networking))
+
+
+@pytest.mark.parametrize(("line", "passes"), [("2.14", True), ("3.0", False)])
+def test_whether_unknown_destinations_are_reached_without_a_policy(line: str, passes: bool) -> None:
+    assert ("outbound:passthrough:ipv4" in config(line)[CLUSTER]) is passes
+    allowed = {"networking": {"outbound": {"passthrough": True}}}
+    assert "outbound:passthrough:ipv4" in config(line, settings=allowed)[CLUSTER]
+
+
+@pytest.mark.parametrize(("line", "protected"), [("2.14", False), ("3.0", True)])
+def test_whether_the_certificates_of_the_mesh_protect_metrics(line: str, protected: bool) -> None:
+    prometheus = {"port": 5670, "path": "/metrics", "clientId": "main", "tls": {"mode": "ActiveMTLSBackend"}}
+    default = {"backends": [{"type": "Prometheus", "prometheus": prometheus}]}
+    found = config(line, policy("MeshMetric", "m", default=default), settings={"mtls": MTLS})
+    chains = found[LISTENER]["_kuma:metrics:prometheus:main"]["filterChains"]
+    strangers = [chain for chain in chains if "filterChainMatch" not in chain]
+    assert ["transportSocket" in chain for chain in strangers] == [protected]
+    for chain in strangers if protected else ():
+        assert chain["transportSocket"]["typedConfig"]["requireClientCertificate"] is True
+    same_host = [
+        chain["filterChainMatch"]["sourcePrefixRanges"] for chain in chains if chain not in strangers
+    ]
+    addresses = [[each["addressPrefix"] for each in ranges] for ranges in same_host]
+    assert addresses == ([["192.168.0.1"]] if protected else [])
+
+
+def routed(line: str, *rules: dict[str, Any]) -> list[tuple[str, Any]]:
+    """(what is matched, cluster or status) of each route of `web` to `api`, whose protocol is http."""
+    to = [{"targetRef": {"kind": "MeshService", "name": "api"}, "rules": list(rules)}]
+    settings = {"meshServices": {"mode": "Exclusive"}}
+    found = config(line, *API, policy("MeshHTTPRoute", "r", to=to), settings=settings)
+    (name,) = outbounds(found)
+    (chain,) = found[LISTENER][name]["filterChains"]
+    (host,) = chain["filters"][0]["typedConfig"]["routeConfig"]["virtualHosts"]
+    return [
+        (next(iter(route["match"].values())), route.get("directResponse", route.get("route")))
+        for route in host["routes"]
+    ]
+
+
+def matched(path_type: str = "", value: str = "", **conditions: Any) -> dict[str, Any]:
+    path = {"path": {"type": path_type, "value": value}} if path_type else {}
+    return {"matches": [path | conditions], "default": {}}
+
+
+@pytest.mark.parametrize(("line", "paths"), [("2.14", ["/only", "/"]), ("3.0", ["/only"])])
+def test_whether_requests_without_a_matching_rule_reach_the_service(line: str, paths: list[str]) -> None:
+    """Envoy answers 404 to a request without a route, and UNIMPLEMENTED if it is one of gRPC."""
+    assert [path for path, _ in routed(line, matched("Exact", "/only"))] == paths
+
+
+@pytest.mark.parametrize("refs", [[], [{"kind": "MeshService", "name": "gone", "port": 80}]])
+def test_whether_a_rule_without_backends_fails(refs: list[dict[str, Any]]) -> None:
+    rule = matched("Exact", "/gone") | {"default": {"backendRefs": refs}}
+    assert routed("3.0", rule) == [("/gone", {"status": 500})]
+    assert all("status" not in target for _, target in routed("2.14", rule))
+
+
+@pytest.mark.parametrize(("line", "order"), [("2.14", ["regex", "header"]), ("3.0", ["header", "regex"])])
+def test_whether_a_match_without_a_path_precedes_regular_expressions(line: str, order: list[str]) -> None:
+    header = matched(headers=[{"type": "Exact", "name": "a", "value": "b"}])
+    found = [path for path, _ in routed(line, header, matched("RegularExpression", "/.*"))]
+    assert ["regex" if isinstance(path, dict) else "header" for path in found[:2]] == order
+
+
+def test_both_forms_of_certificates_of_external_services_are_equal() -> None:
+    def clusters(**authority: Any) -> dict[str, Any]:
+        tls = {"enabled": True, "verification": {"caCert": authority}}
+        spec = {
+            "match": {"port": 443, "protocol": "tcp"},
+            "endpoints": [{"address": "example.com", "port": 443}],
+            "tls": tls,
+        }
+        external = {"type": "MeshExternalService", "mesh": "default", "name": "ext", "spec": spec}
+        external["status"] = {"vip": {"ip": "242.0.0.1"}}
+        found: dict[str, Any] = config("3.0", external)[CLUSTER]
+        return found
+
+    pem = new_authority("ext", time.time(), 86400.0, key_type="ecdsa").certificate.decode()
+    new = clusters(type="InsecureInline", insecureInline={"value": pem})
+    assert new == clusters(inlineString=pem)
+    assert repr(pem) in str(new)

@@ -1,0 +1,124 @@
+"""A policy costs what it touches (ADR 51), counted in derivations and notifications."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import pytest
+
+from mesh.admission.defaults import default_policies
+from mesh.view import View
+from tests.support.peers import documents
+from tests.support.peers.documents import INSTANCES, MESH, PORT, Change, Json
+from tests.support.xds.envoy.worlds import mesh_service, node, policy, resource
+from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.types import Delta
+
+PROXIES = 40
+SERVICES = PROXIES // INSTANCES
+PLANS = {"policy_sets.proxy_sets", "sidecar._outline", "sidecar.sidecar_plan"}
+OF_S1 = {"kind": "MeshSubset", "tags": {"kuma.io/service": "s1"}}
+
+
+class Mesh:
+    """The mesh of the benchmark `peers`. told: what each proxy was notified of since the last change."""
+
+    def __init__(self) -> None:
+        services = (mesh_service(f"s{n}", PORT, mesh=MESH) for n in range(SERVICES))
+        proxies = (documents.dataplane(n, PROXIES) for n in range(PROXIES))
+        stored = [resource(each) for each in (*documents.settings(), *services, *proxies)]
+        self.view = View.of([*stored, *default_policies(stored[0])], 1)
+        self.slices: deque[Callable[[], None]] = deque()
+        self.source = DerivedConfigSource(self.view, later=self.slices.append)
+        self.told: dict[int, list[Sequence[Delta]]] = {}
+        for number in range(PROXIES):
+            self.source.connect(node(f"dp-{number}", mesh=MESH), partial(self._hear, number))
+        self.connecting = self._settle()
+
+    def _hear(self, number: int, deltas: Sequence[Delta]) -> None:
+        self.told.setdefault(number, []).append(deltas)
+
+    def put(self, document: Json) -> Counter[str]:
+        """The derivations that a change runs."""
+        self.told.clear()
+        self.source.engine.runs.clear()
+        stored = resource(document)
+        self.view, changes = self.view.with_changes(self.view.index + 1, [(stored.key, stored)])
+        self.source.advance(self.view, changes)
+        return self._settle()
+
+    def _settle(self) -> Counter[str]:
+        while self.slices:
+            self.slices.popleft()()
+        assert self.source.settled and not self.source.failures
+        return self.source.engine.runs.copy()
+
+
+def to_all(kind: str, config: Json, **spec: Json) -> Json:
+    return policy(kind, "a", mesh=MESH, to=[{"targetRef": {"kind": "Mesh"}, "default": config}], **spec)
+
+
+def test_instances_of_a_service_share_the_encoding_of_their_resources() -> None:
+    runs = Mesh().connecting
+    assert runs["inbound._listener_body"] == runs["outbounds.declared_outbounds"] == SERVICES
+    assert runs["outbound.backend_cluster"] == SERVICES and runs["inbound._cluster_body"] == 1
+
+
+def test_a_policy_that_selects_nobody_derives_next_to_nothing() -> None:
+    mesh = Mesh()
+    assert mesh.put(documents.unused_fault(0, PROXIES).document).total() <= 2 and not mesh.told
+    nobody = {"kind": "Dataplane", "labels": {"app": "nobody"}}
+    assert not mesh.put(to_all("MeshTimeout", {"idleTimeout": "1s"}, targetRef=nobody))
+
+
+@pytest.mark.parametrize("change", [documents.access_log, documents.timeout])
+def test_a_new_policy_for_all_costs_about_as_much_as_its_change(change: Callable[[int, int], Change]) -> None:
+    mesh = Mesh()
+    first, second = (mesh.put(change(turn, PROXIES).document) for turn in (0, 1))
+    assert first.total() <= 1.3 * second.total()
+    assert [len(each) for each in mesh.told.values()] == [1] * PROXIES, "each proxy gets all of it at once"
+
+
+def test_the_first_route_plans_no_proxy_and_encodes_what_its_change_does() -> None:
+    mesh = Mesh()
+    first, second = (mesh.put(documents.route(turn, PROXIES).document) for turn in (0, 1))
+    assert not PLANS & first.keys()
+    assert first["outbound._parts"] == second["outbound._parts"] == SERVICES
+
+
+def test_a_log_of_inbounds_leaves_outbounds_alone_and_shared() -> None:
+    mesh = Mesh()
+    runs = mesh.put(documents.access_log(0, PROXIES).document)
+    assert runs["inbound._listener_body"] == SERVICES
+    assert not {"sidecar._outline", "inbound.inbound_cluster", "destinations.outbound_items"} & runs.keys()
+    runs = mesh.put(documents.timeout(0, PROXIES).document)
+    assert not PLANS & runs.keys() and runs["outbound._parts"] == SERVICES * SERVICES
+
+
+@pytest.mark.parametrize(
+    ("text", "variants"), [("%KUMA_SOURCE_SERVICE%", SERVICES), ("%KUMA_SOURCE_ADDRESS%", PROXIES)]
+)
+def test_a_log_of_outbounds_is_encoded_once_for_each_text(text: str, variants: int) -> None:
+    backend = {"type": "File", "file": {"path": "/tmp/log", "format": {"type": "Plain", "plain": text}}}
+    runs = Mesh().put(to_all("MeshAccessLog", {"backends": [backend]}))
+    assert runs["outbound._parts"] == variants * SERVICES and not runs["outbound.backend_cluster"]
+
+
+def test_a_policy_for_one_service_is_compared_with_its_proxies_only() -> None:
+    mesh = Mesh()
+    denied = [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Deny"}}]
+    runs = mesh.put(policy("MeshTrafficPermission", "a", mesh=MESH, targetRef=OF_S1, from_=denied))
+    assert runs["policy_sets.proxy_sets"] == len(mesh.told) == INSTANCES
+    assert not runs["destinations.outbound_items"]
+
+
+def test_a_proxy_that_moves_to_another_group_never_gets_the_new_policy_with_its_old_profile() -> None:
+    mesh = Mesh()
+    mesh.put(to_all("MeshHealthCheck", {"http": {"path": "/checked"}}))
+    bodies = {
+        each.body for told in mesh.told.values() for deltas in told for d in deltas for each in d.upserts
+    }
+    checked = [body for body in bodies if b"/checked" in body]
+    assert checked and all(b"x-kuma-tags" in body for body in checked)

@@ -1,0 +1,198 @@
+"""What a server spends on clients before it admits them, and for each token. Under virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Mapping
+from typing import cast
+
+import pytest
+from h2 import events
+
+from tests.support.xds.frames import grpc_message
+from tests.support.xds.server.ads_server import mesh
+from tests.support.xds.server.grpc_connection import HEADERS, Client, virtual
+from xds import limits
+from xds.config_source import NodeInfo, StreamRefused
+from xds.proto import msg, serialize
+from xds.server import ads_server as ads
+from xds.server.budgets import CpuBudget
+from xds.server.grpc_connection import ConnectionBudgets, GrpcConnection
+
+DELTA, HEALTH, LOAD = (
+    f"/{ads.SERVICE}/{ads.DELTA_METHOD}",
+    f"/{ads.HEALTH_SERVICE}/{ads.HEALTH_METHOD}",
+    f"/{ads.LOAD_SERVICE}/{ads.LOAD_METHOD}",
+)
+UNFINISHED = grpc_message(bytes(limits.LOAD_REPORT_BYTES_MAX))[:16_000]
+CHUNK_S = 0.004
+
+
+class Tokens:
+    """Those that begin with "valid" are."""
+
+    def id_of(self, headers: Mapping[str, str]) -> str | None:
+        return headers["authorization"] if headers["authorization"].startswith("valid") else None
+
+    async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+        if self.id_of(headers) is None:
+            raise StreamRefused("UNAUTHENTICATED", "no")
+
+
+def server_of(chunk_s: float = 0.0, streams_per_token: int = 0) -> ads.AdsServer:
+    """chunk_s: what each piece of input costs."""
+    tokens, readings = Tokens(), itertools.count()
+    server = ads.AdsServer(mesh(), tokens, token_id=tokens.id_of, streams_per_token=streams_per_token)
+    server.budgets = ConnectionBudgets(clock=lambda: next(readings) * chunk_s)
+    return server
+
+
+def connect(server: ads.AdsServer, address: str = "10.0.0.1") -> Client:
+    return Client(cast("GrpcConnection", server.protocol(address)))
+
+
+async def call(
+    server: ads.AdsServer, path: str, token: str, *frames: bytes, address: str = "10.0.0.1"
+) -> Client:
+    client = connect(server, address)
+    client.h2.send_headers(1, [*HEADERS[:3], (":path", path), ("authorization", token)])
+    for frame in frames:
+        if not client.h2.streams[1].closed:
+            client.h2.send_data(1, frame)
+            client.flush()
+            await asyncio.sleep(0)
+    return client
+
+
+def is_open(client: Client) -> bool:
+    return not client.closed and not client.got(events.StreamEnded)
+
+
+def load_request(name: str) -> bytes:
+    request = msg("envoy.service.load_stats.v3.LoadStatsRequest")(node={"id": f"default.{name}"})
+    return grpc_message(serialize(request))
+
+
+@pytest.mark.parametrize("path", [DELTA, HEALTH, LOAD])
+@pytest.mark.parametrize("token", ["valid", "invalid"])
+@virtual
+async def test_a_long_request_needs_a_token(path: str, token: str) -> None:
+    server = server_of()
+    assert is_open(await call(server, path, token, *[UNFINISHED] * 90)) == (token == "valid")
+    await server.stop(0)
+
+
+@pytest.mark.parametrize("path", [DELTA, HEALTH, LOAD])
+@pytest.mark.parametrize(
+    ("token", "address", "kept"),
+    [
+        ("invalid", "10.0.0.1", 2),
+        ("invalid", "10.0.0.{}", 4),
+        ("valid", "10.0.0.1", 2 + 3),
+        ("valid", "10.0.0.{}", 4 + 3),
+        ("valid-{}", "10.0.0.1", 2 + 6),
+    ],
+)
+def test_unfinished_requests_stay_within_the_budgets(
+    path: str, token: str, address: str, kept: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, calls in (("UNVERIFIED_BYTES_PER_ADDRESS", 2), ("UNVERIFIED_BYTES", 4)):
+        monkeypatch.setattr(limits, f"{name}_MAX", calls * 100_000)
+    for name, calls in (("VERIFIED_BYTES_PER_TOKEN", 3), ("VERIFIED_BYTES", 6)):
+        monkeypatch.setattr(limits, f"{name}_MAX", calls * 100_000)
+
+    @virtual
+    async def attack() -> None:
+        server = server_of()
+        clients = [
+            await call(server, path, token.format(n), *[UNFINISHED] * 5, address=address.format(n))
+            for n in range(12)
+        ]
+        assert sum(map(is_open, clients)) == kept
+        assert is_open(await call(server, LOAD, "valid-other", load_request("web")))
+        await server.stop(0)
+        assert server.call_budgets.unverified.total_bytes == server.call_budgets.verified.total_bytes == 0
+        assert server.budgets.memory.total_bytes == 0
+
+    attack()
+
+
+@virtual
+async def test_a_token_has_a_limited_number_of_streams() -> None:
+    server = server_of(streams_per_token=3)
+    clients = [await call(server, LOAD, "valid", load_request(f"dp-{n}")) for n in range(5)]
+    clients.append(await call(server, LOAD, "valid-other", load_request("other")))
+    await asyncio.sleep(1)
+    assert list(map(is_open, clients)) == [True, True, True, False, False, True]
+    clients[0].server.close()
+    await asyncio.sleep(1)
+    again = await call(server, LOAD, "valid", load_request("dp-4"))
+    await asyncio.sleep(1)
+    assert is_open(again)
+    await server.stop(0)
+
+
+async def ping(clients: list[Client], seconds: int) -> int:
+    """Ping whenever the server reads. Returns the number of answers."""
+    for _ in range(seconds * 100):
+        for client in clients:
+            if not client.closed and not client.is_paused:
+                client.h2.ping(bytes(8))
+                client.flush()
+        await asyncio.sleep(0.01)
+    return sum(len(client.got(events.PingAckReceived)) for client in clients)
+
+
+@virtual
+async def test_the_connections_of_an_address_share_its_processor_time() -> None:
+    server = server_of(CHUNK_S)
+    answers = await ping([connect(server) for _ in range(20)], 10)
+    assert answers <= (limits.STRANGER_CPU_BURST_S + 10 * limits.STRANGER_CPU_SHARE) / CHUNK_S + 1
+    elsewhere = await call(server, LOAD, "valid", load_request("a"), address="10.0.0.2")
+    neighbour = await call(server, LOAD, "valid", load_request("b"))
+    await asyncio.sleep(0)
+    assert elsewhere.got(events.DataReceived) and not neighbour.got(events.DataReceived)
+    await asyncio.sleep(0.1)
+    assert neighbour.got(events.DataReceived), "it goes before the connections that have cost much"
+    await server.stop(0)
+
+
+@virtual
+async def test_a_connection_that_only_costs_is_closed() -> None:
+    client = connect(server_of(CHUNK_S))
+    await ping([client], 20)
+    assert client.closed
+
+
+@virtual
+async def test_an_authenticated_proxy_has_a_budget_of_its_own() -> None:
+    server = server_of(CHUNK_S)
+    clients = [await call(server, LOAD, "valid", load_request("web")) for _ in range(4)]
+    await asyncio.sleep(0)
+    assert await ping(clients, 10) <= (limits.PROXY_CPU_BURST_S + 10 * limits.PROXY_CPU_SHARE) / CHUNK_S + 1
+    assert not server.budgets.addresses.is_overdrawn("10.0.0.1")
+    await server.stop(0)
+
+
+@virtual
+async def test_a_storm_of_proxies_behind_one_address_is_admitted() -> None:
+    """Without refunds, the budget of the address would pay for a hundred."""
+    server = server_of(CHUNK_S)
+
+    async def proxy(number: int) -> Client:
+        await server.budgets.addresses.turn("10.0.0.1", limits.HANDSHAKE_CPU_S)
+        return await call(server, LOAD, "valid", load_request(f"dp-{number}"))
+
+    clients = await asyncio.gather(*map(proxy, range(1200)))
+    await asyncio.sleep(1)
+    assert all(client.got(events.DataReceived) and is_open(client) for client in clients)
+    await server.stop(0)
+
+
+@virtual
+async def test_a_debt_does_not_outlast_the_attack_for_long() -> None:
+    budget = CpuBudget(share=0.1, burst_s=1.0)
+    budget.spend("a", 1000.0)
+    async with asyncio.timeout(11):
+        await budget.turn("a", 0.0)
