@@ -45,13 +45,13 @@ lock: setup ## update requirements/ after a change of pyproject.toml: [ARGS=--up
 .PHONY: upgrade
 upgrade: setup ## lock the newest versions that pyproject.toml allows, then run all tests
 	VENV=$(VENV) scripts/lock.sh --upgrade
-	$(MAKE) test
+	$(MAKE) test-all
 
 .PHONY: test-newest
-test-newest: ## run the fast tests with the versions that `pip install` installs today
+test-newest: ## run `make test` with the versions that `pip install` installs today
 	@PYTHON=$(PYTHON) scripts/install.sh $(VENV)-newest newest
 	@touch $(VENV)-newest/.run $(VENV)-newest/.ready
-	$(MAKE) VENV=$(VENV)-newest check test-fast
+	$(MAKE) VENV=$(VENV)-newest test
 
 .PHONY: demo
 demo: $(VENV)/.run ## run three replicas, two services behind Envoys, and traffic between them
@@ -62,36 +62,77 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 	$(BIN)/raftmesh up --script $(ARGS)
 	$(BIN)/raftmesh up --script --zones 2 $(ARGS)
 
-# Fast stages first; the last line prints the duration of each. The simulation only needs CPU time, so it runs in the
-# background from test-process on, with low priority. Its printed duration is what remains after the other stages.
-STAGES := check test-fast judges conformance test-process test-chaos test-outages test-crossings demo-script test-compose sim
+# The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
+TIERS := tests/e2e tests/integration tests/unit
+STAGES := check unit integration test-demo test-sim
+REST := test-slow judges conformance test-slow-processes test-chaos test-outages test-crossings test-wheel test-compose sim
+
+# The simulation only needs CPU time, so it runs in the background from test-slow-processes on, with low priority. Its
+# printed duration is what remains after the other stages. $(call run_stages,stages)
+define run_stages
+@took=; behind=; log=$$(mktemp); trap 'kill $$behind 2>/dev/null; rm -f $$log' EXIT; \
+for stage in $(1); do \
+    began=$$SECONDS; \
+    case $$stage in \
+    test-slow-processes) nice -n 19 $(MAKE) --no-print-directory sim >$$log 2>&1 & behind=$$!;; \
+    esac; \
+    case $$stage in \
+    sim) wait $$behind; status=$$?; behind=; cat $$log; [ $$status = 0 ];; \
+    *) $(MAKE) --no-print-directory $$stage;; \
+    esac || { echo "make $@: $$stage failed"; exit 1; }; \
+    took+=" $$stage $$((SECONDS - began)) s,"; \
+done; echo "make $@: all stages passed;$${took%,}"
+endef
+
+.PHONY: unit
+unit: setup ## run the unit tests, in under a minute: [PKG=xds/protocol]
+	$(BIN)/python -m pytest tests/unit/$(PKG) -m unit $(ARGS)
 
 .PHONY: test
-test: ## run all checks and tests
-	@took=; behind=; log=$$(mktemp); trap 'kill $$behind 2>/dev/null; rm -f $$log' EXIT; \
-	for stage in $(STAGES); do \
-	    began=$$SECONDS; \
-	    case $$stage in \
-	    test-process) nice -n 19 $(MAKE) --no-print-directory sim >$$log 2>&1 & behind=$$!;; \
-	    esac; \
-	    case $$stage in \
-	    sim) wait $$behind; status=$$?; behind=; cat $$log; [ $$status = 0 ];; \
-	    *) $(MAKE) --no-print-directory $$stage;; \
-	    esac || { echo "make test: $$stage failed"; exit 1; }; \
-	    took+=" $$stage $$((SECONDS - began)) s,"; \
-	done; echo "make test: all stages passed;$${took%,}"
+test: ## run checks, unit and integration tests, the demo and a short simulation; needs no root
+	$(call run_stages,$(STAGES))
 
-# Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other.
-PYTEST := $(BIN)/python -m pytest --ignore tests/conformance --dist loadfile
+.PHONY: test-all
+test-all: test ## also run what takes long, or needs root, Docker or a browser
+	@$(MAKE) --no-print-directory test-rest
 
-.PHONY: test-fast
-test-fast: setup ## run the tests that start no processes
-	$(PYTEST) -n 2 -m 'not process and not envoy and not sim and not compose' $(ARGS)
+.PHONY: test-rest
+test-rest:
+	$(call run_stages,$(REST))
 
-# In the usual folders of xdist, the paths of sockets would be too long. The files stay if a test fails.
-.PHONY: test-process
-test-process: setup ## run the tests with real processes and real Envoys
-	tmp=$$(mktemp -d /tmp/test-XXXX); $(PYTEST) -n 3 --basetemp $$tmp -m 'process or envoy' $(ARGS) && rm -rf $$tmp
+# Test files run side by side; those with processes mostly wait. ARGS=-n0 runs one after the other. In the usual folders
+# of xdist, the paths of sockets would be too long. The files stay if a test fails. $(call pytest,workers,markers,folders)
+pytest = tmp=$$(mktemp -d /tmp/test-XXXX); $(BIN)/python -m pytest $(3) \
+	--dist loadfile -n $(1) --basetemp $$tmp -m '$(2)' $(ARGS) && rm -rf $$tmp
+
+.PHONY: integration
+integration: setup ## run the integration tests, with real sockets, replicas and Envoys
+	$(call pytest,3,not slow,tests/integration)
+
+.PHONY: test-slow
+test-slow: setup
+	$(call pytest,2,slow and not (process or envoy or sim or compose),$(TIERS))
+
+.PHONY: test-slow-processes
+test-slow-processes: setup
+	$(call pytest,3,slow and (process or envoy),$(TIERS))
+
+.PHONY: test-demo
+test-demo: setup
+	$(BIN)/raftmesh up --script
+
+.PHONY: test-sim
+test-sim:
+	@$(MAKE) --no-print-directory sim SEEDS=20 LINK_SEEDS=2 PROXY_SEEDS=1
+
+.PHONY: test-wheel
+test-wheel: setup ## build the wheel, and run the demo from fresh environments of the oldest and the newest Python
+	@dist=$$(mktemp -d); trap 'rm -rf $$dist' EXIT; \
+	PYTHON=$(BIN)/python scripts/wheel.sh $$dist && scripts/test_wheel.sh $$dist/*.whl
+
+.PHONY: release
+release: setup ## make a release in dist/, with its commit and tag: VERSION=0.3.0 (docs/releasing.md)
+	VENV=$(VENV) scripts/release.sh $(VERSION)
 
 .PHONY: conformance
 conformance: setup ## run Kuma's conformance cases in the folder RAFTMESH_CONFORMANCE: [SUITE=name]
@@ -203,4 +244,4 @@ bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|
 
 .PHONY: clean
 clean: ## delete everything that make created
-	rm -rf $(VENV) $(VENV)-newest build *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results
+	rm -rf $(VENV) $(VENV)-newest build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results

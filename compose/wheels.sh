@@ -13,10 +13,7 @@ PIP_ROOT_USER_ACTION=ignore pip install --target "$temporary/tools" --require-ha
 export PYTHONPATH=$temporary/tools
 
 rm -f "$wheels"/*.whl
-mkdir "$temporary/source"  # a copy, because the next build would take the files that a build leaves behind for source
-tar -c --exclude=__pycache__ pyproject.toml README.md LICENSE NOTICE mesh raftstore xds kds dp cp raftmesh |
-    tar -x -C "$temporary/source"
-pip wheel --no-build-isolation --wheel-dir "$wheels" "$temporary/source"
+scripts/wheel.sh "$wheels"
 if [[ ! -e $wheels/.made || requirements/run.txt -nt $wheels/.made ]]; then
     rm -f "$wheels"/dependencies/*.whl
     pip wheel --no-build-isolation --wheel-dir "$wheels/dependencies" --require-hashes --requirement requirements/run.txt

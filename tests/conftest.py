@@ -1,7 +1,7 @@
 """What all tests share.
 
 Properties are checked on the same examples in every run, so that a test that passed does
-not fail for somebody else's change. `RAFTMESH_EXPLORE=1 make test-fast` looks for new ones;
+not fail for somebody else's change. `RAFTMESH_EXPLORE=1 make test-all` looks for new ones;
 what it finds becomes an `@example`.
 """
 
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import gc
 import os
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -16,6 +17,7 @@ from hypothesis import settings
 
 from chaos.minimal_settings import LOCALHOST_IS_ADMIN
 from dp.ports import PART
+from tests.support.paths import ROOT
 
 # readline exports it to the workers of xdist, and tables would be cut to that width.
 os.environ.pop("COLUMNS", None)
@@ -26,6 +28,36 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER"):
 settings.register_profile("same", derandomize=True, deadline=None)
 settings.register_profile("explore", deadline=None, print_blob=True)
 settings.load_profile("explore" if os.environ.get("RAFTMESH_EXPLORE") else "same")
+
+
+_NOT_UNIT = {"slow", "process", "envoy", "sim", "compose"}
+_IO_EVENTS = {"socket.bind", "socket.connect", "subprocess.Popen"}
+_io_seen: set[str] = set()
+sys.addaudithook(lambda event, _: _io_seen.add(event) if event in _IO_EVENTS else None)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Run only the unit tests if pytest is called without paths and markers."""
+    if config.args_source is not pytest.Config.ArgsSource.ARGS and not config.option.markexpr:
+        config.option.markexpr = "unit"
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Assign each test to its tier, by its folder and its markers."""
+    if item.path.is_relative_to(ROOT / "tests/e2e"):
+        item.add_marker("slow")
+    elif item.path.is_relative_to(ROOT / "tests/unit"):
+        item.add_marker(
+            "unit" if _NOT_UNIT.isdisjoint(marker.name for marker in item.iter_markers()) else "slow"
+        )
+
+
+@pytest.fixture(autouse=True)
+def _unit_tests_do_no_io(request: pytest.FixtureRequest) -> Iterator[None]:
+    _io_seen.clear()
+    yield
+    if request.node.get_closest_marker("unit"):
+        assert not _io_seen, "a test with sockets or processes belongs in tests/integration"
 
 
 @pytest.fixture(scope="module", autouse=True)

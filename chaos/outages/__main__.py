@@ -1,7 +1,7 @@
 """Put a control plane that is alive into trouble, under traffic, and check that it causes no outage.
 
     python -m chaos.outages                         all scenarios, and then their broken builds
-    python -m chaos.outages --quick                 those of `make test`
+    python -m chaos.outages --quick                 those of `make test-all`
     python -m chaos.outages NAME --keep             one, and keep its logs
     python -m chaos.outages NAME --build BUILD      against one of its broken builds
 
@@ -29,7 +29,7 @@ def _parsed(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument(
         "names", nargs="*", metavar="NAME", help=f"default: all, which are {', '.join(known)}"
     )
-    parser.add_argument("--quick", action="store_true", help="only the scenarios of `make test`")
+    parser.add_argument("--quick", action="store_true", help="only the scenarios of `make test-all`")
     parser.add_argument("--build", default="", help="run this broken build of the scenario instead")
     parser.add_argument(
         "--judge", action="store_true", help="also run the broken builds of the named scenarios"

@@ -24,7 +24,7 @@ SKIPPED = "skipped"
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """broken: by name, builds that must violate the promise in it. is_quick: whether `make test` runs it."""
+    """broken: by name, builds that must violate the promise in it. is_quick: whether `make test-all` runs it."""
 
     name: str
     promise: type[Violation]

@@ -4,7 +4,7 @@ pysyncobj supplies roles, elections, next and match indexes, batching and the co
 Journal, transport, clock, codec and apply are ours. This is the only
 module that imports it. MODULE_NAMES, OVERRIDDEN and ATTRIBUTES list each private name
 that we use, and the line that makes it necessary. The version is pinned
-exactly, and tests/integration/raftstore/consensus/test_engine.py fails with a readable message when a name has changed.
+exactly, and tests/unit/raftstore/consensus/test_engine.py fails with a readable message when a name has changed.
 
 pysyncobj uses the clock of the core that is running (core_clock.py): call Engine and Wire only
 within its `Running`.

@@ -8,7 +8,7 @@ still free them; only cycles that became garbage when old are leaked, and they a
 Code that creates long-lived objects (an entry applied, a snapshot read) reports it, and they are frozen
 before they are ever traversed: that was a tenth of the cost of a write. Objects in use at such a moment are
 frozen with them, so the code that serves requests must leave no cycles
-(tests/unit/raftstore/replica/test_asyncio_replica.py).
+(tests/integration/raftstore/replica/test_asyncio_replica.py).
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The delta stream, as playbooks.
 
-What the public conformance harness asks for is in tests/unit/xds/test_outlines.py; these are the finer points of the
+What the public conformance harness asks for is in tests/integration/xds/test_outlines.py; these are the finer
+points of the
 protocol, and the rules of our own that keep traffic flowing.
 """
 

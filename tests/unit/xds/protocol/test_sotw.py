@@ -1,6 +1,7 @@
 """State of the world, as playbooks.
 
-What the public conformance harness asks for is in tests/unit/xds/test_outlines.py; these are the rules of our own.
+What the public conformance harness asks for is in tests/integration/xds/test_outlines.py; these are the rules
+of our own.
 `Want` repeats all names, as this variant of the protocol does.
 """
 

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# `make release VERSION=0.3.0`: set the version, write the changelog, build and test everything in dist/, then commit and
+# tag. Nothing is published. If a step fails, the checkout is as it was before. See docs/releasing.md.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+version=${1:-} venv=${VENV:-.venv}
+fail() { echo "make release: $*" >&2; exit 2; }
+
+current=$(sed -n 's/^version = "\(.*\)"$/\1/p' pyproject.toml)
+[[ $version =~ ^[0-9]+\.[0-9]+\.[0-9]+$ ]] || fail "VERSION: '$version' is not a version; use for example VERSION=0.3.0"
+printf '%s\n' "$current" "$version" | sort --version-sort --check=quiet || fail "VERSION: $version is older than $current"
+! git rev-parse --quiet --verify "refs/tags/v$version" >/dev/null || fail "VERSION: the tag v$version exists; use a newer version"
+[[ -z $(git status --porcelain) ]] || fail "the checkout has uncommitted changes; commit or stash them"
+
+source compose/daemon.sh
+tools=$(mktemp -d)
+trap 'end_daemon; rm -rf "$tools"; git reset --quiet --hard' EXIT
+start_daemon
+"$venv/bin/python" -m venv "$tools"
+"$tools/bin/pip" install --quiet --disable-pip-version-check --require-hashes --no-deps -r requirements/release.txt
+
+sed -i "s/^version = .*/version = \"$version\"/" pyproject.toml
+sed -i "s/^RELEASE = .*/RELEASE = \"$version\"/" raftstore/build.py
+sed -i "s|/opt/raftmesh-$current|/opt/raftmesh-$version|" docs/installation.md
+"$tools/bin/towncrier" build --yes --version "$version"
+
+rm -rf dist
+mkdir dist
+SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) PYTHON=$venv/bin/python compose/wheels.sh
+cp compose/wheels/raftmesh-*.whl dist
+ALL_PYTHONS=yes scripts/test_wheel.sh dist/*.whl
+
+docker build --quiet ${RAFTMESH_BASE:+--build-arg BASE="$RAFTMESH_BASE"} --tag "raftmesh:$version" \
+    --label "org.opencontainers.image.version=$version" .
+docker run --rm "raftmesh:$version" version | grep --fixed-strings "$version"
+docker save "raftmesh:$version" | gzip >"dist/raftmesh-$version-image.tar.gz"
+
+"$tools/bin/cyclonedx-py" requirements requirements/run.txt --pyproject pyproject.toml --output-reproducible \
+    --output-file "dist/raftmesh-$version.cdx.json"
+(cd dist && sha256sum raftmesh-* >SHA256SUMS)
+
+git commit --quiet --all --message "Release $version"
+git tag --annotate "v$version" --message "raftmesh $version"
+echo "raftmesh $version is committed and tagged; publish the files in dist/:"
+ls dist
