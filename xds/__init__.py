@@ -1,1 +1,1 @@
-"""Envoy's configuration, derived from the view (engine, envoy), and the server that sends it (protocol, server)."""
+"""Envoy's configuration, derived from the view (engine, model, envoy), and its server (protocol, server)."""

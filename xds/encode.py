@@ -18,9 +18,15 @@ from functools import cached_property, lru_cache
 from hashlib import blake2b
 from typing import Any
 
-from xds.proto import msg, serialize
+from mesh.work import spend
+from xds.proto import msg, serialize, struct
 from xds.types import ENDPOINT, Encoded
 
+LB_METADATA = "envoy.lb"
+SOCKET_METADATA = "envoy.transport_socket_match"
+LABELS_METADATA = "io.kuma.labels"
+_Pairs = tuple[tuple[str, str], ...]
+_WORK_PER_TAG = 4
 _VERSION_BYTES = 8
 _VARINT = tuple(bytes((n,)) if n < 0x80 else bytes((n & 0x7F | 0x80, n >> 7)) for n in range(1 << 14))
 
@@ -115,6 +121,17 @@ def socket_endpoint_frame(address: str, port: int, rest: bytes = b"") -> bytes:
     socket = field(2, address.encode()) + b"\x18" + varint(port)
     # LbEndpoint.endpoint = 1, Endpoint.address = 1, Address.socket_address = 1.
     return field(2, field(1, field(1, field(1, socket))) + rest)
+
+
+@lru_cache(maxsize=4096)
+def endpoint_rest(tags: _Pairs, labels: _Pairs, weight: int = 1) -> bytes:
+    """The bytes of an LbEndpoint after its address: metadata and weight."""
+    spend(_WORK_PER_TAG * (3 + 2 * len(tags) + len(labels)))
+    sections = {LB_METADATA: tags, SOCKET_METADATA: tags, LABELS_METADATA: labels}
+    fields: dict[str, Any] = {"load_balancing_weight": {"value": weight}}
+    if metadata := {name: struct(dict(pairs)) for name, pairs in sections.items() if pairs}:
+        fields["metadata"] = {"filter_metadata": metadata}
+    return serialize(msg("envoy.config.endpoint.v3.LbEndpoint")(**fields))
 
 
 def merged_frame(frames: Sequence[bytes]) -> bytes:

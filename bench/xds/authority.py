@@ -10,7 +10,8 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 
-from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.model.identity.provider import Identity
 from xds.types import Encoded
 
 CHAIN_BYTES, KEY_BYTES, ROOTS_BYTES = 1_300, 240, 800

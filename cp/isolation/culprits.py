@@ -21,8 +21,8 @@ from mesh.registry import KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import View
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.client import Client
 from xds.envoy.proxies.plan_queries import key_of, plan_of
+from xds.model.inputs.client import Client
 
 Trial = Callable[[Question, Callable[[], View]], Awaitable[Failed | None]]
 

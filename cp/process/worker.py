@@ -73,8 +73,8 @@ from mesh.health.set_aside import EffectiveView
 from mesh.view import View
 from raftstore.port import Store, Workers
 from xds.engine.turns import Breakers
-from xds.envoy.inputs.identity_provider import IdentityProvider
 from xds.envoy.proxies.mesh_sources import MeshSources
+from xds.model.identity.provider import IdentityProvider
 
 log = logging.getLogger(__name__)
 

@@ -23,10 +23,10 @@ from mesh.proxies.serving import said_goodbye, takes_traffic
 from mesh.proxies.silence import LAST_RESORT, STANDBY, is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
 from xds.engine import Context, DerivationFailed, derivation
-from xds.envoy.inputs.dataplanes import closed_ports
-from xds.envoy.inputs.facts import Pairs, pairs
-from xds.envoy.inputs.services import services_of
 from xds.envoy.plans.zone_ingress import route_subsets
+from xds.model.inputs.dataplanes import closed_ports
+from xds.model.inputs.facts import Pairs, pairs
+from xds.model.inputs.services import services_of
 
 # An update of the services causes work in every zone, so changes within this time (in seconds) become one.
 PAUSE_S = 1.0

@@ -12,9 +12,9 @@ from mesh.proxies.silence import is_silent
 from mesh.resource import SERVICE_TAG, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
-from xds.envoy.identity.spiffe import spiffe_ids_of
-from xds.envoy.inputs.dataplanes import closed_ports
-from xds.envoy.inputs.endpoints import Selector, candidates
+from xds.model.identity.spiffe import spiffe_ids_of
+from xds.model.inputs.dataplanes import closed_ports
+from xds.model.inputs.endpoints import Selector, candidates
 
 Ports = tuple[int | str, ...]
 """Target ports of a service: numbers, or names of inbounds."""

@@ -23,8 +23,8 @@ from mesh.proxies.silence import is_silent
 from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
 from mesh.work import spend
 from xds.engine import Context, derivation
-from xds.envoy.identity.spiffe import spiffe_ids_of
-from xds.envoy.inputs.dataplanes import closed_ports
+from xds.model.identity.spiffe import spiffe_ids_of
+from xds.model.inputs.dataplanes import closed_ports
 
 MANAGER = "meshservice-generator"
 

@@ -6,7 +6,7 @@ from mesh.admission.labels import ZONE_INGRESS_LISTENER
 from mesh.features import Feature
 from mesh.proxies.serving import is_serving
 from xds.engine import Context, derivation
-from xds.envoy.inputs.dataplanes import closed_ports
+from xds.model.inputs.dataplanes import closed_ports
 
 
 @derivation

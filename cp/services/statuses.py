@@ -22,9 +22,9 @@ from mesh.kinds.services.meshservice import (
 )
 from mesh.resource import Resource
 from xds.engine import Context, derivation
-from xds.envoy.identity.server_identities import certified_behind
-from xds.envoy.inputs.endpoints import multi_zone_members, service_selector
-from xds.envoy.inputs.facts import mesh_facts
+from xds.model.identity.server_identities import certified_behind
+from xds.model.inputs.endpoints import multi_zone_members, service_selector
+from xds.model.inputs.facts import mesh_facts
 
 
 class Found(msgspec.Struct, frozen=True):

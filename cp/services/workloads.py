@@ -6,7 +6,7 @@ from cp.services.proxies import proxies_behind
 from mesh.kinds.services.others import WorkloadProxies, WorkloadStatus
 from mesh.resource import WORKLOAD
 from xds.engine import Context, derivation
-from xds.envoy.inputs.endpoints import Selector
+from xds.model.inputs.endpoints import Selector
 
 MANAGER = "workload-generator"
 

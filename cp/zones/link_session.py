@@ -45,7 +45,7 @@ from mesh.kinds.security.transition import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.view import View
 from raftstore.port import Store
-from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
+from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 PROBLEMS_MAX = 100
 # Global introduces itself at the beginning of the other call.

@@ -20,8 +20,8 @@ from tests.support.zones.linked import Zones
 from xds import proto
 from xds.config_source import NodeInfo
 from xds.engine import Query
-from xds.envoy.inputs.identity_provider import Identity
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.identity.provider import Identity
 from xds.types import Snapshot
 
 LOG_DIRS = ("/",)

@@ -30,7 +30,7 @@ from mesh.documents.codec import decode
 from mesh.resource import Resource
 from raftmesh.cli import main
 from raftstore.types import DeleteScope, Scope, Txn, Write
-from xds.envoy.identity.admin_tls import ADMIN_CA
+from xds.model.identity.admin_tls import ADMIN_CA
 
 ENVIRON = {
     "RAFTMESH_API_SERVER_AUTHN_LOCALHOST_IS_ADMIN": "true",

@@ -13,6 +13,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from mesh.formats.decimals import decimal
 from mesh.formats.durations import parse_ns
 from mesh.work import spend
 from xds.proto import msg, pack_any, serialize, struct
@@ -125,3 +126,14 @@ def metadata(**filters: Mapping[str, Any]) -> Draft:
 def stat_name(name: str) -> str:
     """A name for Envoy's statistics: characters other than letters, digits and hyphens become `_`."""
     return _ILLEGAL_IN_STATS.sub("_", name)
+
+
+def fraction(value: int | float | str) -> Draft:
+    """A FractionalPercent with the smallest denominator that is exact, at most a million."""
+    percentage = decimal(value)
+    if percentage == int(percentage):
+        return {"numerator": int(percentage)}
+    hundredths = percentage * 100
+    if hundredths == int(hundredths):
+        return {"numerator": int(hundredths), "denominator": "TEN_THOUSAND"}
+    return {"numerator": round(percentage * 10_000), "denominator": "MILLION"}

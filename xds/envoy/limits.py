@@ -9,8 +9,6 @@ PROXIES_MAX = 10_000
 # services has a quarter of this.
 PLAN_BYTES_MAX = 128 * 2**20
 
-# Lists of destinations that are remembered so that equal Dataplanes share them: one or two kB each.
-SHARED_FACTS_MAX = 1_024
 
 # Derivations per slice, after which the event loop runs other tasks: at 0.1 to 0.5 ms each a few milliseconds.
 SLICE = 16
@@ -52,8 +50,6 @@ PAUSE_S_PER_RUN = 0.00005
 # Distinct sets of permissions whose RBAC messages are cached. One with 2,000 elements takes about a megabyte.
 PERMISSIONS_KEPT = 64
 
-# Server names in the permissions of an egress up to which each of its filter chains gets the rules for all of them.
-SHARED_SERVER_NAMES_MAX = 16
 
 # Conditions in one expression of an access log's filter. Envoy limits the length of an expression.
 CONDITIONS_PER_EXPRESSION = 32

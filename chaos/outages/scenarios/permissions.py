@@ -17,7 +17,7 @@ from chaos.trials import RigFailed, path_of, until
 
 ANSWER_S = 10.0
 EFFECT_S = 20.0
-_BY_TAGS = "xds.envoy.identity.permissions:_by_tags"
+_BY_TAGS = "xds.model.identity.permissions:_by_tags"
 
 
 def _blocking(original: Callable[..., Any]) -> Callable[..., Any]:

@@ -35,7 +35,7 @@ from mesh.proxies.credential import credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
 from raftstore.net.certificates import CA_CERT
-from xds.envoy.identity.admin_tls import ADMIN_CA
+from xds.model.identity.admin_tls import ADMIN_CA
 
 # The shipped alerts have the same times.
 CERTIFICATE_NOTICE_S = 30 * 86_400

@@ -14,10 +14,10 @@ from mesh.policy.matching.proxy import gateway_for, item_of, proxy_in
 from mesh.policy.matching.targetref import match_policies
 from mesh.resource import WORKLOAD, Resource
 from xds.engine import Context, derivation
-from xds.envoy.inputs.facts import Pairs, pairs
-from xds.envoy.inputs.policy_config import config_of, selectors_of, single_config
 from xds.envoy.observability.mesh_metrics import scrape_of
 from xds.envoy.resources.dynamic_config import tag_labels
+from xds.model.inputs.facts import Pairs, pairs
+from xds.model.inputs.policy_config import config_of, selectors_of, single_config
 
 KIND = "MeshMetric"
 UNKNOWN_SERVICE = "unknown"

@@ -15,11 +15,11 @@ from mesh.proxies.identity import caller_name
 from mesh.resource import Resource
 from mesh.view import View
 from xds.engine import Query
-from xds.envoy.inputs.cross_mesh_listeners import cross_mesh_listeners
-from xds.envoy.inputs.facts import DESTINATION_KINDS, destination, is_http
-from xds.envoy.inputs.other_zones import other_zones
 from xds.envoy.resources.backends import service_exists, service_protocol
 from xds.envoy.resources.cross_mesh import cross_mesh_cluster_name
+from xds.model.inputs.cross_mesh_listeners import cross_mesh_listeners
+from xds.model.inputs.facts import DESTINATION_KINDS, destination, is_http
+from xds.model.inputs.other_zones import other_zones
 
 # Of subsets, and of all clusters of gateways (xds/envoy/messages/cluster_names.py).
 _HASH = re.compile(r"-[0-9a-f]{16}$")

@@ -22,7 +22,7 @@ from mesh.kinds.mesh_backends import read_conf
 from mesh.limits import NEW_RSA_BITS_MAX
 from mesh.proxies.mtls_rollout import departing_backend
 from mesh.reader import Reader
-from xds.envoy.inputs.secret_material import without_private_keys
+from xds.model.inputs.secret_material import without_private_keys
 
 BUILTIN = "builtin"
 CA_LIFETIME = "10y"

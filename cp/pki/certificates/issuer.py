@@ -26,7 +26,8 @@ from mesh.kinds.security.transition import rotating_roots
 from mesh.reader import Reader
 from mesh.view import Changes, View
 from raftstore.types import Commit
-from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.model.identity.provider import Identity
 from xds.types import Encoded
 
 log = logging.getLogger(__name__)
@@ -76,7 +77,7 @@ class Handle:
 
 
 class Issuer:
-    """Implements xds.envoy.inputs.identity_provider.IdentityProvider. Used on the loop; `close` when the worker stops.
+    """Implements xds.model.identity.provider.IdentityProvider. Used on the loop; `close` when the worker stops.
 
     clock: for the times in certificates; the view's by default. source_dir: `general.dataSourceDir`.
     """

@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping
 from cp.pki.certificates.authorities import backend_of
 from cp.pki.certificates.x509 import NoAuthority
 from mesh.reader import Reader
-from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.model.identity.provider import Identity
 from xds.types import Encoded
 
 
@@ -32,7 +33,7 @@ def _empty_file(_: str) -> bytes:
 
 
 class Placeholders:
-    """An identity provider (xds.envoy.inputs.identity_provider) of empty secrets, for proxies to which the mesh's
+    """An identity provider (xds.model.identity.provider) of empty secrets, for proxies to which the mesh's
     authority could issue real ones."""
 
     def __init__(self, reader: Reader) -> None:

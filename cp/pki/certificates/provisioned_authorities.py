@@ -20,7 +20,7 @@ from mesh.proxies.identity import trust_domain
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.reader import Reader
 from mesh.resource import MANAGED_BY, ORIGIN
-from xds.envoy.identity.admin_tls import ADMIN_CA, CONTROL_PLANE_NAME
+from xds.model.identity.admin_tls import ADMIN_CA, CONTROL_PLANE_NAME
 
 TEN_YEARS_S = 10 * 365 * 86_400
 

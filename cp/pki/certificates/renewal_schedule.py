@@ -18,7 +18,7 @@ from cp.pki.certificates.authorities import Backend
 from cp.pki.certificates.signing import Remote
 from cp.pki.certificates.x509 import Authority, KeyType, Leaf
 from cp.runtime.reconciliation.work_queue import WorkQueue
-from xds.envoy.inputs.identity_provider import Identity
+from xds.model.identity.provider import Identity
 
 # Fraction of a certificate's lifetime; Kuma: 0.8. The rest is how long a mesh works without a control plane.
 RENEW_AFTER = 0.5

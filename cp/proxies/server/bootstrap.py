@@ -48,7 +48,7 @@ from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
 from xds.config_source import Admission, AdmitAll, NodeInfo, StreamRefused
-from xds.envoy.inputs.client import LATENCY_FEATURE
+from xds.model.inputs.client import LATENCY_FEATURE
 from xds.server.addresses import plain_address
 
 PORT_MAX = 65535

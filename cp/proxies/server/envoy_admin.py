@@ -46,9 +46,9 @@ from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from xds.config_source import NodeInfo, StreamRefused
-from xds.envoy.identity.admin_tls import ADMIN_CA, admin_name
-from xds.envoy.inputs.secret_material import split_pem
 from xds.envoy.proxies.node_metadata import client_of
+from xds.model.identity.admin_tls import ADMIN_CA, admin_name
+from xds.model.inputs.secret_material import split_pem
 
 # A configuration dump of a large mesh has tens of megabytes; Envoy creates it in its main thread.
 CONNECT_TIMEOUT_S = 3.0

@@ -21,7 +21,7 @@ from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.steps import Document, MeshState, announcer_name, document_of
-from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
+from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 MIGRATE, BACK, ROTATE = "migrate-identity", "migrate-identity --back", "rotate-ca"
 PATH_BY_SERVICE = "/service/{{ .Service }}"

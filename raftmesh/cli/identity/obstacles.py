@@ -25,7 +25,7 @@ from mesh.proxies.identity import services_of, valid_id
 from mesh.resource import Resource
 from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
 from raftmesh.cli.identity.steps import MeshState, document_of
-from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
+from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 PERMISSION = "MeshTrafficPermission"
 KINDS_BY_CLIENT = (PERMISSION, "MeshAccessLog", "MeshFaultInjection", "MeshRateLimit", "MeshTimeout")

@@ -22,7 +22,7 @@ from raftmesh.cli.common import all_items
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
 from raftmesh.cli.identity.driver import Driver
-from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
+from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 _TITLES = {
     "trust": "step 1 of 3 (trust): all proxies trust both CAs",

@@ -18,8 +18,8 @@ from mesh.proxies.serving import said_goodbye
 from mesh.resource import Resource
 from raftmesh.cli.identity.steps import MeshState, zone_trusts
 from xds.engine import Engine
-from xds.envoy.inputs.cross_mesh_listeners import enabled_roots
-from xds.envoy.inputs.endpoints import candidates, service_selector
+from xds.model.inputs.cross_mesh_listeners import enabled_roots
+from xds.model.inputs.endpoints import candidates, service_selector
 
 Ignored = Literal["none", "offline", "all"]
 """The proxies that are not waited for."""

@@ -27,8 +27,8 @@ from tests.support.identity.documents import OUTBOUNDS, as_flags, root
 from tests.support.identity.harness import carry_out, command
 from tests.support.policies.harness import MESH, World
 from tests.support.xds.envoy.worlds import node, rendered
-from xds.envoy.inputs.identity_provider import Identity
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.identity.provider import Identity
 from xds.types import CLUSTER, LISTENER, SECRET
 
 INTERRUPTED = 130

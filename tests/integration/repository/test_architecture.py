@@ -99,7 +99,7 @@ RECIPES = {
         "mesh/kinds/proxies/dataplane_networking.py",
     ),
     "mode of a mesh": (r'mesh_services\.mode|get\("meshServices"\)', "mesh/kinds/mesh.py"),
-    "admin listener": (r"\.free_admin_port", "xds/envoy/inputs/client.py"),
+    "admin listener": (r"\.free_admin_port", "xds/model/inputs/client.py"),
 }
 
 

@@ -22,7 +22,7 @@ from tests.support.waiting import eventually
 from tests.support.xds.envoy_rig import Rig, rig, unknown_filter
 from tests.support.xds.fixtures import ADS, cluster, endpoints, listener, route
 from xds.encode import encode
-from xds.envoy.inputs.identity_provider import certificate_secret
+from xds.envoy.messages.secrets import certificate_secret
 from xds.proto import msg, pack_any
 from xds.protocol.effects import Effect, Nacked
 from xds.server.stream import Stream

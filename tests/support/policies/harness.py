@@ -37,8 +37,8 @@ from dp.workdir import work_dir, write_bootstrap
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from raftmesh.demo.scenario import until
-from xds.envoy.inputs.identity_provider import IdentityProvider
 from xds.envoy.proxies.audit import audit, held
+from xds.model.identity.provider import IdentityProvider
 
 HOST = "127.0.0.1"
 MESH = "default"

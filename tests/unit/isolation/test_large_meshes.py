@@ -21,8 +21,8 @@ from raftstore.types import Put
 from xds.config_source import NodeInfo
 from xds.engine import Engine, limits
 from xds.engine.turns import Breakers
-from xds.envoy.inputs.policy_config import by_route_config
 from xds.envoy.plans.zone_egress import remote_exits
+from xds.model.inputs.policy_config import by_route_config
 
 Json = dict[str, Any]
 

@@ -9,9 +9,9 @@ from typing import Any
 from mesh import naming
 from xds import proto
 from xds.engine import DerivationFailed, Engine
-from xds.envoy.inputs.client import Client
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.envoy.plans.sidecar import sidecar_plan
+from xds.model.inputs.client import Client
 from xds.redaction import redacted
 from xds.types import LISTENER, SECRET, Encoded, Snapshot
 

@@ -14,15 +14,15 @@ from xds import proto
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
 from xds.envoy import policies
-from xds.envoy.identity import permissions
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import dataplane_facts
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Backend, Outbound
 from xds.envoy.plans.patched import patched_resource
 from xds.envoy.policies import permission
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway.destinations import ORIGIN
+from xds.model.identity import permissions
+from xds.model.inbound import Inbound
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import dataplane_facts
+from xds.model.outbound import Backend, Outbound
 from xds.types import CLUSTER, ENDPOINT, LISTENER
 
 Socket = tuple[str, int]

@@ -22,9 +22,9 @@ from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.explain.causes import Part, Probe, ordered_parts, parts_of
 from xds.envoy.explain.dependencies import path_to, queries_below
-from xds.envoy.inputs import policy_sets
 from xds.envoy.limits import OVERRIDES_CHECKED_MAX, PASSED_OVER_MAX
-from xds.envoy.model.inbound import Inbound
+from xds.model.inbound import Inbound
+from xds.model.inputs import policy_sets
 
 _ABOUT_OUTBOUND = "only has `to`, which applies to outgoing traffic"
 _ABOUT_INBOUND = "only applies to incoming traffic"

@@ -19,8 +19,9 @@ from xds.envoy.draft import (
     stat_name,
     wrapped,
 )
-from xds.envoy.identity.tls import UpstreamTls, upstream_socket
-from xds.envoy.inputs.facts import Pairs
+from xds.envoy.messages.sockets import upstream_socket
+from xds.model.identity.tls import UpstreamTls
+from xds.model.inputs.facts import Pairs
 from xds.proto import msg, parse
 from xds.types import CHECKED, VARIANT_MARK, Encoded
 

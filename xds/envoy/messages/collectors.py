@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from xds.envoy.draft import Draft, seconds
-from xds.envoy.inputs.otel_backends import OVER_HTTP
+from xds.model.inputs.otel_backends import OVER_HTTP
 
 OTEL_PORT = 4317
 ZIPKIN_PORT = 9411

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from xds.envoy.draft import ADS, Draft, Fields, Typed, named, seconds, socket_address, stat_name, wrapped
-from xds.envoy.inputs.facts import Pairs
+from xds.model.inputs.facts import Pairs
 
 LISTENER = "envoy.config.listener.v3.Listener"
 ROUTES = "envoy.config.route.v3.RouteConfiguration"

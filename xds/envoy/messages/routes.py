@@ -1,28 +1,20 @@
-"""The routes for HTTP requests to a destination, from MeshHTTPRoute, in the order that Envoy needs.
+"""Envoy's routes for those of xds/model/routes.py.
 
-Envoy uses the first matching route, the policy the most specific one. So rules are split into single matches and
-sorted: exact paths, then the longest prefixes, then the longest regular expressions, then matches without a path;
-then those with a method, with more headers, with more query parameters (the order of the Gateway API). A prefix matches
-whole path elements: `/v1` matches `/v1` and `/v1/…`, which takes two routes.
+A prefix matches whole path elements: `/v1` matches `/v1` and `/v1/…`, which takes two routes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from typing import Any
 
 import msgspec
 
 from mesh.formats import regexes
-from mesh.policy.merging.merge import hash_matches
 from mesh.work import spend
-from xds.envoy.draft import Draft, seconds, wrapped
-from xds.envoy.inputs.policy_config import KindConfigs, text_of
-from xds.envoy.percent import fraction
+from xds.envoy.draft import Draft, fraction, seconds, wrapped
+from xds.model.routes import Route, Split
 
-CATCH_ALL: Sequence[Mapping[str, Any]] = ({"path": {"type": "PathPrefix", "value": "/"}},)
-CATCH_ALL_NAME = hash_matches(CATCH_ALL)
 ROUTE_IDLE_S = 1800
 REQUEST_S = 15
 # The response of the Gateway API if no backend gets traffic.
@@ -30,108 +22,6 @@ NOWHERE_STATUS = 500
 HOST = "host"
 # Envoy rejects a rewrite with one of these characters.
 _NOT_IN_PATHS = str.maketrans({"\0": "%00", "\n": "%0A", "\r": "%0D"})
-
-
-@dataclass(frozen=True, slots=True)
-class Split:
-    """A cluster and its share of the traffic. weight 0: none. external: it is outside the mesh, where servers have
-    their own host names."""
-
-    cluster: str
-    weight: int = 1
-    external: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Route:
-    """One route. match, filters: JSON of the policy's values. kri: of the route policy, "" for the default route.
-
-    mirrors: cluster and percentage ("" for all requests) of each copy. configs: policies for this route only.
-    """
-
-    name: str
-    match: str
-    splits: tuple[Split, ...]
-    filters: str = "[]"
-    kri: str = ""
-    mirrors: tuple[tuple[str, str], ...] = ()
-    configs: KindConfigs = ()
-
-
-def default_route(own: Split) -> Route:
-    """The route of all requests to one destination."""
-    return Route(CATCH_ALL_NAME, text_of(CATCH_ALL[0]), (own,))
-
-
-@dataclass(frozen=True, slots=True)
-class Rule:
-    """One merged rule of a route policy, with resolved backends."""
-
-    matches: Sequence[Mapping[str, Any]]
-    filters: Sequence[Mapping[str, Any]]
-    splits: tuple[Split, ...]
-    mirrors: tuple[tuple[str, str], ...]
-    kri: str
-    configs: KindConfigs = ()
-
-    @property
-    def redirects(self) -> bool:
-        """Whether it responds itself, so that it needs no backend."""
-        return any(found["type"] == "RequestRedirect" for found in self.filters)
-
-
-def routes_of(rules: Iterable[Rule], own: Split, *, is_3_0: bool = False) -> tuple[Route, ...]:
-    """The routes of a destination in order.
-
-    In Kuma 2.14, requests without a matching rule go to the destination's own cluster, and a rule without an existing
-    backend has no route, unless it redirects requests. In 3.0 they get the responses of the Gateway API: 404 and 500.
-    """
-    found = list(rules)
-    if is_3_0:
-        return sorted_routes(found, is_3_0=True)
-    covered = any(hash_matches(list(rule.matches or CATCH_ALL)) == CATCH_ALL_NAME for rule in found)
-    ordered = sorted_routes(rule for rule in found if rule.splits or rule.redirects)
-    return ordered if covered else (*ordered, default_route(own))
-
-
-def sorted_routes(rules: Iterable[Rule], *, is_3_0: bool = False) -> tuple[Route, ...]:
-    """The routes of rules, one per match, most specific first."""
-    found: list[tuple[Any, Route]] = []
-    for rule in rules:
-        name, filters = rule.kri or hash_matches(list(rule.matches)), text_of(rule.filters)
-        spend(8 * len(rule.matches))
-        for match in rule.matches or CATCH_ALL:
-            route = Route(
-                name=name,
-                match=text_of(match),
-                splits=rule.splits,
-                filters=filters,
-                kri=rule.kri,
-                mirrors=rule.mirrors,
-                configs=rule.configs,
-            )
-            found.append((precedence(match, is_3_0=is_3_0), route))
-    found.sort(key=lambda pair: pair[0])
-    return tuple(route for _, route in found)
-
-
-_PATH_TYPES = {"Exact": 0, "PathPrefix": 1, "RegularExpression": 2}
-_NO_PATH = 3
-
-
-def precedence(match: Mapping[str, Any], *, is_3_0: bool = False) -> tuple[int, ...]:
-    """Sort key: the most specific match first. In Kuma 3.0 no path is the prefix `/`."""
-    path = match.get("path") or (CATCH_ALL[0]["path"] if is_3_0 else None)
-    return (
-        _NO_PATH if path is None else _PATH_TYPES[path["type"]],
-        0 if path is None or path["type"] == "Exact" else -len(path["value"]),
-        0 if match.get("method") else 1,
-        -len(match.get("headers") or ()),
-        -len(match.get("queryParams") or ()),
-    )
-
-
-# --- drafts --------------------------------------------------------------------------------------
 
 
 def route_drafts(routes: Iterable[Route]) -> list[tuple[Route, Draft]]:
@@ -226,15 +116,6 @@ def _target(splits: Sequence[Split]) -> Draft:
         return {"cluster": splits[0].cluster}
     clusters = [{"name": split.cluster, "weight": wrapped(split.weight)} for split in splits]
     return {"weighted_clusters": {"clusters": clusters}}
-
-
-def merged_splits(splits: Iterable[Split]) -> tuple[Split, ...]:
-    """The splits with one entry per cluster, without those of weight 0."""
-    merged: dict[str, Split] = {}
-    for split in splits:
-        weight = merged[split.cluster].weight if split.cluster in merged else 0
-        merged[split.cluster] = replace(split, weight=weight + split.weight)
-    return tuple(split for split in merged.values() if split.weight)
 
 
 # --- filters -------------------------------------------------------------------------------------

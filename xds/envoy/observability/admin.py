@@ -8,10 +8,10 @@ from mesh import naming
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named, serialized, wrapped
-from xds.envoy.identity.admin_tls import CONTROL_PLANE_NAME, AdminTls
-from xds.envoy.identity.tls import SOCKET, TLS, sds
-from xds.envoy.inputs.identity_provider import certificate_secret
 from xds.envoy.messages import cluster, hcm
+from xds.envoy.messages.secrets import certificate_secret
+from xds.envoy.messages.sockets import SOCKET, TLS, sds
+from xds.model.identity.admin_tls import CONTROL_PLANE_NAME, AdminTls
 from xds.types import CLUSTER, LISTENER, Encoded
 
 ADMIN_SECRET = "admin_cert:secret"

@@ -10,9 +10,9 @@ from typing import Any
 from mesh import naming
 from mesh.proxies.service_checks import ServiceCheck, service_checks
 from xds.envoy.draft import Draft, socket_address
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import is_redirected
 from xds.envoy.messages.cluster import source_address
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import is_redirected
 from xds.proto import duration, msg
 
 ADMIN_PORT = 9901  # if the node does not say

@@ -11,9 +11,6 @@ from urllib.parse import quote
 
 from mesh.proxies.scraping import prometheus_of
 from xds.engine import Context, derivation
-from xds.envoy.identity import tls
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import DataplaneFacts
 from xds.envoy.observability.metrics import (
     MetricListener,
     metric_cluster,
@@ -21,6 +18,9 @@ from xds.envoy.observability.metrics import (
     runner_socket,
 )
 from xds.envoy.resources.backends import Item
+from xds.model.identity import tls
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.types import CLUSTER, LISTENER
 
 LISTENER_NAME, SOURCE = "kuma:metrics:prometheus", "kuma:metrics:hijacker"

@@ -12,15 +12,16 @@ from typing import Any
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named, serialized, socket_address, wrapped
-from xds.envoy.identity import tls
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import DataplaneFacts
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.collectors import otel_collector
+from xds.envoy.messages.sockets import downstream_socket, file_socket
 from xds.envoy.observability.otel_pipes import Pipes
 from xds.envoy.observability.telemetry import CollectorCluster, collector_item
 from xds.envoy.resources.backends import Item
+from xds.model.identity import tls
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import DataplaneFacts
+from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.types import CLUSTER, LISTENER, Encoded
 
 KIND = "MeshMetric"
@@ -66,9 +67,9 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
     if metrics.security is not None:
         own = hcm.networks(((metrics.address, 128 if ":" in metrics.address else 32),))["cidr_ranges"]
         chains.insert(0, {**chain, "filter_chain_match": {"source_prefix_ranges": own}})
-        chain["transport_socket"] = tls.downstream_socket(metrics.security)
+        chain["transport_socket"] = downstream_socket(metrics.security)
     elif all(metrics.certificate):
-        chain["transport_socket"] = tls.file_socket(*metrics.certificate)
+        chain["transport_socket"] = file_socket(*metrics.certificate)
     draft: Draft = {
         "name": metrics.name,
         "address": socket_address(metrics.address, metrics.port),

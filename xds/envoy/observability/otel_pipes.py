@@ -16,10 +16,10 @@ from typing import Any, NamedTuple
 from mesh.formats.durations import canonical
 from mesh.kinds.services.others import OtelEnv
 from xds.engine import Context, derivation
-from xds.envoy.inputs.client import Client, OtelSettings
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.otel_backends import BACKEND, OVER_HTTP, address_of
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
+from xds.model.inputs.client import Client, OtelSettings
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.otel_backends import BACKEND, OVER_HTTP, address_of
+from xds.model.inputs.policy_config import KindConfigs, config_of
 
 
 class Pipe(NamedTuple):

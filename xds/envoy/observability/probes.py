@@ -13,9 +13,9 @@ from urllib.parse import urlsplit
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrapped
-from xds.envoy.inputs.dataplanes import DataplaneFacts, Probes
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import whole_path
+from xds.model.inputs.dataplanes import DataplaneFacts, Probes
 from xds.types import LISTENER, Encoded
 
 NAME = "probe:listener"

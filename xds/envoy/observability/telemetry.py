@@ -9,14 +9,14 @@ from dataclasses import dataclass, replace
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, Fields, named, serialized
-from xds.envoy.identity.tls import SOCKET, TLS
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster
 from xds.envoy.messages.collectors import otel_collector
+from xds.envoy.messages.sockets import SOCKET, TLS
 from xds.envoy.observability.otel_pipes import Pipes
 from xds.envoy.policies import accesslog, trace
 from xds.envoy.resources.backends import Item
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.types import CLUSTER, Encoded
 
 

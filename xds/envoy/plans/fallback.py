@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from mesh.policy.matching.proxy import proxy_in
 from xds.engine import Context, Query, derivation
-from xds.envoy.identity.permissions import KIND, permission_rules
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.policy_sets import members_of_kind, proxy_sets
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.zone_proxy import ZoneListener
 from xds.envoy.plans.patched import patched_resource
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.resources.inbound import inbound_listener
+from xds.model.identity.permissions import KIND, permission_rules
+from xds.model.inbound import Inbound
+from xds.model.inputs.client import Client
+from xds.model.inputs.policy_sets import members_of_kind, proxy_sets
+from xds.model.zone_proxy import ZoneListener
 
 
 @derivation

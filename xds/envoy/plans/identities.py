@@ -9,13 +9,15 @@ from mesh.formats.durations import parse_ns
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import duration, serialized
-from xds.envoy.identity.spiffe import Spiffe, trust_bundle
-from xds.envoy.identity.tls import SPIRE_CLUSTER, Security
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import DataplaneFacts
-from xds.envoy.inputs.identity_provider import Identity
 from xds.envoy.messages import cluster
+from xds.envoy.messages.secrets import trust_bundle
+from xds.envoy.messages.sockets import SPIRE_CLUSTER
 from xds.envoy.resources.backends import Item
+from xds.model.identity.provider import Identity
+from xds.model.identity.spiffe import Spiffe
+from xds.model.identity.tls import Security
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.types import CLUSTER, SECRET, Encoded
 
 # Where an agent listens unless it is configured otherwise.

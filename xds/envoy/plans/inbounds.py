@@ -9,14 +9,14 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from xds.engine import Context, derivation
-from xds.envoy.identity import permissions
-from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.inputs.policy_sets import PolicySet, members
-from xds.envoy.model.inbound import Inbound
 from xds.envoy.policies import INBOUND_CLUSTER_KINDS, accesslog
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.inbound import inbound_cluster, inbound_listener
+from xds.model.identity import permissions
+from xds.model.inbound import Inbound
+from xds.model.inputs import policy_config
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.inputs.policy_sets import PolicySet, members
 from xds.types import CLUSTER, LISTENER
 
 

@@ -13,14 +13,6 @@ from mesh.policy.metadata import Meta
 from mesh.proxies.external_access import opened_to, stand_in
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
 from xds.engine import Context, Query, derivation
-from xds.envoy.identity import tls
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import DataplaneFacts, OutboundFacts, TransparentProxy
-from xds.envoy.inputs.facts import MeshFacts, Pairs, destination
-from xds.envoy.inputs.names import NOTHING, Reach
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.inputs.policy_sets import PolicySet, faults_exist
-from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.plans.proxy_policies import ProxyPolicies
 from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.cross_mesh import MESH_TAG, cross_mesh_destinations, cross_mesh_items
@@ -32,6 +24,14 @@ from xds.envoy.resources.destinations import (
     some_destinations,
 )
 from xds.envoy.resources.direct_access import direct_items
+from xds.model.identity import tls
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import DataplaneFacts, OutboundFacts, TransparentProxy
+from xds.model.inputs.facts import MeshFacts, Pairs, destination
+from xds.model.inputs.names import NOTHING, Reach
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.inputs.policy_sets import PolicySet, faults_exist
+from xds.model.telemetry import TelemetrySource
 
 
 def profile_of(

@@ -19,7 +19,6 @@ from xds import proto
 from xds.constraints import regex_matchers, violations
 from xds.encode import encode
 from xds.engine import Context, Derivation, Query, derivation
-from xds.envoy.inputs.policy_config import KindConfigs, raw_config, text_of
 from xds.envoy.messages.cluster import with_checks
 from xds.envoy.observability import admin, metrics, telemetry
 from xds.envoy.policies import proxypatch
@@ -27,6 +26,7 @@ from xds.envoy.resources import direct_access, dns, external_service, inbound, o
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway import encoding as gateway
 from xds.envoy.resources.gateway.destinations import ORIGIN
+from xds.model.inputs.policy_config import KindConfigs, raw_config, text_of
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 
 PATCHED = frozenset({CLUSTER, LISTENER, ROUTE})

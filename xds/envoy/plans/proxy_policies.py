@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from mesh.policy.values import PolicyConfig, elements, target_of
 from xds.engine import Context, derivation
-from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.policy_config import KindConfigs, only
-from xds.envoy.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind, selector_of
 from xds.envoy.observability import telemetry
 from xds.envoy.policies import PASSTHROUGH_KINDS, accesslog, healthcheck, loadbalancing, meshtls
+from xds.model.inputs import policy_config
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.policy_config import KindConfigs, only
+from xds.model.inputs.policy_sets import PolicySet, ProxySets, members, members_of_kind, selector_of
 
 
 class OfOutbounds(NamedTuple):

@@ -16,20 +16,6 @@ import msgspec
 from mesh import naming
 from mesh.resource import WORKLOAD, ResourceKey, namespace_in
 from xds.engine import Context, Query, derivation
-from xds.envoy.identity import tls
-from xds.envoy.identity.admin_tls import admin_tls
-from xds.envoy.identity.spiffe import security_of, spiffe_of
-from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import DataplaneFacts, dataplane_facts
-from xds.envoy.inputs.facts import MeshFacts, Pairs, mesh_facts
-from xds.envoy.inputs.identity_provider import Identity
-from xds.envoy.inputs.names import NOTHING, Names
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.inputs.policy_sets import PolicySet, proxy_sets
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.telemetry import TelemetrySource
-from xds.envoy.model.transparent_proxy import Passthrough
 from xds.envoy.observability import admin, metrics, otel_pipes, probes, telemetry
 from xds.envoy.observability.mesh_metrics import mesh_metric_items
 from xds.envoy.plans.identities import identities, identity_items
@@ -43,6 +29,20 @@ from xds.envoy.resources.backends import Item, Profile
 from xds.envoy.resources.dns import dns_item
 from xds.envoy.resources.gateway.plan import gateway_items
 from xds.envoy.resources.zone_proxy import zone_proxy_items
+from xds.model.identity import tls
+from xds.model.identity.admin_tls import admin_tls
+from xds.model.identity.provider import Identity
+from xds.model.identity.spiffe import security_of, spiffe_of
+from xds.model.inbound import Inbound
+from xds.model.inputs import policy_config
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import DataplaneFacts, dataplane_facts
+from xds.model.inputs.facts import MeshFacts, Pairs, mesh_facts
+from xds.model.inputs.names import NOTHING, Names
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.inputs.policy_sets import PolicySet, proxy_sets
+from xds.model.telemetry import TelemetrySource
+from xds.model.transparent_proxy import Passthrough
 from xds.types import CLUSTER, LISTENER, SECRET
 
 

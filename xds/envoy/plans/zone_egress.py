@@ -16,29 +16,31 @@ from mesh.policy.metadata import Meta
 from mesh.proxies.identity import zone_of_proxy
 from mesh.resource import ORIGIN, ZONE
 from xds.engine import Context, derivation
-from xds.envoy.identity import tls
-from xds.envoy.identity.permissions import ALLOW_ALL, DENY_ALL
-from xds.envoy.identity.spiffe import security_of, trust_bundle
-from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.facts import Pairs, destination, destinations
-from xds.envoy.inputs.identity_provider import Identity
-from xds.envoy.inputs.localities import ClientLocality, locality_assignment
-from xds.envoy.inputs.other_zones import (
-    ingress_endpoints,
-    remote_endpoints,
-    remote_service_endpoints,
-    remote_services,
-)
 from xds.envoy.messages.cluster_names import tagged_cluster_name
-from xds.envoy.model.external_service import External
-from xds.envoy.model.zone_proxy import Chain
+from xds.envoy.messages.load_assignment import locality_assignment
+from xds.envoy.messages.secrets import trust_bundle
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.plans.zone_ingress import asked_tags, own_items
 from xds.envoy.policies import BACKEND_KINDS
 from xds.envoy.resources import external_service
 from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
 from xds.envoy.resources.zone_proxy import passed_items
+from xds.model.external_service import External
+from xds.model.identity import tls
+from xds.model.identity.permissions import ALLOW_ALL, DENY_ALL
+from xds.model.identity.provider import Identity
+from xds.model.identity.spiffe import security_of
+from xds.model.inputs import policy_config
+from xds.model.inputs.client import Client
+from xds.model.inputs.facts import Pairs, destination, destinations
+from xds.model.inputs.localities import ClientLocality
+from xds.model.inputs.other_zones import (
+    ingress_endpoints,
+    remote_endpoints,
+    remote_service_endpoints,
+    remote_services,
+)
+from xds.model.zone_proxy import Chain
 from xds.types import SECRET, Encoded
 
 Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]

@@ -16,17 +16,17 @@ from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.resource import ORIGIN, SERVICE_TAG, Resource
 from xds.engine import Context, derivation
-from xds.envoy.identity import tls
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.facts import Destination, Pairs, destination, destinations, mesh_facts, pairs
-from xds.envoy.inputs.localities import ClientLocality
-from xds.envoy.inputs.services import services_of
 from xds.envoy.messages.cluster_names import tagged_cluster_name
-from xds.envoy.model.zone_proxy import Chain, ZoneListener
 from xds.envoy.plans.sidecar import ProxyPlan, admin_items
 from xds.envoy.resources import assignments
 from xds.envoy.resources.backends import Item, shared_cluster_name
 from xds.envoy.resources.zone_proxy import passed_items, zone_listener
+from xds.model.identity import tls
+from xds.model.inputs.client import Client
+from xds.model.inputs.facts import Destination, Pairs, destination, destinations, mesh_facts, pairs
+from xds.model.inputs.localities import ClientLocality
+from xds.model.inputs.services import services_of
+from xds.model.zone_proxy import Chain, ZoneListener
 from xds.types import LISTENER
 
 

@@ -17,15 +17,7 @@ resource.
 from __future__ import annotations
 
 from xds.envoy.draft import Draft
-from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages import hcm
-from xds.envoy.messages.routes import Route
-from xds.envoy.model.external_service import External
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Backend, Outbound
-from xds.envoy.model.transparent_proxy import Passthrough
-from xds.envoy.model.zone_proxy import Chain, ZoneListener
 from xds.envoy.policies import (
     accesslog,
     callers,
@@ -41,6 +33,14 @@ from xds.envoy.policies import (
     timeout,
     trace,
 )
+from xds.model.external_service import External
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.outbound import Backend, Outbound
+from xds.model.routes import Route
+from xds.model.transparent_proxy import Passthrough
+from xds.model.zone_proxy import Chain, ZoneListener
 
 BACKEND_KINDS = frozenset(
     {"MeshLoadBalancingStrategy", "MeshTimeout", "MeshHealthCheck", "MeshCircuitBreaker"}

@@ -12,17 +12,17 @@ from typing import Any
 
 from mesh.formats.log_formats import READS_HOST, may_write_log
 from xds.envoy.draft import Draft, Fields, named
-from xds.envoy.inputs.policy_config import KindConfigs, config_of, text_of
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import any_value, http_service, otel_collector
-from xds.envoy.messages.routes import Route
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Outbound
-from xds.envoy.model.telemetry import TelemetrySource
-from xds.envoy.model.transparent_proxy import Passthrough
-from xds.envoy.model.zone_proxy import Chain
 from xds.envoy.policies import callers
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs, config_of, text_of
+from xds.model.outbound import Outbound
+from xds.model.routes import Route
+from xds.model.telemetry import TelemetrySource
+from xds.model.transparent_proxy import Passthrough
+from xds.model.zone_proxy import Chain
 
 KIND = "MeshAccessLog"
 FILE = "envoy.extensions.access_loggers.file.v3.FileAccessLog"

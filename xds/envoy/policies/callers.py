@@ -22,11 +22,11 @@ import msgspec
 from mesh.policy.merging.typed import CONFIG_TYPES
 from mesh.work import spend
 from xds.envoy.draft import Draft, named
-from xds.envoy.identity.permissions import matches_id
-from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.limits import CONDITIONS_PER_EXPRESSION
 from xds.envoy.messages import hcm
 from xds.envoy.policies.permission import predicate
+from xds.model.identity.permissions import matches_id
+from xds.model.inputs.policy_config import KindConfigs
 
 WITH_MATCHER = "envoy.extensions.common.matching.v3.ExtensionWithMatcher"
 SKIP = "envoy.extensions.filters.common.matcher.action.v3.SkipFilter"

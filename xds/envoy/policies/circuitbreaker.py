@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.formats.decimals import number
 from xds.envoy.draft import Draft, duration, wrapped
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster
-from xds.envoy.model.external_service import External
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Backend
-from xds.envoy.percent import number
+from xds.model.external_service import External
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.outbound import Backend
 
 KIND = "MeshCircuitBreaker"
 _LIMITS = ("max_connections", "max_connection_pools", "max_pending_requests", "max_retries", "max_requests")

@@ -16,16 +16,15 @@ import msgspec
 from mesh.formats import regexes
 from mesh.limits import REGEX_LITERAL_CHARS_MAX
 from mesh.policy.merging.subset import Subset
-from xds.envoy.draft import Draft, duration, named
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.policy_config import raw_config
+from xds.envoy.draft import Draft, duration, fraction, named
 from xds.envoy.messages import hcm
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Outbound
-from xds.envoy.model.zone_proxy import Chain
-from xds.envoy.percent import fraction
 from xds.envoy.policies import callers
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.policy_config import raw_config
+from xds.model.outbound import Outbound
+from xds.model.zone_proxy import Chain
 
 KIND = "MeshFaultInjection"
 FAULT = "envoy.extensions.filters.http.fault.v3.HTTPFault"

@@ -9,16 +9,16 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.formats.decimals import number
 from mesh.formats.log_formats import may_write_log
 from xds.envoy.draft import Draft, duration, named, seconds, wrapped
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster
 from xds.envoy.messages.routes import HOST, header_option
-from xds.envoy.model.external_service import External
-from xds.envoy.model.outbound import Backend
-from xds.envoy.percent import number
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
+from xds.model.external_service import External
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.outbound import Backend
 
 KIND = "MeshHealthCheck"
 INTERVAL_S = 60

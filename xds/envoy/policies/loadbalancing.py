@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from mesh.formats.decimals import number
 from xds.envoy.draft import Draft, duration, wrapped
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster, hcm
-from xds.envoy.messages.routes import Route
-from xds.envoy.model.external_service import External
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.outbound import Backend, Outbound
-from xds.envoy.percent import number
+from xds.model.external_service import External
+from xds.model.gateway import GatewayListener
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.outbound import Backend, Outbound
+from xds.model.routes import Route
 
 KIND = "MeshLoadBalancingStrategy"
 _HASH_FUNCTIONS = {"XXHash": "XX_HASH", "MurmurHash2": "MURMUR_HASH_2"}

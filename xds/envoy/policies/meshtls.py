@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from xds.envoy.draft import Draft
-from xds.envoy.identity.tls import common_context
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Backend
+from xds.envoy.messages.sockets import common_context
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.outbound import Backend
 
 KIND = "MeshTLS"
 _VERSIONS = {

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from xds.envoy.draft import Draft, named, wrapped
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import hcm
-from xds.envoy.model.transparent_proxy import HTTP_PROTOCOLS, SPEAKS_FIRST, Match, Passthrough
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.transparent_proxy import HTTP_PROTOCOLS, SPEAKS_FIRST, Match, Passthrough
 
 KIND = "MeshPassthrough"
 HTTP_INSPECTOR = "envoy.extensions.filters.listener.http_inspector.v3.HttpInspector"

@@ -20,12 +20,12 @@ from mesh.policy.merging.last_match import Clients
 from mesh.policy.merging.subset import Subset, Tag
 from mesh.resource import SERVICE_TAG
 from xds.envoy.draft import Draft, message, named, stat_name
-from xds.envoy.identity.permissions import KIND, ByTags, Permissions, matches_id
-from xds.envoy.identity.tls import Security
 from xds.envoy.limits import PERMISSIONS_KEPT
 from xds.envoy.messages import hcm
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.zone_proxy import Chain, ZoneListener
+from xds.model.identity.permissions import KIND, ByTags, Permissions, matches_id
+from xds.model.identity.tls import Security
+from xds.model.inbound import Inbound
+from xds.model.zone_proxy import Chain, ZoneListener
 
 NETWORK_RBAC = "envoy.extensions.filters.network.rbac.v3.RBAC"
 NETWORK_FILTER = "envoy.filters.network.rbac"
@@ -68,7 +68,7 @@ def edit_zone_chain(draft: Draft, chain: Chain, value: ZoneListener) -> None:
 
 
 def guards(text: str, mesh: str, security: Security) -> Sequence[Draft]:
-    """The fields of the RBAC filters, all of which must admit a client. text: see identity/permissions.py."""
+    """The fields of the RBAC filters, all of which must admit a client. text: see xds/model/identity/permissions.py."""
     return _guards(text, mesh, bool(security.spiffe), security.has_mesh_ca, security.trusts_spiffe_ids)
 
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from xds.envoy.draft import Draft, Typed, duration, named, wrapped
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_option
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.zone_proxy import Chain
 from xds.envoy.policies import callers
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.zone_proxy import Chain
 from xds.proto import msg
 
 KIND = "MeshRateLimit"

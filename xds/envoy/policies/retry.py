@@ -7,11 +7,12 @@ from typing import Any
 
 from mesh.formats.durations import parse_ns
 from xds.envoy.draft import Draft, Fields, duration, duration_ns, named, seconds, wrapped
-from xds.envoy.inputs.policy_config import config_of
 from xds.envoy.messages import hcm
-from xds.envoy.messages.routes import Route, header_matcher
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.outbound import Outbound
+from xds.envoy.messages.routes import header_matcher
+from xds.model.gateway import GatewayListener
+from xds.model.inputs.policy_config import config_of
+from xds.model.outbound import Outbound
+from xds.model.routes import Route
 
 KIND = "MeshRetry"
 PREVIOUS_HOSTS = "envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate"

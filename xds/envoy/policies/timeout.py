@@ -10,15 +10,15 @@ from typing import Any
 
 from mesh.formats.durations import parse_ns
 from xds.envoy.draft import Draft, copied, duration, duration_ns, seconds
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import cluster, hcm
-from xds.envoy.messages.routes import Route
-from xds.envoy.model.external_service import External
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Backend, Outbound
-from xds.envoy.model.zone_proxy import Chain
 from xds.envoy.policies import callers
+from xds.model.external_service import External
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.outbound import Backend, Outbound
+from xds.model.routes import Route
+from xds.model.zone_proxy import Chain
 
 KIND = "MeshTimeout"
 _SECOND_NS = 1_000_000_000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from mesh.formats.decimals import number
 from xds.envoy.draft import Draft, named
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import (
     DATADOG_PORT,
@@ -15,12 +15,12 @@ from xds.envoy.messages.collectors import (
     http_service,
     otel_collector,
 )
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.outbound import Outbound
-from xds.envoy.model.telemetry import TelemetrySource
-from xds.envoy.model.zone_proxy import ZoneListener
-from xds.envoy.percent import number
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.outbound import Outbound
+from xds.model.telemetry import TelemetrySource
+from xds.model.zone_proxy import ZoneListener
 
 KIND = "MeshTrace"
 ZIPKIN_TRACER = "envoy.tracers.zipkin"

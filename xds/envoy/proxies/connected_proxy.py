@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from xds.engine import Query
-from xds.envoy.inputs.identity_provider import Identity, IdentityHandle
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.proxies.resource_layers import Layer, snapshot_of
+from xds.model.identity.provider import Identity, IdentityHandle
 from xds.types import Snapshot
 
 

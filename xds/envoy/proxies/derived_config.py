@@ -34,8 +34,6 @@ from xds.engine.pending_views import Changes, PendingViews
 from xds.engine.turns import SHARED, Breakers
 from xds.envoy.explain.config_dump import derived, render
 from xds.envoy.explain.dependencies import Explanation, explain
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.identity_provider import IdentityProvider, NoIdentities
 from xds.envoy.limits import APPLY_COST, OTHERS_EVERY, PROXIES_MAX, SLICE
 from xds.envoy.plans.fallback import current_permissions, with_permissions
 from xds.envoy.plans.sidecar import ProxyPlan, sidecar_plan
@@ -46,6 +44,8 @@ from xds.envoy.proxies.plan_queries import key_of, name_of, plan_of
 from xds.envoy.proxies.precompute import ConfigTooLarge, Precomputation
 from xds.envoy.proxies.proxy_secrets import ProxySecrets
 from xds.envoy.proxies.resource_layers import Change
+from xds.model.identity.provider import IdentityProvider, NoIdentities
+from xds.model.inputs.client import Client
 from xds.types import SECRET, Delta, Snapshot
 
 log = logging.getLogger(__name__)

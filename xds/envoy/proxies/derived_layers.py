@@ -12,13 +12,13 @@ from typing import Any
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.edges import Edges, with_edge, without_edge
 from xds.envoy import policies
-from xds.envoy.identity import permissions
-from xds.envoy.model.inbound import Inbound
-from xds.envoy.model.transparent_proxy import Passthrough
-from xds.envoy.model.zone_proxy import ZoneListener
 from xds.envoy.plans.patched import patched_resource
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.resource_layers import Change, Layer, Name
+from xds.model.identity import permissions
+from xds.model.inbound import Inbound
+from xds.model.transparent_proxy import Passthrough
+from xds.model.zone_proxy import ZoneListener
 from xds.types import Delta, Encoded, Snapshot
 
 log = logging.getLogger(__name__)

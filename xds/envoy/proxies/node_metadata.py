@@ -11,7 +11,7 @@ from typing import Any
 
 from mesh.formats.log_formats import log_dirs_of
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.client import Client, OtelSettings, Redirect
+from xds.model.inputs.client import Client, OtelSettings, Redirect
 
 DEFAULT_WORK_DIR = "/tmp"
 OTEL_FEATURE = "feature-otel-via-kuma-dp"

@@ -8,10 +8,10 @@ from mesh.proxies.types import KIND_OF_TYPE, SIDECAR, type_in
 from xds.config_source import NodeInfo
 from xds.engine import Query
 from xds.engine.derivation import Key
-from xds.envoy.inputs.client import Client
 from xds.envoy.plans.sidecar import sidecar_plan
 from xds.envoy.plans.zone_egress import egress_plan
 from xds.envoy.plans.zone_ingress import ingress_plan
+from xds.model.inputs.client import Client
 
 
 def key_of(plan: Query) -> Key:

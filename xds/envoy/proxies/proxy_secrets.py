@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from xds.envoy.inputs.identity_provider import Identity, IdentityProvider
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.derived_layers import DerivedLayers
 from xds.envoy.proxies.resource_layers import Change
+from xds.model.identity.provider import Identity, IdentityProvider
 from xds.types import SECRET
 
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from xds.engine import Context, Query, derivation
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.localities import ClientLocality, locality_assignment
-from xds.envoy.inputs.other_zones import endpoints_for_zone, service_endpoints_for_zone
+from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.resources.external_service import external_endpoints
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.localities import ClientLocality
+from xds.model.inputs.other_zones import endpoints_for_zone, service_endpoints_for_zone
 from xds.types import Encoded
 
 

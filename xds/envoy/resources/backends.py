@@ -20,27 +20,7 @@ from mesh.proxies.coverage import has_issuing_identity
 from mesh.proxies.external_access import is_open_to_all
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
-from xds.envoy.identity import tls
-from xds.envoy.identity.server_identities import answering, service_certified, service_ids
-from xds.envoy.identity.server_names import server_names
-from xds.envoy.inputs import policy_config, policy_sets
-from xds.envoy.inputs.dataplanes import dataplane_facts
-from xds.envoy.inputs.facts import (
-    Destination,
-    DestinationPort,
-    Pairs,
-    destination,
-    is_http,
-    mesh_facts,
-    pairs,
-)
-from xds.envoy.inputs.localities import ClientLocality
-from xds.envoy.inputs.other_zones import other_zones, remote_protocols
-from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages.cluster_names import tagged_cluster_name
-from xds.envoy.model.external_service import External
-from xds.envoy.model.outbound import Backend
-from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.policies import BACKEND_KINDS
 from xds.envoy.policies.circuitbreaker import detects_outliers
 from xds.envoy.policies.healthcheck import sends_requests
@@ -55,6 +35,26 @@ from xds.envoy.resources.external_service import (
     presents_certificate,
 )
 from xds.envoy.resources.outbound import backend_cluster
+from xds.model.external_service import External
+from xds.model.identity import tls
+from xds.model.identity.server_identities import answering, service_certified, service_ids
+from xds.model.identity.server_names import server_names
+from xds.model.inputs import policy_config, policy_sets
+from xds.model.inputs.dataplanes import dataplane_facts
+from xds.model.inputs.facts import (
+    Destination,
+    DestinationPort,
+    Pairs,
+    destination,
+    is_http,
+    mesh_facts,
+    pairs,
+)
+from xds.model.inputs.localities import ClientLocality
+from xds.model.inputs.other_zones import other_zones, remote_protocols
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.outbound import Backend
+from xds.model.telemetry import TelemetrySource
 from xds.types import CLUSTER, ENDPOINT, SECRET
 
 # Gateways accept untrusted clients, so the data buffered per connection is limited.

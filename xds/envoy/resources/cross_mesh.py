@@ -8,26 +8,27 @@ from dataclasses import replace
 from mesh import naming
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
-from xds.envoy.identity.tls import Security, UpstreamTls
-from xds.envoy.inputs import policy_config, policy_sets
-from xds.envoy.inputs.cross_mesh_listeners import (
-    ALL_MESHES,
-    CrossMeshListener,
-    authorities,
-    cross_mesh_endpoints,
-    cross_mesh_listeners,
-    secured_meshes,
-)
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.localities import ClientLocality, locality_assignment
-from xds.envoy.inputs.vips import cross_mesh_vips
-from xds.envoy.messages import routes
 from xds.envoy.messages.cluster_names import tagged_cluster_name
-from xds.envoy.model.outbound import Backend, Outbound
+from xds.envoy.messages.load_assignment import locality_assignment
+from xds.envoy.messages.secrets import authorities
 from xds.envoy.policies import BACKEND_KINDS, LISTENER_KINDS
 from xds.envoy.resources.backends import Backends, Item, Profile, eds_items
 from xds.envoy.resources.destinations import routes_to
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
+from xds.model import routes
+from xds.model.identity.tls import Security, UpstreamTls
+from xds.model.inputs import policy_config, policy_sets
+from xds.model.inputs.cross_mesh_listeners import (
+    ALL_MESHES,
+    CrossMeshListener,
+    cross_mesh_endpoints,
+    cross_mesh_listeners,
+    secured_meshes,
+)
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.localities import ClientLocality
+from xds.model.inputs.vips import cross_mesh_vips
+from xds.model.outbound import Backend, Outbound
 from xds.types import LISTENER, ROUTE, SECRET, Encoded
 
 MESH_TAG = "kuma.io/mesh"

@@ -17,13 +17,7 @@ from mesh.policy.metadata import with_section
 from mesh.proxies.external_access import stand_in
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
-from xds.envoy.inputs import policy_config, policy_sets, vips
-from xds.envoy.inputs.facts import Pairs, destination, destinations, is_http
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.messages import routes
 from xds.envoy.messages.cluster_names import tagged_cluster_name
-from xds.envoy.model.outbound import Outbound
-from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.policies import LISTENER_KINDS, ROUTE_KINDS, accesslog
 from xds.envoy.resources.backends import (
     Backends,
@@ -34,6 +28,12 @@ from xds.envoy.resources.backends import (
     service_protocol,
 )
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
+from xds.model import routes
+from xds.model.inputs import policy_config, policy_sets, vips
+from xds.model.inputs.facts import Pairs, destination, destinations, is_http
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.outbound import Outbound
+from xds.model.telemetry import TelemetrySource
 from xds.types import LISTENER, ROUTE
 
 

@@ -12,14 +12,15 @@ from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrapped
-from xds.envoy.identity.tls import Security, member_socket
-from xds.envoy.inputs.dataplanes import dataplane_facts
-from xds.envoy.inputs.endpoints import Selector, selected_endpoints
-from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages import cluster, hcm
-from xds.envoy.model.telemetry import TelemetrySource
+from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
 from xds.envoy.resources.backends import Item
+from xds.model.identity.tls import Security
+from xds.model.inputs.dataplanes import dataplane_facts
+from xds.model.inputs.endpoints import Selector, selected_endpoints
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.telemetry import TelemetrySource
 from xds.types import CLUSTER, LISTENER, Encoded
 
 CLUSTER_NAME = "direct_access"

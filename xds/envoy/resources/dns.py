@@ -5,11 +5,11 @@ from __future__ import annotations
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named, seconds, serialized, wrapped
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.names import Names, addresses_by_name
 from xds.envoy.messages import hcm
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.dynamic_config import DNS_TTL_S
+from xds.model.inputs.client import Client
+from xds.model.inputs.names import Names, addresses_by_name
 from xds.types import LISTENER, Encoded
 
 FILTER = "envoy.extensions.filters.udp.dns_filter.v3.DnsFilterConfig"

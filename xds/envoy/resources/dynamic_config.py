@@ -19,13 +19,13 @@ from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, serialized, wrapped
-from xds.envoy.inputs.client import SOCKET_STEM_CHARS_MAX
-from xds.envoy.inputs.dataplanes import DataplaneFacts
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.names import Names, addresses_by_name
-from xds.envoy.inputs.policy_config import KindConfigs, config_of
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import otel_collector
+from xds.model.inputs.client import SOCKET_STEM_CHARS_MAX
+from xds.model.inputs.dataplanes import DataplaneFacts
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.names import Names, addresses_by_name
+from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.types import LISTENER, Encoded
 
 DNS_TTL_S = 30

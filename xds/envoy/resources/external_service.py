@@ -16,20 +16,20 @@ from typing import Any
 from mesh.kinds.services.meshexternalservice import DataSource
 from mesh.naming import service_id
 from mesh.resource import ORIGIN, ZONE_TAG
-from xds.encode import encode, socket_endpoint_frame
+from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, Fields, named, serialized, socket_address, wrapped
-from xds.envoy.identity.spiffe import spiffe_ids_of
-from xds.envoy.identity.tls import SOCKET, TLS, sds
-from xds.envoy.inputs.dataplanes import dataplane_facts
-from xds.envoy.inputs.endpoints import LB_METADATA, SOCKET_METADATA, Endpoint, endpoint_rest
-from xds.envoy.inputs.facts import Pairs, destination, mesh_facts
-from xds.envoy.inputs.identity_provider import certificate_secret
-from xds.envoy.inputs.other_zones import ingress_endpoints, open_egresses, silent_egresses, zone_egresses
-from xds.envoy.inputs.secret_material import secret_value, without_private_keys
 from xds.envoy.messages import cluster, latency
-from xds.envoy.model.external_service import External
+from xds.envoy.messages.secrets import certificate_secret
+from xds.envoy.messages.sockets import SOCKET, TLS, sds
+from xds.model.external_service import External
+from xds.model.identity.spiffe import spiffe_ids_of
+from xds.model.inputs.dataplanes import dataplane_facts
+from xds.model.inputs.endpoints import Endpoint
+from xds.model.inputs.facts import Pairs, destination, mesh_facts
+from xds.model.inputs.other_zones import ingress_endpoints, open_egresses, silent_egresses, zone_egresses
+from xds.model.inputs.secret_material import secret_value, without_private_keys
 from xds.types import CLUSTER, Encoded
 
 log = logging.getLogger(__name__)

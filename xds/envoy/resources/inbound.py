@@ -10,11 +10,11 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, copied, seconds, serialized, wrapped
-from xds.envoy.identity.tls import downstream_socket
-from xds.envoy.inputs.dataplanes import InboundFacts
-from xds.envoy.inputs.facts import Pairs, is_http
 from xds.envoy.messages import cluster, hcm
-from xds.envoy.model.inbound import Inbound
+from xds.envoy.messages.sockets import downstream_socket
+from xds.model.inbound import Inbound
+from xds.model.inputs.dataplanes import InboundFacts
+from xds.model.inputs.facts import Pairs, is_http
 from xds.proto import msg
 from xds.types import CLUSTER, LISTENER, Encoded
 

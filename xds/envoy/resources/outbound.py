@@ -14,7 +14,7 @@ from xds.envoy import policies
 from xds.envoy.draft import Draft, seconds, serialized, wrapped
 from xds.envoy.messages import cluster, hcm, latency
 from xds.envoy.messages.routes import route_drafts
-from xds.envoy.model.outbound import Backend, Outbound
+from xds.model.outbound import Backend, Outbound
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 
 TCP_IDLE_S = 3600

@@ -13,7 +13,7 @@ from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import Draft, serialized, wrapped
 from xds.envoy.messages import cluster, hcm
-from xds.envoy.model.transparent_proxy import Passthrough
+from xds.model.transparent_proxy import Passthrough
 from xds.types import CLUSTER, LISTENER, Encoded
 
 ANY_ADDRESS = {4: "0.0.0.0", 6: "::"}

@@ -18,21 +18,22 @@ from xds.encode import encode
 from xds.engine import Context, Query, derivation
 from xds.envoy import policies
 from xds.envoy.draft import ADS, Draft, named, seconds, serialized, wrapped
-from xds.envoy.identity import tls
-from xds.envoy.identity.permissions import permissions_by_sni
-from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import DataplaneFacts, ListenerFacts
-from xds.envoy.inputs.facts import Destination, DestinationPort, destination, destinations, is_http
-from xds.envoy.inputs.localities import ClientLocality
-from xds.envoy.inputs.policy_config import KindConfigs, Matched
 from xds.envoy.messages import cluster, hcm
-from xds.envoy.model.external_service import External
-from xds.envoy.model.telemetry import TelemetrySource
-from xds.envoy.model.zone_proxy import Chain, ZoneListener
+from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import BACKEND_KINDS
 from xds.envoy.resources import assignments
 from xds.envoy.resources.backends import Item, external_items
+from xds.model.external_service import External
+from xds.model.identity import tls
+from xds.model.identity.permissions import permissions_by_sni
+from xds.model.inputs import policy_config
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import DataplaneFacts, ListenerFacts
+from xds.model.inputs.facts import Destination, DestinationPort, destination, destinations, is_http
+from xds.model.inputs.localities import ClientLocality
+from xds.model.inputs.policy_config import KindConfigs, Matched
+from xds.model.telemetry import TelemetrySource
+from xds.model.zone_proxy import Chain, ZoneListener
 from xds.types import CLUSTER, ENDPOINT, LISTENER, Encoded
 
 DIRECT_RESPONSE = "envoy.extensions.filters.network.direct_response.v3.Config"
@@ -69,7 +70,7 @@ def _chain(value: ZoneListener, chain: Chain) -> Draft:
     draft |= {
         "name": chain.cluster,
         "filters": [_filter(chain)],
-        "transport_socket": tls.downstream_socket(chain.security),
+        "transport_socket": downstream_socket(chain.security),
     }
     policies.edit_zone_chain(draft, chain, value)
     return draft

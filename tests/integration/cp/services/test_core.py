@@ -30,7 +30,7 @@ from raftstore.types import Absent, Delete, Key, Put, VersionIs
 from tests.support.cp.services.core import MESH, dataplane
 from tests.support.xds.envoy.worlds import MTLS, resource
 from xds.engine import Engine
-from xds.envoy.inputs.other_zones import remote_services
+from xds.model.inputs.other_zones import remote_services
 
 CONFIG = load(None, {}).config
 GRACE_S = int(CONFIG.mesh_service.deletion_grace_period)

@@ -18,11 +18,11 @@ from raftstore.types import Put
 from tests.support.cp.worker import Api
 from tests.support.xds.envoy.worlds import resource, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import dataplane_facts
-from xds.envoy.inputs.other_zones import ingresses, zone_egresses
 from xds.envoy.plans.zone_egress import egress_plan
 from xds.envoy.plans.zone_ingress import ingress_plan
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import dataplane_facts
+from xds.model.inputs.other_zones import ingresses, zone_egresses
 from xds.types import LISTENER
 
 INGRESS: dict[str, Any] = {

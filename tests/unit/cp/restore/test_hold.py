@@ -20,7 +20,7 @@ from raftstore.limits import RESTORE_EPOCH_GAP
 from tests.support.xds.envoy.worlds import Json, dataplane, mesh, node, policy, view_of
 from tests.support.xds.model.silent_endpoints import silent
 from xds.encode import encode
-from xds.envoy.inputs.identity_provider import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.proto import msg, serialize
 from xds.protocol.delta import DeltaSession

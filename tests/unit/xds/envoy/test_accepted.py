@@ -25,7 +25,7 @@ from tests.support.xds.envoy.collected import FOLDER, Kept, kept
 from tests.support.xds.holder import NOTHING, Snapshots, envoy
 from xds import proto
 from xds.encode import encode
-from xds.envoy.inputs.identity_provider import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
 from xds.types import SECRET, Encoded
 
 pytestmark = [pytest.mark.envoy, pytest.mark.process]

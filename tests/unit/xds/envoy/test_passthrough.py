@@ -9,9 +9,9 @@ import pytest
 
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
-from xds.envoy.model.transparent_proxy import Match
 from xds.envoy.policies.passthrough import Allowed, allowed_of
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.transparent_proxy import Match
 from xds.types import CLUSTER, LISTENER
 
 OUTBOUND = "outbound:passthrough:ipv4"

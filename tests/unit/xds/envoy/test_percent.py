@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from xds.envoy.percent import fraction, number
+from mesh.formats.decimals import number
+from xds.envoy.draft import fraction
 
 
 @pytest.mark.parametrize(

@@ -19,8 +19,8 @@ from tests.support.xds.envoy.worlds import (
     view_of,
 )
 from tests.support.xds.envoy.worlds import rendered as rendered_of
-from xds.envoy.inputs.identity_provider import NoIdentities
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.identity.provider import NoIdentities
 from xds.types import CLUSTER, LISTENER
 
 Json = dict[str, Any]

@@ -19,7 +19,7 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-import xds.envoy
+import xds
 from mesh.policy.kinds import POLICY_KINDS
 from mesh.resource import Resource
 from mesh.view import View
@@ -30,8 +30,9 @@ from tests.support.xds.incremental.dangling import dangling
 from xds import proto
 from xds.config_source import NodeInfo
 from xds.engine import Derivation
-from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource, Later, ProxyStream
+from xds.model.identity.provider import Identity
 from xds.types import Delta, Encoded, Snapshot
 
 # What each resource may be; None: it is not there.
@@ -54,7 +55,7 @@ UNTRIED_MAX = 9
 
 
 class Certificates:
-    """Secrets that depend on the identity alone. Implements xds.envoy.inputs.identity_provider.IdentityProvider."""
+    """Secrets that depend on the identity alone. Implements xds.model.identity.provider.IdentityProvider."""
 
     def open(self, identity: Identity, on_change: Callable[[], None]) -> Any:
         class Handle:
@@ -282,7 +283,7 @@ def test_the_walk_runs_nearly_every_derivation(walk: Walk) -> None:
 def all_derivations() -> set[str]:
     """The names of all derivations that the product has."""
     found = set()
-    for module in pkgutil.walk_packages(xds.envoy.__path__, "xds.envoy."):
+    for module in pkgutil.walk_packages(xds.__path__, "xds."):
         values = vars(importlib.import_module(module.name)).values()
         found |= {value.name for value in values if isinstance(value, Derivation)}
     return found

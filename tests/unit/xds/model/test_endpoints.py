@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, resource, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.endpoints import Selector, selected_endpoints, service_endpoints
+from xds.model.inputs.endpoints import Selector, selected_endpoints, service_endpoints
 
 TAGS = (("kuma.io/service", "api"),)
 

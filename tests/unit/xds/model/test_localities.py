@@ -8,9 +8,10 @@ import msgspec
 import pytest
 
 from xds import proto
-from xds.encode import socket_endpoint_frame
-from xds.envoy.inputs.endpoints import Endpoint, endpoint_rest
-from xds.envoy.inputs.localities import ClientLocality, locality_assignment
+from xds.encode import endpoint_rest, socket_endpoint_frame
+from xds.envoy.messages.load_assignment import locality_assignment
+from xds.model.inputs.endpoints import Endpoint
+from xds.model.inputs.localities import ClientLocality
 
 
 def endpoint(zone: str, port: int, **tags: str) -> Endpoint:

@@ -10,8 +10,8 @@ import pytest
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, rules
 from tests.support.xds.envoy.worlds import policy, resource, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.otel_backends import endpoint_of
-from xds.envoy.inputs.policy_config import policy_of
+from xds.model.inputs.otel_backends import endpoint_of
+from xds.model.inputs.policy_config import policy_of
 
 Json = dict[str, Any]
 

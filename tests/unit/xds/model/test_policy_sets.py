@@ -10,9 +10,9 @@ from mesh.documents.codec import decode
 from mesh.proxies.host_addresses import record_name
 from tests.support.xds.envoy.worlds import Json, dataplane, mesh, mesh_service, node, policy, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.policy_config import matched_policies
-from xds.envoy.inputs.policy_sets import faults_exist, members, proxy_sets
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.inputs.policy_config import matched_policies
+from xds.model.inputs.policy_sets import faults_exist, members, proxy_sets
 from xds.types import LISTENER
 
 TARGETS: list[Json] = [

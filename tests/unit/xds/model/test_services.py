@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.support.xds.envoy.worlds import dataplane, mesh, resource, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.services import services_of
+from xds.model.inputs.services import services_of
 
 GATEWAY = {"gateway": {"tags": {"kuma.io/service": "edge"}}, "inbound": []}
 

@@ -20,8 +20,8 @@ from tests.support.xds.envoy.worlds import (
 )
 from tests.support.xds.model.other_zones import ingress
 from xds.engine import Engine
-from xds.envoy.inputs.vips import hostnames, numbers_of, service_vips
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.inputs.vips import hostnames, numbers_of, service_vips
 from xds.types import CLUSTER, ENDPOINT, LISTENER
 
 Json = dict[str, Any]

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from xds.engine import Context, derivation
-from xds.envoy.inputs.identity_provider import certificate_secret
-from xds.envoy.inputs.secret_material import secret_value, split_pem
+from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.resources.backends import Item
+from xds.model.inputs.secret_material import secret_value, split_pem
 from xds.types import SECRET, Encoded
 
 _EC_PUBLIC_KEY = bytes.fromhex("2a8648ce3d0201")  # the object identifier in a key of this type

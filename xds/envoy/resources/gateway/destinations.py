@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from mesh.kinds.policy_checks import UNRESOLVED_BACKEND
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.policy_config import KindConfigs, Names
-from xds.envoy.inputs.policy_sets import exactly
-from xds.envoy.messages.routes import Split
 from xds.envoy.resources.backends import Backends, Item, Profile, may_be_tag
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.policy_config import KindConfigs, Names
+from xds.model.inputs.policy_sets import exactly
+from xds.model.routes import Split
 
 """A cluster that does not exist: the share of a missing destination is answered with 500."""
 

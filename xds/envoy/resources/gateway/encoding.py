@@ -12,16 +12,17 @@ from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy import policies
 from xds.envoy.draft import ADS, Draft, Fields, duration_ns, named, seconds, serialized, wrapped
-from xds.envoy.identity import tls
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.policy_config import KindConfigs
 from xds.envoy.messages import hcm, latency, routes
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.outbound import Outbound
+from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
 from xds.envoy.resources.gateway.hostnames import ANY_HOST
 from xds.envoy.resources.outbound import HTTP2_WINDOWS
+from xds.model.gateway import GatewayListener
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.outbound import Outbound
+from xds.model.routes import Route, precedence
 from xds.types import LISTENER, ROUTE, RUNTIME, Encoded
 
 COMPRESSOR = "envoy.extensions.filters.http.compressor.v3.Compressor"
@@ -41,7 +42,7 @@ class Host(NamedTuple):
     destinations. misdirected: its requests belong to another listener."""
 
     name: str
-    routes: tuple[tuple[routes.Route, ...], ...]
+    routes: tuple[tuple[Route, ...], ...]
     configs: KindConfigs = ()
     misdirected: bool = False
 
@@ -101,18 +102,18 @@ def _virtual_host(value: Routes, host: Host) -> Draft:
 _PATHS = ("path", "prefix", "safe_regex")
 
 
-def _position(pair: tuple[routes.Route, Draft]) -> tuple[Any, ...]:
+def _position(pair: tuple[Route, Draft]) -> tuple[Any, ...]:
     """Sort key of one of Envoy's routes: exact paths, the longest prefixes, then regular expressions; a match without a
     path is one for all paths. For equal paths, the route with the most conditions is first, and an exact path before
     the same path as a prefix."""
     route, match = pair[0], pair[1]["match"]
-    conditions = routes.precedence(msgspec.json.decode(route.match), is_3_0=True)
+    conditions = precedence(msgspec.json.decode(route.match), is_3_0=True)
     kind = next(name for name in _PATHS if name in match)
     text = match["safe_regex"]["regex"] if kind == "safe_regex" else match[kind]
     return _PATHS.index(kind), -len(text), *conditions, text
 
 
-def _route(route: routes.Route, draft: Draft, value: Routes, host: Host) -> Draft:
+def _route(route: Route, draft: Draft, value: Routes, host: Host) -> Draft:
     action = draft.get("route")
     if action is None:
         return draft
@@ -154,19 +155,19 @@ def _chains(value: GatewayListener) -> Iterator[Draft]:
                 hcm.split_tcp(proxy, [(split.cluster, split.weight) for split in splits])
             carried: Draft = _matching(value, hostname) | {"filters": [proxy]}
             if certificates.get(hostname):
-                carried["transport_socket"] = tls.server_socket(certificates[hostname], alpn=())
+                carried["transport_socket"] = server_socket(certificates[hostname], alpn=())
             yield carried
     for hostname, route_config in value.route_configs:
         chain: Draft = {"filters": [_manager(value.name, route_config)]}
         if value.security is not None:
             chain["filter_chain_match"] = {
                 "transport_protocol": "tls",
-                "application_protocols": [tls.ALPN_MESH],
+                "application_protocols": [ALPN_MESH],
             }
-            chain["transport_socket"] = tls.downstream_socket(value.security)
+            chain["transport_socket"] = downstream_socket(value.security)
         elif value.protocol == "HTTPS":
             chain |= _matching(value, hostname)
-            chain["transport_socket"] = tls.server_socket(certificates.get(hostname, ()))
+            chain["transport_socket"] = server_socket(certificates.get(hostname, ()))
         yield chain
 
 

@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 from mesh.policy.matching.proxy import gateway_for, item_of
 from xds.engine import Context, derivation
-from xds.envoy.inputs.facts import Pairs, pairs
 from xds.envoy.resources.gateway.certificates import Certificate, certificates_of
 from xds.envoy.resources.gateway.hostnames import ANY_HOST
+from xds.model.inputs.facts import Pairs, pairs
 
 
 class Entry(NamedTuple):

@@ -12,13 +12,6 @@ import msgspec
 from mesh.policy.merging.merge import hash_matches
 from mesh.work import spend
 from xds.engine import Context
-from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.client import Client
-from xds.envoy.inputs.dataplanes import DataplaneFacts
-from xds.envoy.inputs.policy_config import KindConfigs, Matched
-from xds.envoy.messages import routes
-from xds.envoy.model.gateway import GatewayListener
-from xds.envoy.model.telemetry import TelemetrySource
 from xds.envoy.policies import GATEWAY_KINDS, GATEWAY_ROUTE_KINDS, LISTENER_KINDS, ROUTE_KINDS
 from xds.envoy.resources import cross_mesh as crossmesh
 from xds.envoy.resources.backends import Backends, Item, Profile
@@ -41,6 +34,13 @@ from xds.envoy.resources.gateway.virtual_hosts import (
     foreign_hosts,
     virtual_hosts,
 )
+from xds.model import routes
+from xds.model.gateway import GatewayListener
+from xds.model.inputs import policy_config
+from xds.model.inputs.client import Client
+from xds.model.inputs.dataplanes import DataplaneFacts
+from xds.model.inputs.policy_config import KindConfigs, Matched
+from xds.model.telemetry import TelemetrySource
 from xds.types import LISTENER, ROUTE, RUNTIME
 
 TLS_KINDS = ("MeshTLS",)

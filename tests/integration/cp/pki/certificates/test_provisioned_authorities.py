@@ -14,8 +14,8 @@ from raftmesh.demo.scenario import until
 from tests.support.cp.worker import Api
 from tests.support.xds.envoy.worlds import MTLS, view_of
 from xds.engine import Engine
-from xds.envoy.identity.admin_tls import ADMIN_CA, admin_tls
-from xds.envoy.inputs.secret_material import split_pem
+from xds.model.identity.admin_tls import ADMIN_CA, admin_tls
+from xds.model.inputs.secret_material import split_pem
 
 MESH = {"type": "Mesh", "name": "default", "skipCreatingInitialPolicies": ["*"], "mtls": MTLS}
 SECRETS = ("default.ca-builtin-cert-ca-1", "default.ca-builtin-key-ca-1")

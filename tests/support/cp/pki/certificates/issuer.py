@@ -18,7 +18,7 @@ from cp.runtime.view.live import LiveView
 from tests.support.virtualtime import AtOnce, run
 from tests.support.xds.envoy.worlds import MTLS
 from xds import proto
-from xds.envoy.inputs.identity_provider import Identity
+from xds.model.identity.provider import Identity
 from xds.types import SECRET
 
 IDENTITY = Identity("default", "web-1", "own", "ca", ("web", "api"), (("team", "a"), ("version", "1")))

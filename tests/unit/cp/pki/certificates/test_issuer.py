@@ -21,7 +21,7 @@ from tests.support.cp.pki.certificates.issuer import IDENTITY, Opened, World, au
 from tests.support.virtualtime import MEETINGS
 from tests.support.xds.envoy.worlds import MTLS, policy, view_of
 from xds import proto
-from xds.envoy.inputs.identity_provider import Identity
+from xds.model.identity.provider import Identity
 from xds.types import SECRET
 
 

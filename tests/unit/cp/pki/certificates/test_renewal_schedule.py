@@ -11,7 +11,7 @@ from cp.pki.certificates.authorities import Backend
 from cp.pki.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
 from cp.pki.certificates.x509 import Authority, Leaf, Pair, new_authority
 from cp.runtime.reconciliation.work_queue import RETRY_S_MAX, RETRY_S_MIN
-from xds.envoy.inputs.identity_provider import Identity
+from xds.model.identity.provider import Identity
 
 
 @pytest.fixture(scope="module")

@@ -30,8 +30,8 @@ from tests.support.xds.envoy.identity.permissions import (
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, identified, to
 from tests.support.xds.envoy.worlds import dataplane, policy, view_of
 from xds.engine import Engine
-from xds.envoy.identity.permissions import Permissions, permissions_by_sni
-from xds.envoy.inputs.policy_config import service_config
+from xds.model.identity.permissions import Permissions, permissions_by_sni
+from xds.model.inputs.policy_config import service_config
 
 Json = dict[str, Any]
 ACTIONS = ("Allow", "Deny", "AllowWithShadowDeny")

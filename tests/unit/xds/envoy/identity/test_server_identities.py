@@ -17,8 +17,8 @@ from tests.support.xds.envoy.worlds import (
     view_of,
 )
 from xds.engine import Engine
-from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.inputs.dataplanes import dataplane_facts
 from xds.types import CLUSTER
 
 Json = dict[str, Any]

@@ -9,9 +9,9 @@ from tests.support.identity.documents import MTLS, Document, identity, mesh, roo
 from tests.support.xds.envoy.worlds import rendered
 from xds.config_source import NodeInfo
 from xds.engine import Engine
-from xds.envoy.identity.spiffe import spiffe_ids_of, spiffe_of, trusts
-from xds.envoy.identity.tls import SPIRE_CLUSTER
+from xds.envoy.messages.sockets import SPIRE_CLUSTER
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.identity.spiffe import spiffe_ids_of, spiffe_of, trusts
 from xds.types import CLUSTER, LISTENER
 
 IN_USE = {"status": {"trustDomain": "corp"}}

@@ -10,8 +10,9 @@ import pytest
 
 from tests.support.xds.envoy.policies.sidecar import HTTP_OUT, TCP_OUT, Sidecar, prefix, route
 from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, node, policy, rendered, view_of
-from xds.envoy.messages.routes import Rule, Split, merged_splits, route_drafts, routes_of
+from xds.envoy.messages.routes import route_drafts
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.routes import Rule, Split, merged_splits, routes_of
 from xds.types import CLUSTER, LISTENER
 
 REFS = [

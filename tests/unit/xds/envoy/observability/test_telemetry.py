@@ -13,8 +13,8 @@ from tests.support.xds.envoy.observability.telemetry import ADMIN, DYNAMIC, docu
 from tests.support.xds.envoy.policies.sidecar import Sidecar
 from tests.support.xds.envoy.worlds import dataplane, mesh, mesh_service, policy, view_of
 from xds.engine import Engine
-from xds.envoy.inputs.dataplanes import dataplane_facts
 from xds.envoy.resources.dynamic_config import metric_document
+from xds.model.inputs.dataplanes import dataplane_facts
 from xds.types import CLUSTER, LISTENER
 
 PROMETHEUS = {"type": "Prometheus", "prometheus": {"port": 5670, "path": "/metrics", "clientId": "main"}}

@@ -11,8 +11,9 @@ from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
 from tests.support.xds.model.other_zones import ADDRESS, far_service, ingress
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.identity.provider import Identity
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta
 
 EGRESS: dict[str, Any] = {
@@ -43,7 +44,7 @@ FAR = [far_service(), ADDRESS, ingress("zi-1")]
 
 
 class Provider:
-    """Secrets with nothing in them. Implements xds.envoy.inputs.identity_provider.IdentityProvider."""
+    """Secrets with nothing in them. Implements xds.model.identity.provider.IdentityProvider."""
 
     def __init__(self) -> None:
         self.asked: list[Identity] = []

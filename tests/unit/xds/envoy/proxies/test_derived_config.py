@@ -23,8 +23,9 @@ from tests.support.xds.envoy.worlds import (
     resource,
     view_of,
 )
-from xds.envoy.inputs.identity_provider import Identity, authority_secret, certificate_secret
+from xds.envoy.messages.secrets import authority_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.model.identity.provider import Identity
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta, Encoded
 
 WEB = dataplane(

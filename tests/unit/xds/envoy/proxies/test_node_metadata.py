@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from xds.config_source import NodeInfo
-from xds.envoy.inputs.client import Redirect
 from xds.envoy.proxies.node_metadata import client_of
+from xds.model.inputs.client import Redirect
 
 
 def client(**metadata: Any) -> Any:

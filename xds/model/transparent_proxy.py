@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from mesh import naming
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.model.telemetry import TelemetrySource
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.telemetry import TelemetrySource
 
 HTTP_PROTOCOLS = ("http", "http2", "grpc")
 SPEAKS_FIRST = "mysql"

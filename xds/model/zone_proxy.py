@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from xds.envoy.identity import tls
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.model.telemetry import TelemetrySource
+from xds.model.identity import tls
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.telemetry import TelemetrySource
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,10 +12,10 @@ from dataclasses import replace
 from mesh.naming import parse_service_tag
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
-from xds.envoy.identity.spiffe import spiffe_ids_of, spiffe_of
-from xds.envoy.inputs.dataplanes import dataplane_facts
-from xds.envoy.inputs.endpoints import Selector, candidates, multi_zone_members, service_selector
-from xds.envoy.inputs.facts import Destination, Pairs, destination
+from xds.model.identity.spiffe import spiffe_ids_of, spiffe_of
+from xds.model.inputs.dataplanes import dataplane_facts
+from xds.model.inputs.endpoints import Selector, candidates, multi_zone_members, service_selector
+from xds.model.inputs.facts import Destination, Pairs, destination
 
 
 @derivation

@@ -28,7 +28,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from mesh.resource import ResourceKey
 from xds.engine import Context, derivation
-from xds.envoy.inputs.secret_material import split_pem
+from xds.model.inputs.secret_material import split_pem
 
 ADMIN_CA = "envoy-admin-ca"
 CONTROL_PLANE_NAME = "kuma-cp"

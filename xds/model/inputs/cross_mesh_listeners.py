@@ -20,14 +20,12 @@ from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG
-from xds.encode import socket_endpoint_frame
+from xds.encode import endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
-from xds.envoy.inputs.dataplanes import closed_ports
-from xds.envoy.inputs.endpoints import Endpoint, endpoint_rest
-from xds.envoy.inputs.facts import pairs
-from xds.envoy.inputs.identity_provider import authority_secret
-from xds.envoy.inputs.secret_material import without_private_keys
-from xds.types import Encoded
+from xds.model.inputs.dataplanes import closed_ports
+from xds.model.inputs.endpoints import Endpoint
+from xds.model.inputs.facts import pairs
+from xds.model.inputs.secret_material import without_private_keys
 
 ANY_HOST = "*"
 ALL_MESHES = "all"
@@ -141,12 +139,3 @@ def _source(ctx: Reader, mesh: str, given: Mapping[str, Any]) -> bytes:
 def secured_meshes(ctx: Context) -> tuple[str, ...]:
     """The meshes that have certificates."""
     return tuple(sorted(mesh.name for mesh in ctx.list("Mesh", "") if mesh.spec.enabled_ca is not None))
-
-
-@derivation
-def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
-    """The secret `name`: the authority of a mesh, or of all (ALL_MESHES). None while none is known."""
-    meshes = secured_meshes(ctx) if mesh == ALL_MESHES else (mesh,)
-    known = [roots for one in meshes if (roots := mesh_roots(ctx, one))]
-    joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known)
-    return authority_secret(name, joined) if joined else None

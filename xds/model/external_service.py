@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.inputs.policy_config import KindConfigs
+from xds.model.inputs.facts import Pairs
+from xds.model.inputs.policy_config import KindConfigs
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,15 +7,10 @@ and listeners refer. Until they exist, Envoy delays the resources that need them
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from mesh.naming import service_id
-from xds.encode import encode
-from xds.envoy.draft import Draft, serialized
-from xds.types import SECRET, Encoded
-
-SECRET_MESSAGE = "envoy.extensions.transport_sockets.tls.v3.Secret"
+from xds.types import Encoded
 
 
 class Identity(NamedTuple):
@@ -80,19 +75,3 @@ class NoIdentities:
 
     def open(self, identity: Identity, on_change: Callable[[], None]) -> IdentityHandle:
         return _NoSecrets()
-
-
-def certificate_secret(name: str, chain: bytes, key: bytes) -> Encoded:
-    """The secret with a certificate (PEM chain) and its private key (PEM)."""
-    certificate = {"certificate_chain": {"inline_bytes": chain}, "private_key": {"inline_bytes": key}}
-    return _secret(name, {"name": name, "tls_certificate": certificate})
-
-
-@lru_cache(maxsize=64)  # all proxies of a mesh get the same
-def authority_secret(name: str, roots: bytes) -> Encoded:
-    """The secret with the CAs (PEM) by which peers are verified."""
-    return _secret(name, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})
-
-
-def _secret(name: str, draft: Draft) -> Encoded:
-    return encode(SECRET, name, serialized(SECRET_MESSAGE, draft))

@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from xds.engine import Context, derivation
-from xds.envoy.identity import tls
-from xds.envoy.inputs.facts import Pairs, destination
-from xds.envoy.inputs.other_zones import ingresses, offering_zones
+from xds.model.identity import tls
+from xds.model.inputs.facts import Pairs, destination
+from xds.model.inputs.other_zones import ingresses, offering_zones
 
 
 class ServerNames(NamedTuple):

@@ -32,7 +32,7 @@ from mesh.policy.values import Entry, Item, target_of
 from mesh.proxies.host_addresses import at_ips
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
-from xds.envoy.inputs.otel_backends import resolved
+from xds.model.inputs.otel_backends import resolved
 
 KINDS = tuple(kind.name for kind in POLICY_KINDS)
 

@@ -23,9 +23,9 @@ from mesh.policy.values import elements, target_of
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
 from mesh.work import spend
 from xds.engine import Context, derivation
-from xds.envoy.inputs import policy_config
-from xds.envoy.inputs.other_zones import other_zones
-from xds.envoy.inputs.policy_config import KINDS, KindConfigs, Names, Selector
+from xds.model.inputs import policy_config
+from xds.model.inputs.other_zones import other_zones
+from xds.model.inputs.policy_config import KINDS, KindConfigs, Names, Selector
 
 Direction = Literal["outbound", "inbound", "proxy"]
 """What a policy configures: with `to`, with `from` or `rules`, or with a single `default`."""

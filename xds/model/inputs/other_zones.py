@@ -21,18 +21,17 @@ from mesh.proxies.local_addresses import is_local
 from mesh.proxies.serving import is_serving
 from mesh.proxies.silence import SILENT, is_silent
 from mesh.resource import PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG
-from xds.encode import socket_endpoint_frame
+from xds.encode import endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
-from xds.envoy.inputs.dataplanes import closed_ports, dataplane_facts
-from xds.envoy.inputs.endpoints import (
+from xds.model.inputs.dataplanes import closed_ports, dataplane_facts
+from xds.model.inputs.endpoints import (
     Endpoint,
     Selector,
-    endpoint_rest,
     multi_zone_members,
     selected_endpoints,
     service_endpoints,
 )
-from xds.envoy.inputs.facts import Pairs, destination, mesh_facts, protocol_of
+from xds.model.inputs.facts import Pairs, destination, mesh_facts, protocol_of
 
 T = TypeVar("T")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from xds.envoy.inputs.facts import Pairs
+from xds.model.inputs.facts import Pairs
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,9 +13,9 @@ from mesh.proxies.serving import ClosedPorts, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.resource import SERVICE_TAG, WORKLOAD
 from xds.engine import Context, derivation
-from xds.envoy.inputs.client import Redirect
-from xds.envoy.inputs.facts import Pairs, pairs, protocol_of
-from xds.envoy.limits import SHARED_FACTS_MAX
+from xds.model.inputs.client import Redirect
+from xds.model.inputs.facts import Pairs, pairs, protocol_of
+from xds.model.limits import SHARED_FACTS_MAX
 
 
 @dataclass(frozen=True, slots=True)

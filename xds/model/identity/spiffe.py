@@ -14,16 +14,11 @@ from mesh.formats.pem import certificates_in
 from mesh.kinds.security.transition import transition_of
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.identity import announced_ids, identity_for, is_in_use, selecting, valid_id
-from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import named, serialized
-from xds.envoy.identity.tls import SPIRE_BUNDLE, Security, mesh_security
-from xds.envoy.inputs.cross_mesh_listeners import mesh_roots
-from xds.envoy.inputs.facts import mesh_facts
-from xds.envoy.inputs.identity_provider import SECRET_MESSAGE
-from xds.types import SECRET, Encoded
+from xds.model.identity.tls import SPIRE_BUNDLE, Security, mesh_security
+from xds.model.inputs.cross_mesh_listeners import mesh_roots
+from xds.model.inputs.facts import mesh_facts
 
-VALIDATOR = "envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig"
 SPIRE_TIMEOUT = "1s"
 
 
@@ -110,16 +105,3 @@ def security_of(ctx: Context, mesh: str, spiffe: Spiffe | None, unified: bool) -
 def _is_mixed_by_hand(ctx: Context, mesh: str) -> bool:
     """Whether servers may change to a SPIFFE ID that their clients were not told of before (docs/adr/0038)."""
     return transition_of(ctx, mesh) is None and any(map(is_in_use, ctx.list("MeshIdentity", mesh)))
-
-
-@derivation
-def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
-    """The secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
-    domains = [
-        {"name": domain, "trust_bundle": {"inline_bytes": pem}} for domain, pem in trusts(ctx, mesh) if pem
-    ]
-    if not domains:
-        return None
-    validator = named("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
-    draft = {"name": name, "validation_context": {"custom_validator_config": validator}}
-    return encode(SECRET, name, serialized(SECRET_MESSAGE, draft))

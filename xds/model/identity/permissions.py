@@ -28,11 +28,11 @@ from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of, trust_domain
 from mesh.resource import WORKLOAD
 from xds.engine import Context, derivation
-from xds.envoy.identity.server_identities import identities_of
-from xds.envoy.identity.spiffe import spiffe_ids_of, trusts
-from xds.envoy.inputs.facts import destination
-from xds.envoy.inputs.policy_config import Names, policy_of, text_of
-from xds.envoy.limits import SHARED_SERVER_NAMES_MAX
+from xds.model.identity.server_identities import identities_of
+from xds.model.identity.spiffe import spiffe_ids_of, trusts
+from xds.model.inputs.facts import destination
+from xds.model.inputs.policy_config import Names, policy_of, text_of
+from xds.model.limits import SHARED_SERVER_NAMES_MAX
 
 KIND = "MeshTrafficPermission"
 ALLOW, DENY, SHADOW_DENY = "Allow", "Deny", "AllowWithShadowDeny"

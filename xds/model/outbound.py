@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import msgspec
 
-from xds.envoy.identity.tls import UpstreamTls
-from xds.envoy.inputs.facts import Pairs, is_http
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.messages.routes import Route, Split
-from xds.envoy.model.telemetry import TelemetrySource
+from xds.model.identity.tls import UpstreamTls
+from xds.model.inputs.facts import Pairs, is_http
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.routes import Route, Split
+from xds.model.telemetry import TelemetrySource
 
 
 class Backend(msgspec.Struct, frozen=True, cache_hash=True):

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from xds.engine import Context, derivation
-from xds.envoy.inputs.facts import destination, destinations
-from xds.envoy.inputs.vips import cross_mesh_vips, hostnames, service_of, service_vips
+from xds.model.inputs.facts import destination, destinations
+from xds.model.inputs.vips import cross_mesh_vips, hostnames, service_of, service_vips
 
 
 class Reach(NamedTuple):

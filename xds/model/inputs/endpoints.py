@@ -6,9 +6,8 @@ and the others are only concatenated.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import NamedTuple
 
 from mesh.indexes import inbound_addresses
@@ -18,16 +17,10 @@ from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, ZONE_TAG
 from mesh.work import spend
-from xds.encode import merged_frame, socket_endpoint_frame
+from xds.encode import endpoint_rest, merged_frame, socket_endpoint_frame
 from xds.engine import Context, derivation
-from xds.envoy.draft import Fields, serialized
-from xds.envoy.inputs.dataplanes import InboundFacts, closed_ports, dataplane_facts
-from xds.envoy.inputs.facts import DestinationPort, Pairs, destination, pairs
-
-LB_ENDPOINT = "envoy.config.endpoint.v3.LbEndpoint"
-LB_METADATA = "envoy.lb"
-SOCKET_METADATA = "envoy.transport_socket_match"
-LABELS_METADATA = "io.kuma.labels"
+from xds.model.inputs.dataplanes import InboundFacts, closed_ports, dataplane_facts
+from xds.model.inputs.facts import DestinationPort, Pairs, destination, pairs
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,20 +108,6 @@ def _taken_ports(ctx: Reader, mesh: str, name: str) -> set[int]:
 
 def _has_labels(wanted: Pairs, labels: Pairs) -> bool:
     return set(wanted) <= set(labels)
-
-
-@lru_cache(maxsize=4096)
-def endpoint_rest(tags: Pairs, labels: Pairs, weight: int = 1) -> bytes:
-    """The bytes of an LbEndpoint after its address: metadata and weight."""
-    found: dict[str, Mapping[str, str]] = {}
-    if tags:
-        found = {LB_METADATA: dict(tags), SOCKET_METADATA: dict(tags)}
-    if labels:
-        found[LABELS_METADATA] = dict(labels)
-    draft = {"load_balancing_weight": {"value": weight}}
-    if found:
-        draft["metadata"] = {"filter_metadata": {key: Fields(tags) for key, tags in found.items()}}  # type: ignore[dict-item]
-    return serialized(LB_ENDPOINT, draft)
 
 
 def merge_addresses(endpoints: Iterable[Endpoint]) -> list[Endpoint]:

@@ -16,7 +16,7 @@ from mesh.proxies import mtls_rollout
 from mesh.proxies.silence import silence_labels
 from mesh.resource import Resource
 from xds.engine import Context, derivation
-from xds.envoy.inputs.client import Client
+from xds.model.inputs.client import Client
 
 Pairs = tuple[tuple[str, str], ...]
 """A mapping of strings as a hashable value, sorted by key."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 
 from mesh import naming
-from xds.envoy.identity.tls import Security
-from xds.envoy.inputs.dataplanes import InboundFacts
-from xds.envoy.inputs.policy_config import KindConfigs
-from xds.envoy.model.telemetry import TelemetrySource
+from xds.model.identity.tls import Security
+from xds.model.inputs.dataplanes import InboundFacts
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.telemetry import TelemetrySource
 
 LOOPBACK = "127.0.0.1"
 

@@ -15,10 +15,10 @@ from ipaddress import IPv4Network
 
 from mesh.proxies.external_access import STANDS_FOR, stand_in
 from xds.engine import Context, derivation
-from xds.envoy.inputs.cross_mesh_listeners import cross_mesh_listeners
-from xds.envoy.inputs.facts import Destination, Pairs, mesh_facts
-from xds.envoy.inputs.other_zones import remote_services
-from xds.envoy.inputs.services import services_of
+from xds.model.inputs.cross_mesh_listeners import cross_mesh_listeners
+from xds.model.inputs.facts import Destination, Pairs, mesh_facts
+from xds.model.inputs.other_zones import remote_services
+from xds.model.inputs.services import services_of
 
 # 240.0.0.0/4 without the networks of destinations that are resources (241 to 243), and broadcast (255).
 NETWORKS = tuple(IPv4Network(f"{first}.0.0.0/8") for first in (240, *range(244, 255)))

@@ -4,34 +4,23 @@ In the client's zone, endpoints that share a tag with the client (the same node,
 traffic, by weight. Other zones follow in the order of the failover rules: rule *i* has priority *i* + 1, and a zone
 without a rule gets no traffic. Envoy uses the next priority if too few endpoints of one are healthy; the
 overprovisioning factor of the assignment determines how few.
-
-Silent endpoints (ADR 65) come after all others, and so get no traffic. If they are more than half of the first
-priority, the others may not be enough: then they keep their places, and the assignment gets the suffix CHECKED. Its
-cluster has health checks, by which each client finds out which of them still run.
 """
 
 from __future__ import annotations
 
-import math
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
-from xds.encode import LocalityEndpoints, encode_assignment
-from xds.envoy.draft import serialized, wrapped
-from xds.envoy.inputs.endpoints import Endpoint, merge_addresses
-from xds.envoy.inputs.facts import Pairs
-from xds.envoy.percent import number
-from xds.types import CHECKED, Encoded
+from mesh.formats.decimals import number
+from xds.encode import LocalityEndpoints
+from xds.model.inputs.endpoints import Endpoint
+from xds.model.inputs.facts import Pairs
 
-ASSIGNMENT = "envoy.config.endpoint.v3.ClusterLoadAssignment"
 FAILOVER_PERCENTAGE = 50
 OTHERS_WEIGHT = 1
-# Envoy's default, in percent; and a limit at which its product with a number of endpoints still has 32 bits.
-OVERPROVISIONING, OVERPROVISIONING_MAX = 140, 100_000
 
 Json = Mapping[str, Any]
 
@@ -53,50 +42,16 @@ class ClientLocality:
     ejects: bool = False
 
 
-def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality) -> Encoded:
-    """The assignment of a cluster for clients at `place`. Its name is that of the cluster, with or without CHECKED."""
-    endpoints = merge_addresses(endpoints)
+def localities_of(endpoints: Iterable[Endpoint], place: ClientLocality) -> list[LocalityEndpoints]:
+    """The endpoints that may get traffic from clients at `place`, grouped by locality and priority."""
+    config = _awareness(place)
+    return _by_zone(endpoints) if config is None else _by_priority(endpoints, place, config)
+
+
+def _awareness(place: ClientLocality) -> Json | None:
+    """The config `localityAwareness`; None if all zones have the same priority."""
     config: Json = msgspec.json.decode(place.awareness) if place.awareness else {}
-    is_flat = config.get("disabled") or not (place.awareness or place.zone_first)
-    factor = None if is_flat else _overprovisioning(config)
-
-    def placed(some: Iterable[Endpoint]) -> list[LocalityEndpoints]:
-        return by_zone(some) if is_flat else _by_priority(some, place, config)
-
-    localities = placed(each for each in endpoints if not each.silent)
-    silent = placed(each for each in endpoints if each.silent)
-    if not silent:
-        return encode_assignment(cluster, localities, _policy(factor))
-    heard, total = _sizes(localities), _sizes([*localities, *silent])
-    last_resort = _at_priority(max(heard) + 1, silent) if heard else silent
-    unchecked = encode_assignment(cluster, [*localities, *last_resort], _policy(factor))
-    if not _needs_checks(heard, total, place):
-        return unchecked
-    # Silent endpoints that fail their checks must not cause a failover or panic mode, as they would not if deleted.
-    ratio = max(count / max(heard[priority], 1) for priority, count in total.items())
-    factor = min(math.ceil((factor or OVERPROVISIONING) * ratio), OVERPROVISIONING_MAX)
-    return encode_assignment(cluster + CHECKED, placed(endpoints), _policy(factor))._replace(
-        fallback=unchecked
-    )
-
-
-def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:
-    """Whether silent endpoints may get traffic. heard, total: the endpoints of each priority without and with them."""
-    first = min(total)
-    return place.ejects or 2 * heard[first] < total[first]
-
-
-def _sizes(localities: Iterable[LocalityEndpoints]) -> Counter[int]:
-    """The number of endpoints of each priority."""
-    sizes: Counter[int] = Counter()
-    for locality in localities:
-        sizes[locality.priority] += len(locality.endpoints)
-    return sizes
-
-
-def _at_priority(priority: int, localities: Iterable[LocalityEndpoints]) -> list[LocalityEndpoints]:
-    """The localities at one priority. They stay distinct: a zone has only one priority in the first place."""
-    return [replace(locality, priority=priority) for locality in localities]
+    return None if config.get("disabled") or not (place.awareness or place.zone_first) else config
 
 
 def _by_priority(
@@ -129,7 +84,7 @@ def _by_priority(
     ]
 
 
-def by_zone(endpoints: Iterable[Endpoint]) -> list[LocalityEndpoints]:
+def _by_zone(endpoints: Iterable[Endpoint]) -> list[LocalityEndpoints]:
     """The endpoints grouped by zone, sorted, with equal priority."""
     zones: dict[str, list[bytes]] = {}
     for endpoint in endpoints:
@@ -176,20 +131,14 @@ def _leads_to(target: Json, zone: str) -> bool:
             return False
 
 
-def _overprovisioning(config: Json) -> int | None:
+def overprovisioning(place: ClientLocality) -> int | None:
     """The overprovisioning factor: Envoy fails over if less than 100/factor of the endpoints are healthy."""
-    if not _says_where(config):
+    config = _awareness(place)
+    if config is None or not _says_where(config):
         return None
     given = ((config.get("crossZone") or {}).get("failoverThreshold") or {}).get("percentage")
     threshold = number(FAILOVER_PERCENTAGE if given is None else given) or FAILOVER_PERCENTAGE
     return int(100 * 100 / threshold)
-
-
-def _policy(factor: int | None) -> bytes:
-    """The fields of an assignment after its endpoints."""
-    if factor is None:
-        return b""
-    return serialized(ASSIGNMENT, {"policy": {"overprovisioning_factor": wrapped(factor)}})
 
 
 # --- inside the zone -----------------------------------------------------------------------------

@@ -1,0 +1,69 @@
+"""The ClusterLoadAssignment of a cluster.
+
+Silent endpoints (ADR 65) come after all others, and so get no traffic. If they are more than half of the first
+priority, the others may not be enough: then they keep their places, and the assignment gets the suffix CHECKED. Its
+cluster has health checks, by which each client finds out which of them still run.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+
+from xds.encode import LocalityEndpoints, encode_assignment
+from xds.envoy.draft import serialized, wrapped
+from xds.model.inputs.endpoints import Endpoint, merge_addresses
+from xds.model.inputs.localities import ClientLocality, localities_of, overprovisioning
+from xds.types import CHECKED, Encoded
+
+ASSIGNMENT = "envoy.config.endpoint.v3.ClusterLoadAssignment"
+# Envoy's default, in percent; and a limit at which its product with a number of endpoints still has 32 bits.
+OVERPROVISIONING, OVERPROVISIONING_MAX = 140, 100_000
+
+
+def locality_assignment(cluster: str, endpoints: Iterable[Endpoint], place: ClientLocality) -> Encoded:
+    """The assignment of a cluster for clients at `place`. Its name is that of the cluster, with or without CHECKED."""
+    endpoints = merge_addresses(endpoints)
+    factor = overprovisioning(place)
+    localities = localities_of((each for each in endpoints if not each.silent), place)
+    silent = localities_of((each for each in endpoints if each.silent), place)
+    if not silent:
+        return encode_assignment(cluster, localities, _policy(factor))
+    heard, total = _sizes(localities), _sizes([*localities, *silent])
+    last_resort = _at_priority(max(heard) + 1, silent) if heard else silent
+    unchecked = encode_assignment(cluster, [*localities, *last_resort], _policy(factor))
+    if not _needs_checks(heard, total, place):
+        return unchecked
+    # Silent endpoints that fail their checks must not cause a failover or panic mode, as they would not if deleted.
+    ratio = max(count / max(heard[priority], 1) for priority, count in total.items())
+    factor = min(math.ceil((factor or OVERPROVISIONING) * ratio), OVERPROVISIONING_MAX)
+    checked = encode_assignment(cluster + CHECKED, localities_of(endpoints, place), _policy(factor))
+    return checked._replace(fallback=unchecked)
+
+
+def _needs_checks(heard: Counter[int], total: Counter[int], place: ClientLocality) -> bool:
+    """Whether silent endpoints may get traffic. heard, total: the endpoints of each priority without and with them."""
+    first = min(total)
+    return place.ejects or 2 * heard[first] < total[first]
+
+
+def _sizes(localities: Iterable[LocalityEndpoints]) -> Counter[int]:
+    """The number of endpoints of each priority."""
+    sizes: Counter[int] = Counter()
+    for locality in localities:
+        sizes[locality.priority] += len(locality.endpoints)
+    return sizes
+
+
+def _at_priority(priority: int, localities: Iterable[LocalityEndpoints]) -> list[LocalityEndpoints]:
+    """The localities at one priority. They stay distinct: a zone has only one priority in the first place."""
+    return [replace(locality, priority=priority) for locality in localities]
+
+
+def _policy(factor: int | None) -> bytes:
+    """The fields of an assignment after its endpoints."""
+    if factor is None:
+        return b""
+    return serialized(ASSIGNMENT, {"policy": {"overprovisioning_factor": wrapped(factor)}})

@@ -1,0 +1,52 @@
+"""Envoy's secrets (SDS): certificates with their keys, and the CAs by which peers are verified."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from xds.encode import encode
+from xds.engine import Context, derivation
+from xds.envoy.draft import Draft, named, serialized
+from xds.model.identity.spiffe import trusts
+from xds.model.inputs.cross_mesh_listeners import ALL_MESHES, mesh_roots, secured_meshes
+from xds.types import SECRET, Encoded
+
+VALIDATOR = "envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig"
+SECRET_MESSAGE = "envoy.extensions.transport_sockets.tls.v3.Secret"
+
+
+def certificate_secret(name: str, chain: bytes, key: bytes) -> Encoded:
+    """The secret with a certificate (PEM chain) and its private key (PEM)."""
+    certificate = {"certificate_chain": {"inline_bytes": chain}, "private_key": {"inline_bytes": key}}
+    return _secret(name, {"name": name, "tls_certificate": certificate})
+
+
+@lru_cache(maxsize=64)  # all proxies of a mesh get the same
+def authority_secret(name: str, roots: bytes) -> Encoded:
+    """The secret with the CAs (PEM) by which peers are verified."""
+    return _secret(name, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})
+
+
+def _secret(name: str, draft: Draft) -> Encoded:
+    return encode(SECRET, name, serialized(SECRET_MESSAGE, draft))
+
+
+@derivation
+def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
+    """The secret `name`: the authority of a mesh, or of all (ALL_MESHES). None while none is known."""
+    meshes = secured_meshes(ctx) if mesh == ALL_MESHES else (mesh,)
+    known = [roots for one in meshes if (roots := mesh_roots(ctx, one))]
+    joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known)
+    return authority_secret(name, joined) if joined else None
+
+
+@derivation
+def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
+    """The secret with the CAs of each trust domain; None if there are none, so that no peer is accepted."""
+    domains = [
+        {"name": domain, "trust_bundle": {"inline_bytes": pem}} for domain, pem in trusts(ctx, mesh) if pem
+    ]
+    if not domains:
+        return None
+    validator = named("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
+    return _secret(name, {"name": name, "validation_context": {"custom_validator_config": validator}})

@@ -1,0 +1,93 @@
+"""Transport sockets, which refer to secrets by name.
+
+Clusters and listeners do not contain certificates: they refer to secrets, which are sent on the same stream. So
+renewing a certificate changes one small resource of one proxy, and all clients can share a cluster.
+"""
+
+from __future__ import annotations
+
+from xds.envoy.draft import ADS, Draft, Typed, named
+from xds.model.identity.tls import SPIRE_BUNDLE, Security, UpstreamTls
+
+TLS = "envoy.extensions.transport_sockets.tls.v3."
+SOCKET = "envoy.transport_sockets.tls"
+ALPN_MESH = "kuma"
+SPIRE_CLUSTER = "system_identity_sds-spire-agent"
+
+
+def upstream_socket(tls: UpstreamTls) -> Draft:
+    """The transport socket of a cluster."""
+    context = _common(tls.identity_secret, tls.ca_secret, [_matcher(san) for san in tls.sans])
+    context["alpn_protocols"] = [ALPN_MESH]
+    return named(SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context, "sni": tls.sni})
+
+
+def _matcher(san: str) -> Draft:
+    """Matches an identity, or all that begin with a prefix, which ends in a slash."""
+    return {"prefix" if san.endswith("/") else "exact": san}
+
+
+def member_socket(security: Security) -> Draft:
+    """The transport socket of a cluster whose server may be any proxy of the mesh."""
+    prefixes = [{"prefix": prefix} for prefix in security.trust_prefixes]
+    context = _common(security.identity_secret, security.ca_secret, prefixes)
+    context["alpn_protocols"] = [ALPN_MESH]
+    return named(SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context})
+
+
+def downstream_socket(security: Security) -> Draft:
+    """The transport socket of an inbound filter chain, which only accepts proxies of the mesh."""
+    context = _common(
+        security.identity_secret,
+        security.ca_secret,
+        [{"prefix": prefix} for prefix in security.trust_prefixes],
+    )
+    fields = {"common_tls_context": context, "require_client_certificate": {"value": True}}
+    return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+
+
+def server_socket(certificates: tuple[str, ...], alpn: tuple[str, ...] = ("h2", "http/1.1")) -> Draft:
+    """The transport socket of a gateway: it presents certificates, and clients need none. alpn: the protocols that it
+    offers."""
+    context: Draft = {
+        "tls_certificate_sds_secret_configs": [sds(name) for name in certificates],
+        "alpn_protocols": list(alpn),
+        "tls_params": {"tls_minimum_protocol_version": "TLSv1_2"},
+    }
+    fields = {"common_tls_context": context, "require_client_certificate": {"value": False}}
+    return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+
+
+def file_socket(certificate: str, key: str) -> Draft:
+    """The transport socket of a listener without client authentication. The certificate is read from files."""
+    pair = {"certificate_chain": {"filename": certificate}, "private_key": {"filename": key}}
+    context = {"tls_certificates": [pair]}
+    fields = {"common_tls_context": context, "require_client_certificate": {"value": False}}
+    return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+
+
+def _common(identity: str, ca: str, matchers: list[Draft]) -> Draft:
+    sans = [{"san_type": "URI", "matcher": matcher} for matcher in matchers]
+    return {
+        "tls_certificate_sds_secret_configs": [sds(identity)],
+        "combined_validation_context": {
+            "default_validation_context": {"match_typed_subject_alt_names": sans} if sans else {},
+            "validation_context_sds_secret_config": sds(ca),
+        },
+    }
+
+
+def sds(name: str) -> Draft:
+    """The reference to a secret. Keys reach Envoy in no other way, so no patch, dump or statistic can contain them."""
+    if name != SPIRE_BUNDLE and not name.startswith("spiffe://"):
+        return {"name": name, "sds_config": ADS}
+    agent = {"envoy_grpc": {"cluster_name": SPIRE_CLUSTER}}
+    source = {"api_type": "GRPC", "transport_api_version": "V3", "grpc_services": [agent]}
+    return {"name": name, "sds_config": {"api_config_source": source, "resource_api_version": "V3"}}
+
+
+def common_context(socket: Draft) -> Draft:
+    """The CommonTlsContext inside a transport socket, to be edited."""
+    typed: Typed = socket["typed_config"]
+    context: Draft = typed["common_tls_context"]
+    return context

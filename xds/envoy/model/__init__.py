@@ -1,1 +1,0 @@
-"""The arguments of resource derivations: derivations build them, policies read them."""
