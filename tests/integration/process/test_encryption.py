@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import yaml
 
-from cp.auth.rights import RIGHTS
+from cp.api.routing import all_routes
 from cp.net.api_client import FAILURES, ApiClient
 from cp.pki.encryption.master_keys import new_master_key
 from dp.ports import free_ports
@@ -109,8 +109,7 @@ async def everything_told(replica: Replica) -> dict[str, bytes]:
             "x",
             path.replace("{mesh}", "default").replace("{name}", "web").replace("{plural}", "dataplanes"),
         )
-        for (method, path), right in RIGHTS.items()
-        if method == "GET"
+        for path in dict.fromkeys(each.template for each in all_routes() if each.method == "GET")
     ]
     paths += ["/history?include=changes&size=1000", "/secrets?watch=true", f"{MESH}/dataplanes/web/xds"]
     urls = [replica.api + path for path in paths]

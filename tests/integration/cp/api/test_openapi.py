@@ -9,8 +9,6 @@ from typing import Any
 from openapi_spec_validator import OpenAPIV31SpecValidator
 
 from cp.api.app import create_app
-from cp.api.openapi import ROUTES, description
-from cp.api.operations import OPERATIONS
 from mesh.registry import KINDS
 from tests.support.cp.worker import Api, ApiFactory
 
@@ -58,19 +56,6 @@ async def test_each_kind_has_its_operations(api: Api) -> None:
         writes = set(product(("PUT", "DELETE"), [f"{base}/{{name}}"]))
         assert wanted <= described, kind.name
         assert (writes <= described) == (not kind.read_only), kind.name
-
-
-async def test_every_other_route_is_told_in_words(api: Api) -> None:
-    """A route that somebody adds has to be described, and a description goes when its route does."""
-    document = description(create_app(api.worker.context)[ROUTES])
-    kinds = {kind.name for kind in KINDS.values()}
-    others = {
-        f"{verb.upper()} {path}"
-        for path, item in document["paths"].items()
-        for verb in VERBS
-        if verb in item and not kinds & set(item[verb].get("tags", ()))
-    }
-    assert others == set(OPERATIONS)
 
 
 async def test_the_description_is_valid_openapi(api: Api) -> None:

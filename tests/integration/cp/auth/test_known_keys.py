@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import transaction_of, unvalidated
-from cp.auth.rights import RIGHTS, Right
+from cp.api.routing import all_routes
+from cp.auth.rights import Right
 from cp.auth.tokens import new_key
 from cp.process.logs import JsonFormatter, TextFormatter
 from mesh.redaction import may_hold_keys
@@ -128,7 +129,7 @@ def paths(api: Api) -> Iterator[tuple[Right, str]]:
     names = {
         kind.path: [each.name for each in api.worker.live.view.list(kind.name)] for kind in KINDS.values()
     }
-    for (method, path), right in RIGHTS.items():
+    for method, path, right in {(each.method, each.template, each.right) for each in all_routes()}:
         if method != "GET":
             continue
         scoped = path.startswith("/meshes/{mesh}/")

@@ -7,22 +7,17 @@ import time
 
 import pytest
 
-from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.api.app import create_app
-from cp.api.openapi import ROUTES
+from cp.api.routing import all_routes
 from cp.auth import tokens
-from cp.auth.rights import RIGHTS, Right, page, pattern_free
+from cp.auth.rights import Right
 from cp.auth.users import ADMIN, ADMIN_GROUP
-from cp.process.worker import Worker
-from cp.runtime.settings.loader import load
 from mesh.admission.defaults import default_access
-from tests.support.cp.worker import ENVIRON, Api, ApiFactory
-from tests.support.paths import ROOT
+from tests.support.cp.worker import Api, ApiFactory
 
 OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)
 READS = (Right.READ, Right.READ_RESOURCES)
-ROWS = [(method, path, right) for (method, path), right in RIGHTS.items()]
+ROWS = list(dict.fromkeys((each.method, each.template, each.right) for each in all_routes()))
 PEM = tokens.new_key()
 
 
@@ -54,10 +49,12 @@ async def status(api: Api, method: str, path: str, headers: dict[str, str]) -> i
         return response.status
 
 
-def test_every_route_has_a_row_and_every_row_a_route() -> None:
-    worker = Worker(load(None, ENVIRON).config, MemoryStore(), generate=False)
-    served = {(route.method, pattern_free(route.path)) for route in create_app(worker.context)[ROUTES]}
-    assert served == set(RIGHTS)
+def test_only_these_routes_need_no_user() -> None:
+    """A route that is declared as open by mistake would pass the test below."""
+    assert {f"{method} {path}" for method, path, right in ROWS if right in OPEN} == {
+        *(f"GET {path}" for path in ("/", "/healthy", "/ready", "/gui", "/gui/{path}", "/login/local")),
+        *(f"POST {path}" for path in ("/cluster/join", "/login/session", "/login/device", "/login/token")),
+    }
 
 
 @pytest.mark.parametrize("access", ["static", "rbac"])
@@ -138,8 +135,3 @@ async def test_pages_of_other_sites_are_not_this_machine(make_api: ApiFactory) -
     for headers, _ in PAGES:
         answer = await api.call("DELETE", "/meshes/m", headers=headers)
         assert answer.status in (401, 403), headers
-
-
-def test_the_page_of_the_documentation_says_the_same() -> None:
-    written = (ROOT / "docs" / "rights.md").read_text()
-    assert written.splitlines() == list(page()), "run: python -m cp.auth.rights >docs/rights.md"
