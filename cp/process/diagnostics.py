@@ -22,11 +22,13 @@ from cp.api.administration.meta import HEALTH_PATHS
 from cp.api.context import Context
 from cp.api.routing import all_routes
 from cp.net.answers import json_answer
+from cp.net.fetch import FetchError, fetch, open_session
 from cp.runtime.metrics import CONTENT_TYPE
 
 QUERY_TIMEOUT_S = 5.0
 # A check of a large view is slow on purpose, to leave time for other work.
 CHECK_TIMEOUT_S = 120.0
+RESPONSE_BYTES_MAX = 256 << 20
 
 
 class _Merged(Collector):
@@ -85,24 +87,25 @@ class _Diagnostics:
         return json_answer({"status": "healthy"})
 
     async def ready(self, request: web.Request) -> web.Response:
-        answers = await self._query("/ready")
-        workers = {str(n): status == 200 for n, (status, _) in enumerate(answers)}
+        responses = await self._query("/ready")
+        workers = {str(n): status == 200 for n, (status, _) in enumerate(responses)}
         ready = all(workers.values())
         return json_answer(
             {"status": "ready" if ready else "not ready", "workers": workers}, 200 if ready else 503
         )
 
     async def consistent(self, request: web.Request) -> web.Response:
-        answers = await self._query("/consistent", CHECK_TIMEOUT_S)
+        responses = await self._query("/consistent", CHECK_TIMEOUT_S)
         workers = {
-            str(n): orjson.loads(text) if status == 200 else None for n, (status, text) in enumerate(answers)
+            str(n): orjson.loads(text) if status == 200 else None
+            for n, (status, text) in enumerate(responses)
         }
         consistent = all(each and each["status"] == "consistent" for each in workers.values())
         return json_answer({"status": "consistent" if consistent else "not consistent", "workers": workers})
 
     async def metrics(self, request: web.Request) -> web.Response:
-        answers = await self._query("/metrics")
-        texts = [(str(n), text) for n, (status, text) in enumerate(answers) if status == 200]
+        responses = await self._query("/metrics")
+        texts = [(str(n), text) for n, (status, text) in enumerate(responses) if status == 200]
         return web.Response(body=merge(texts), headers={"Content-Type": CONTENT_TYPE})
 
     async def _query(self, path: str, timeout_s: float = QUERY_TIMEOUT_S) -> list[tuple[int, str]]:
@@ -111,13 +114,9 @@ class _Diagnostics:
 
 
 async def _get(socket_path: str, path: str, timeout_s: float) -> tuple[int, str]:
-    timeout = aiohttp.ClientTimeout(total=timeout_s)
-    connector = aiohttp.UnixConnector(socket_path)
     try:
-        async with (
-            aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-            session.get(f"http://localhost{path}") as response,
-        ):
-            return response.status, await response.text()
-    except (aiohttp.ClientError, OSError, TimeoutError):
+        async with open_session(timeout_s=timeout_s, connector=aiohttp.UnixConnector(socket_path)) as session:
+            status, body = await fetch(session, f"http://localhost{path}", bytes_max=RESPONSE_BYTES_MAX)
+    except FetchError:
         return 0, ""
+    return status, body.decode()

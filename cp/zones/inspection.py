@@ -14,12 +14,13 @@ import ssl
 import time
 from collections.abc import Mapping
 
-import aiohttp
 import msgspec
 from aiohttp import web
 
+from cp.net.fetch import FetchError, fetch, open_session
 from cp.pki.certificates.server_tls import server_files, trust_anchors
 from cp.problems import Problem
+from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.connection import STREAM_FIELDS
@@ -69,20 +70,17 @@ async def inspect(
     url = await _url(config, store, *_served_by(reader, proxy.zone, aspect))
     request = ProxyRequest(proxy.zone, aspect, proxy.kind, proxy.mesh, name_in_zone(proxy), dict(options))
     body = msgspec.json.encode(request)
-    timeout = aiohttp.ClientTimeout(total=ANSWER_TIMEOUT_S + SIGNED_S, sock_connect=CONNECT_TIMEOUT_S)
+    headers = {SIGNATURE: _signed(reader, body)}
     try:
-        async with (
-            aiohttp.ClientSession(timeout=timeout) as session,
-            session.post(
-                url, data=body, headers={SIGNATURE: _signed(reader, body)}, ssl=_context(config)
-            ) as response,
-        ):
-            found = await response.read()
-            if response.status != 200:
-                raise Problem(502, TITLE, found.decode(errors="replace")[:1000])
-            return found
-    except (aiohttp.ClientError, TimeoutError, OSError) as error:
-        raise Problem(502, TITLE, f"{url}: {error or type(error).__name__}") from error
+        async with open_session(
+            timeout_s=ANSWER_TIMEOUT_S + SIGNED_S, connect_timeout_s=CONNECT_TIMEOUT_S, tls=_context(config)
+        ) as session:
+            response = await fetch(session, url, bytes_max=RESPONSE_BYTES_MAX, data=body, headers=headers)
+    except (FetchError, OSError) as error:  # the latter for this replica's certificate
+        raise Problem(502, TITLE, str(error)) from error
+    if response.status != 200:
+        raise Problem(502, TITLE, response.body.decode(errors="replace")[:1000])
+    return response.body
 
 
 def _served_by(reader: Reader, zone: str, aspect: str) -> tuple[str, str]:

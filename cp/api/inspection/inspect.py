@@ -22,8 +22,8 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, FILTERS, LABELS, NUMBER, PAGES, READ, SHADOW, TEXT, array, obj, page, ref
 from cp.auth.rights import Right
 from cp.net.answers import json_answer
-from cp.net.costly_requests import within_budget
 from cp.problems import Problem, bad_request, not_found, not_valid, too_many_rules
+from cp.runtime.costly_requests import within_budget
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames
 from mesh.kinds.removed import removed_kind

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
+from cp.net.fetch import read_at_most
 from cp.problems import Problem
 from cp.proxies.server.envoy_admin import EnvoyAdmin, target_of
 from mesh.health.proxies import ProxySummary
@@ -91,9 +92,7 @@ class HandshakeCheck:
                 asyncio.timeout(READ_TIMEOUT_S),
                 self._admin.get(view, target, "/stats", {"filter": f"{_COUNTERS}$"}) as response,
             ):
-                body = b""
-                while chunk := await response.content.read(RESPONSE_BYTES_MAX - len(body)):
-                    body += chunk
+                body = await read_at_most(response, RESPONSE_BYTES_MAX)
         except (Problem, TimeoutError):
             return None
         return failures_in(body.decode(errors="replace"), target.port) if response.status == 200 else None

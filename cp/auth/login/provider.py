@@ -14,12 +14,11 @@ from functools import cached_property
 from typing import Any, TypeVar
 from urllib.parse import quote_plus
 
-import aiohttp
 import msgspec
 
 from cp.auth.login.identity import LoginRefused, is_complete, mapped_user, verified_claims
 from cp.auth.users import User
-from cp.net.api_client import FAILURES, why
+from cp.net.fetch import FetchError, fetch_json, open_session
 from cp.runtime.settings.schema import Oidc
 from mesh.formats.urls import is_confidential
 
@@ -85,7 +84,7 @@ class Provider:
         body = await self._post(url, {"scope": " ".join(scopes)})
         if "verification_url" in body:  # the name in drafts of the RFC
             body.setdefault("verification_uri", body["verification_url"])
-        return _converted(url, body, DeviceAuthorization)
+        return _convert(url, body, DeviceAuthorization)
 
     async def finish(self, device_code: str) -> User:
         """The user who has confirmed a login. Raises Pending, LoginRefused, ProviderFailed."""
@@ -98,7 +97,7 @@ class Provider:
             raise Pending(error == "slow_down")
         if error in _REFUSALS:
             raise LoginRefused(_REFUSALS[error])
-        tokens = _converted(endpoints.token_endpoint, body, _Tokens)
+        tokens = _convert(endpoints.token_endpoint, body, _Tokens)
         # Logins are rare, so the keys are fetched for each: one that the provider has withdrawn is never used.
         claims = verified_claims(settings, tokens.id_token, await self._get(endpoints.jwks_uri), time.time())
         if endpoints.userinfo_endpoint and not is_complete(settings, claims):
@@ -113,7 +112,7 @@ class Provider:
     async def _endpoints(self) -> _Endpoints:
         if self._discovered is None or time.monotonic() > self._discovered[1]:
             url = self._settings.issuer.rstrip("/") + "/.well-known/openid-configuration"
-            found = _converted(url, await self._get(url), _Endpoints)
+            found = _convert(url, await self._get(url), _Endpoints)
             if found.issuer != self._settings.issuer:
                 raise ProviderFailed(
                     f"apiServer.authn.oidc.issuer: the provider calls itself {found.issuer[:200]!r}"
@@ -122,7 +121,7 @@ class Provider:
         return self._discovered[0]
 
     async def _get(self, url: str, authorization: str = "") -> dict[str, Any]:
-        return _converted(url, await self._request(url, None, authorization), dict[str, Any])
+        return _convert(url, await self._request(url, None, authorization), dict[str, Any])
 
     async def _post(self, url: str, form: Mapping[str, str]) -> dict[str, Any]:
         client, secret = self._settings.client_id, self._settings.client_secret
@@ -134,25 +133,14 @@ class Provider:
         if not is_confidential(url):
             raise ProviderFailed(f"{url[:200]}: the provider's endpoints must use https")
         headers = {"Accept": "application/json"} | ({"Authorization": authorization} if authorization else {})
-        method, content = "GET" if form is None else "POST", bytearray()
         try:
-            async with (
-                aiohttp.ClientSession(
-                    timeout=aiohttp.ClientTimeout(total=TIMEOUT_S), headers=headers
-                ) as session,
-                session.request(method, url, data=form, ssl=self._tls, allow_redirects=False) as response,
-            ):
-                async for chunk in response.content.iter_any():
-                    content += chunk
-                    if len(content) > RESPONSE_BYTES_MAX:
-                        raise ProviderFailed(f"{url}: the response exceeds {RESPONSE_BYTES_MAX} bytes")
-        except FAILURES as error:
-            raise ProviderFailed(f"{url}: {why(error, is_replica=False)}") from error
-        try:
-            body = msgspec.json.decode(content, type=dict[str, Any])
-        except (msgspec.DecodeError, RecursionError):
-            raise ProviderFailed(f"{url}: status {response.status} without a JSON object") from None
-        return body if response.status == 200 else {"error": f"status {response.status}"} | body
+            async with open_session(timeout_s=TIMEOUT_S, tls=self._tls) as session:
+                status, body = await fetch_json(
+                    session, url, dict[str, Any], bytes_max=RESPONSE_BYTES_MAX, data=form, headers=headers
+                )
+        except FetchError as error:
+            raise ProviderFailed(str(error)) from error
+        return body if status == 200 else {"error": f"status {status}"} | body
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
@@ -164,7 +152,7 @@ class Provider:
             ) from error
 
 
-def _converted(url: str, body: Mapping[str, Any], form: type[T]) -> T:
+def _convert(url: str, body: Mapping[str, Any], form: type[T]) -> T:
     """Raises ProviderFailed, which quotes only the code of an error: its description may repeat the request."""
     if "error" in body:
         raise ProviderFailed(f"{url}: the provider refuses the request: {str(body['error'])[:80]!r}")

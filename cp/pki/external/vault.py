@@ -1,4 +1,4 @@
-"""A client of Vault's HTTP API, and its PKI engine as an authority (https://developer.hashicorp.com/vault/api-docs).
+"""A client of Vault's HTTP API, and its PKI engine as a CA (https://developer.hashicorp.com/vault/api-docs).
 
 Files with credentials are read when they are used, so an agent can replace them. Redirects are not followed: the token
 is only sent to the address in the settings.
@@ -15,13 +15,14 @@ import aiohttp
 import msgspec
 from msgspec import Struct
 
-from cp.net.api_client import FAILURES, why
+from cp.net.fetch import FetchError, fetch_json, open_session
 from cp.pki.external.interface import ANSWER_BYTES_MAX, ExternalError
 from cp.runtime.settings.schema import VaultPki, VaultServer
 from mesh.redaction import HIDDEN
 
 T = TypeVar("T")
 CREDENTIAL_BYTES_MAX = 16 << 10
+TIMEOUT_S = 300.0  # a last resort: callers have shorter limits
 
 
 class _Denied(ExternalError):
@@ -32,7 +33,7 @@ class _Auth(Struct):
     client_token: str
 
 
-class _Answer(Struct):
+class _Response(Struct):
     data: Any = None
     auth: _Auth | None = None
     errors: tuple[str, ...] = ()
@@ -48,18 +49,18 @@ class Vault:
         self._logging_in = asyncio.Lock()
 
     async def call(self, path: str, body: dict[str, str] | None, shape: type[T]) -> T:
-        """POST the body to /v1/`path`, or GET without one; returns the answer's `data`. Raises ExternalError."""
+        """POST the body to /v1/`path`, or GET without one; returns the response's `data`. Raises ExternalError."""
         token = await self._current_token()
         try:
-            answer = await self._send(path, body, token)
+            response = await self._send(path, body, token)
         except _Denied:
             if self._settings.token_file:
                 raise
-            answer = await self._send(path, body, await self._current_token(denied=token))
+            response = await self._send(path, body, await self._current_token(denied=token))
         try:
-            return msgspec.convert(answer.data, shape)
+            return msgspec.convert(response.data, shape)
         except msgspec.ValidationError as error:
-            raise ExternalError(f"Vault: {path}: unexpected answer: {error}") from None
+            raise ExternalError(f"Vault: {path}: unexpected response: {error}") from None
 
     async def close(self) -> None:
         """Close the connections; the next call opens new ones."""
@@ -75,50 +76,41 @@ class Vault:
             if self._token in ("", denied):
                 secret_id = await asyncio.to_thread(_credential, "secretIdFile", settings.secret_id_file)
                 login = {"role_id": settings.role_id, "secret_id": secret_id}
-                answer = await self._send(f"auth/{settings.app_role_mount}/login", login, "")
-                if answer.auth is None:
+                response = await self._send(f"auth/{settings.app_role_mount}/login", login, "")
+                if response.auth is None:
                     raise ExternalError("Vault: the login returned no token")
-                self._token = answer.auth.client_token
+                self._token = response.auth.client_token
             return self._token
 
-    async def _send(self, path: str, body: dict[str, str] | None, token: str) -> _Answer:
+    async def _send(self, path: str, body: dict[str, str] | None, token: str) -> _Response:
         url = f"{self._settings.address.rstrip('/')}/v1/{path}"
         headers = {"X-Vault-Token": token, "X-Vault-Namespace": self._settings.namespace}
-        content = bytearray()
         try:
-            async with self._opened().request(
-                "GET" if body is None else "POST",
+            status, response = await fetch_json(
+                self._open_session(),
                 url,
+                _Response,
+                bytes_max=ANSWER_BYTES_MAX,
                 json=body,
                 headers={name: value for name, value in headers.items() if value},
-                allow_redirects=False,
-            ) as response:
-                async for chunk in response.content.iter_any():
-                    content += chunk
-                    if len(content) > ANSWER_BYTES_MAX:
-                        raise ExternalError(f"{url}: the answer exceeds {ANSWER_BYTES_MAX} bytes")
-            answer = msgspec.json.decode(content, type=_Answer)
-        except FAILURES as error:
-            raise ExternalError(f"{url}: {why(error, is_replica=False)}") from None
-        except (msgspec.MsgspecError, UnicodeDecodeError):
-            raise ExternalError(f"{url}: status {response.status}, and not an answer of Vault") from None
-        if response.status == 200:
-            return answer
-        reason = "; ".join(answer.errors)
+            )
+        except FetchError as error:
+            raise ExternalError(str(error)) from None
+        if status == 200:
+            return response
+        reason = "; ".join(response.errors)
         for secret in filter(None, (token, *map((body or {}).get, ("secret_id", "plaintext")))):
             reason = reason.replace(secret, HIDDEN)
-        raise (_Denied if response.status == 403 else ExternalError)(
-            f"{url}: status {response.status}: {reason}"
-        )
+        raise (_Denied if status == 403 else ExternalError)(f"{url}: status {status}: {reason}")
 
-    def _opened(self) -> aiohttp.ClientSession:
+    def _open_session(self) -> aiohttp.ClientSession:
         if self._session is None:
             ca_file = self._settings.ca_file
             try:
                 tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
             except OSError as error:
                 raise ExternalError(f"vault.caFile: {ca_file}: {error.strerror or error}") from None
-            self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls or True))
+            self._session = open_session(timeout_s=TIMEOUT_S, tls=tls or True)
         return self._session
 
 

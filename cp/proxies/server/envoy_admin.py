@@ -34,6 +34,7 @@ import aiohttp
 import orjson
 from aiohttp.abc import AbstractResolver, ResolveResult
 
+from cp.net.fetch import open_session, read_at_most, send
 from cp.pki.certificates.provisioned_authorities import admin_client
 from cp.problems import Problem
 from cp.proxies.lifecycle import reported_admin
@@ -188,20 +189,17 @@ class EnvoyAdmin:
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Envoy's response, whose body is not read yet. Raises Problem (502) if there is none."""
         context = await self._context(view) if target.tls else False
-        timeout = aiohttp.ClientTimeout(
-            total=RESPONSE_TIMEOUT_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S
-        )
-        connector = aiohttp.TCPConnector(ssl=context, resolver=_Addresses(target))
-        # Uncompressed: a malicious proxy could send a few bytes that expand without limit.
-        headers = {"Accept-Encoding": "identity"}
         try:
-            async with aiohttp.ClientSession(
-                connector=connector, timeout=timeout, headers=headers, auto_decompress=False
+            async with open_session(
+                timeout_s=RESPONSE_TIMEOUT_S,
+                connect_timeout_s=CONNECT_TIMEOUT_S,
+                read_timeout_s=READ_TIMEOUT_S,
+                connector=aiohttp.TCPConnector(ssl=context, resolver=_Addresses(target)),
             ) as session:
                 if not target.tls:
                     await _expect_node(session, target)
                 url = f"https://{admin_name(target.proxy)}:{target.port}" if target.tls else target.url
-                async with session.get(url + path, params=query, allow_redirects=False) as response:
+                async with send(session, url + path, params=query) as response:
                     _expect_envoy(response, target)
                     yield response
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
@@ -232,11 +230,9 @@ class EnvoyAdmin:
 
 async def _expect_node(session: aiohttp.ClientSession, target: AdminTarget) -> None:
     """Refuse the Envoy of another proxy, where there is no certificate to tell. Raises Problem (502)."""
-    async with session.get(target.url + "/server_info", allow_redirects=False) as response:
+    async with send(session, target.url + "/server_info") as response:
         _expect_envoy(response, target)
-        body = bytearray()
-        while len(body) <= SERVER_INFO_BYTES_MAX and (chunk := await response.content.readany()):
-            body += chunk
+        body = await read_at_most(response, SERVER_INFO_BYTES_MAX)
     try:
         node = orjson.loads(body)["node"]
         found = key_of(NodeInfo(node["id"], metadata=node.get("metadata", {})))

@@ -148,3 +148,22 @@ def _stores_unadmitted(module: ast.Module) -> bool:
         )
         for node in ast.walk(module)
     )
+
+
+def _modules_with(pattern: str, *folders: str) -> set[str]:
+    paths = (path for folder in folders for path in (ROOT / folder).rglob("*.py"))
+    return {str(path.relative_to(ROOT)) for path in paths if re.search(pattern, path.read_text())}
+
+
+def test_the_api_has_only_declared_routes() -> None:
+    """A route that is added in another way would have no right and no description (ADR 90)."""
+    adding = (
+        r"web\.(get|put|post|delete|route|RouteDef|RouteTableDef)\b|\.add_(routes?|get|put|post|delete)\("
+    )
+    assert _modules_with(adding, "cp/api") == {"cp/api/app.py"}
+
+
+def test_the_control_plane_sends_requests_in_one_way() -> None:
+    """cp/net/fetch.py has the limits, and follows no redirect. The client of our own API is for commands."""
+    sending = r"ClientSession\(|\bsession\.(get|post|put|request)\(|urlopen\("
+    assert _modules_with(sending, "cp", "kds", "xds") - {"cp/net/api_client.py"} == {"cp/net/fetch.py"}

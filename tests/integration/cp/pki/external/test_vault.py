@@ -118,8 +118,8 @@ async def test_with_its_recording(tmp_path: Path) -> None:
     ("status", "text", "message"),
     [
         (307, "", "status 307"),
-        (200, "<html>", "not an answer of Vault"),
-        (200, "{}", "unexpected answer"),
+        (200, "<html>", "without the expected JSON object"),
+        (200, "{}", "unexpected response"),
         (200, " " * (ANSWER_BYTES_MAX + 1), "exceeds"),
         (403, '{"errors": ["who is my-token?"]}', r"who is \(hidden\)"),
     ],

@@ -1,0 +1,118 @@
+"""Requests from the control plane to other servers: Vault, login providers, Envoys, workers and other replicas.
+
+No server is trusted with the control plane's memory or credentials. Every request has a time limit and every body a
+size limit, a redirect is returned instead of followed, and nothing is decompressed.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Generic, NamedTuple, TypeVar
+
+import aiohttp
+import msgspec
+
+from cp.net.api_client import why
+
+T = TypeVar("T")
+
+
+class FetchError(Exception):
+    """A request has no usable response. The message begins with the URL, and contains nothing of either body."""
+
+
+class Response(NamedTuple, Generic[T]):
+    """A complete response, whatever its status."""
+
+    status: int
+    body: T
+
+
+def open_session(
+    *,
+    timeout_s: float,
+    connect_timeout_s: float | None = None,
+    read_timeout_s: float | None = None,
+    tls: ssl.SSLContext | bool = True,
+    connector: aiohttp.BaseConnector | None = None,
+) -> aiohttp.ClientSession:
+    """Return a pool of connections, which the caller closes.
+
+    Args:
+        timeout_s: The limit of each request, including its body.
+        read_timeout_s: The longest pause between two parts of a response.
+        tls: Verifies servers; True uses the system's CAs.
+        connector: Replaces `tls`, for a Unix socket or another resolver.
+    """
+    return aiohttp.ClientSession(
+        connector=connector or aiohttp.TCPConnector(ssl=tls),
+        timeout=aiohttp.ClientTimeout(
+            total=timeout_s, sock_connect=connect_timeout_s, sock_read=read_timeout_s
+        ),
+        headers={"Accept-Encoding": "identity"},
+        auto_decompress=False,
+    )
+
+
+def send(
+    session: aiohttp.ClientSession,
+    url: str,
+    *,
+    params: Mapping[str, str] | None = None,
+    headers: Mapping[str, str] | None = None,
+    data: bytes | Mapping[str, str] | None = None,
+    json: object = None,
+) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+    """Send a GET, or a POST if there is a body, for a caller that streams the response. Raises aiohttp's errors.
+
+    Args:
+        data: The body, or the fields of a form.
+    """
+    method = "GET" if data is None and json is None else "POST"
+    return session.request(
+        method, url, params=params, headers=headers, data=data, json=json, allow_redirects=False
+    )
+
+
+async def read_at_most(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
+    """Return the body, or its first `bytes_max` bytes."""
+    body = bytearray()
+    while len(body) < bytes_max and (chunk := await response.content.readany()):
+        body += chunk
+    del body[bytes_max:]
+    return bytes(body)
+
+
+async def fetch(
+    session: aiohttp.ClientSession, url: str, *, bytes_max: int, **request: Any
+) -> Response[bytes]:
+    """Send a request with the arguments of `send`, and read its response.
+
+    Raises:
+        FetchError: The server cannot be reached, is too slow, or sends more than `bytes_max`.
+    """
+    try:
+        async with send(session, url, **request) as response:
+            body = await read_at_most(response, bytes_max + 1)
+    except (aiohttp.ClientError, OSError) as error:
+        raise FetchError(f"{url}: {why(error, is_replica=False)}") from error
+    if len(body) > bytes_max:
+        raise FetchError(f"{url}: the response exceeds {bytes_max} bytes")
+    return Response(response.status, body)
+
+
+async def fetch_json(
+    session: aiohttp.ClientSession, url: str, body_type: type[T], *, bytes_max: int, **request: Any
+) -> Response[T]:
+    """Like `fetch`, and decode the body.
+
+    Raises:
+        FetchError: Also if the body is not JSON of that type.
+    """
+    status, body = await fetch(session, url, bytes_max=bytes_max, **request)
+    try:
+        return Response(status, msgspec.json.decode(body, type=body_type))
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        raise FetchError(f"{url}: status {status} without the expected JSON object") from None
