@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import NamedTuple
 
-from kds.permissions import permissions_of
+from kds.link_status import permissions_of
 from mesh.documents.codec import encode_value
 from mesh.kinds.base import Kds
 from mesh.reader import Reader

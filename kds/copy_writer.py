@@ -10,12 +10,13 @@ from itertools import islice
 
 from msgspec import structs
 
-from kds.link_status import Held, Problem, allowed_deletions, bounded
+from kds.link_status import allowed_deletions, bounded
 from kds.port import CallRefused, LiveViews
 from kds.received_copies import Judgement, Message, ReceivedCopies, transactions
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import IncomingRules
-from kds.submission import decided
+from kds.submission import submit_and_wait
+from mesh.records.links import Held, Problem
 from mesh.resource import ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
@@ -133,7 +134,7 @@ class CopyWriter:
         to = self._to
         for txn in transactions(judgement.changes, to.guards, actor=to.actor, cause=to.cause, via=to.via):
             try:
-                outcome = await decided(txn, to.store, to.live)
+                outcome = await submit_and_wait(txn, to.store, to.live)
             except StoreError as error:
                 raise CallRefused(
                     "RESOURCE_EXHAUSTED", f"the log refuses these resources: {error}"

@@ -32,7 +32,6 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from kds import retired
-from kds.link_status import NAMES_MAX, Held, Problem
 from kds.rules.held_changes import Age, LinkHold, name_of
 from kds.rules.incoming import IncomingRules
 from kds.rules.mass_deletion import follows_pods, is_suspicious, meshes_in_use
@@ -41,6 +40,8 @@ from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
 from mesh.proxies import mtls_rollout
 from mesh.reader import Reader
+from mesh.records import RETIRED_STATES
+from mesh.records.links import NAMES_MAX, Held, Problem
 from mesh.resource import Resource, ResourceKey
 from raftstore.types import (
     Absent,
@@ -218,7 +219,7 @@ class ReceivedCopies:
         """The changes, after the records of the states that they retire."""
         if self._hold is None:
             return tuple(changes)
-        changes = [each for each in changes if not retired.is_record(each.key)]
+        changes = [each for each in changes if not RETIRED_STATES.matches(each.key)]
         replaced = filter(None, (reader.get(*each.key) for each in changes))
         records = [
             CopyChange(record.key, record, stored.version if (stored := reader.get(*record.key)) else 0)

@@ -2,7 +2,7 @@
 
 The zone remembers fingerprints of the states of Global's resources that Global has replaced or deleted. If one of them
 is in the first list of a connection, Global has gone back, and the differences are held (kds/rules/held_changes.py).
-The fingerprints are kept in Config records, each with the newest of a part of the resources.
+The fingerprints are kept in records, each with the newest of a part of the resources.
 """
 
 from __future__ import annotations
@@ -13,34 +13,29 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from kds.rules.held_changes import is_revocation_list, zone_of
-from mesh.kinds.security.secrets import ConfigSpec
 from mesh.reader import Reader
+from mesh.records import RETIRED_STATES
+from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS
-from mesh.resource import Resource, ResourceKey
+from mesh.resource import Resource
 
-PREFIX = "zone-link-retired."
 # 16,384 states, of which a change rewrites 4 KiB.
-RECORDS, STATES_PER_RECORD = 64, 256
-
-
-def is_record(key: ResourceKey) -> bool:
-    """Whether it is one of the records with the fingerprints."""
-    return key.kind == "Config" and key.name.startswith(PREFIX)
+SHARDS, STATES_PER_RECORD = 64, 256
 
 
 def is_retired(reader: Reader, copy: Resource) -> bool:
     """Whether Global had this state of a resource before, and has left it."""
-    return _is_remembered(copy) and _fingerprint(copy) in _states(reader, _record_of(copy))
+    return _is_remembered(copy) and _fingerprint(copy) in _states(reader, _shard_of(copy))
 
 
 def remembered(reader: Reader, replaced: Iterable[Resource]) -> Iterator[Resource]:
     """The records to write with the transaction that replaces or deletes these resources."""
     added: dict[str, list[str]] = {}
     for stored in filter(_is_remembered, replaced):
-        added.setdefault(_record_of(stored), []).append(_fingerprint(stored))
-    for name, states in added.items():
-        newest = list(dict.fromkeys([*states, *_states(reader, name)]))[:STATES_PER_RECORD]
-        yield Resource("Config", "", name, spec=ConfigSpec(config=" ".join(newest)))
+        added.setdefault(_shard_of(stored), []).append(_fingerprint(stored))
+    for shard, states in added.items():
+        newest = list(dict.fromkeys([*states, *_states(reader, shard)]))[:STATES_PER_RECORD]
+        yield RETIRED_STATES.resource(" ".join(newest), shard)
 
 
 def protects(stored: Resource) -> bool:
@@ -53,16 +48,15 @@ def protects(stored: Resource) -> bool:
 
 def _is_remembered(copy: Resource) -> bool:
     """What comes from other zones or is computed returns to earlier states all the time."""
-    return copy.kind != "Config" and not KINDS[copy.kind].read_only and not zone_of(copy)
+    return copy.kind != RECORD_KIND and not KINDS[copy.kind].read_only and not zone_of(copy)
 
 
-def _states(reader: Reader, name: str) -> list[str]:
-    record = reader.get("Config", "", name)
-    return [] if record is None else str(record.spec.config).split()
+def _states(reader: Reader, shard: str) -> list[str]:
+    return (RETIRED_STATES.get(reader, shard) or "").split()
 
 
-def _record_of(copy: Resource) -> str:
-    return f"{PREFIX}{hashlib.sha256('/'.join(copy.key).encode()).digest()[0] % RECORDS}"
+def _shard_of(copy: Resource) -> str:
+    return str(hashlib.sha256("/".join(copy.key).encode()).digest()[0] % SHARDS)
 
 
 def _fingerprint(copy: Resource) -> str:

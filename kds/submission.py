@@ -1,4 +1,4 @@
-"""Submits one transaction until the log has decided about it."""
+"""Builds the parts of a transaction, and submits it until the log has decided about it."""
 
 from __future__ import annotations
 
@@ -10,9 +10,12 @@ from msgspec.structs import replace
 
 from kds.port import LiveViews
 from mesh.backoff import Backoff
+from mesh.documents.codec import encode_value
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
 from raftstore.errors import Overloaded, StoreError
 from raftstore.port import Store
-from raftstore.types import Outcome, Txn
+from raftstore.types import Absent, Guard, Key, Outcome, Put, Txn, VersionIs
 
 log = logging.getLogger(__name__)
 
@@ -21,18 +24,34 @@ PAUSE_S_MAX = 5.0
 VIEW_WAIT_S = 5.0
 
 
-async def decided(txn: Txn, store: Store, live: LiveViews) -> Outcome:
-    """The outcome of a transaction, applied or not, once the view includes it.
+def put_of(resource: Resource) -> Put:
+    """Return the write that stores a resource."""
+    return Put(Key(*resource.key), encode_value(resource))
 
-    Without a quorum, this waits for one. The same request id is used for all attempts, so the transaction is applied at
-    most once. Raises StoreError if another attempt would not help.
+
+def unchanged(reader: Reader, key: ResourceKey) -> Guard:
+    """Return the guard that a resource still has the version that it has in `reader`, or is still absent."""
+    stored = reader.get(*key)
+    return Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version)
+
+
+async def submit(txn: Txn, store: Store, *, pause_s_max: float = PAUSE_S_MAX) -> Outcome:
+    """Return the outcome of a transaction, applied or not. Without a quorum, wait for one.
+
+    All attempts have the same request id, so the transaction is applied at most once.
+
+    Args:
+        pause_s_max: The longest pause between two attempts, unless an overloaded store asks for a longer one.
+
+    Raises:
+        StoreError: Another attempt would not help.
     """
     txn = replace(txn, request_id=txn.request_id or secrets.token_hex(12))
-    backoff = Backoff(PAUSE_S_MIN, PAUSE_S_MAX)
+    backoff = Backoff(PAUSE_S_MIN, pause_s_max)
     reported = ""
     while True:
         try:
-            outcome = await store.submit(txn)
+            return await store.submit(txn)
         except StoreError as error:
             if not error.retry:
                 raise
@@ -41,9 +60,13 @@ async def decided(txn: Txn, store: Store, live: LiveViews) -> Outcome:
                 pause_s = max(pause_s, error.retry_after_s)
             if str(error) != reported:
                 reported = str(error)
-                log.info("%s: waiting for the log: %s", txn.cause, reported)
+                log.info("%s: waiting for the log: %s", txn.cause or txn.actor, reported)
             await asyncio.sleep(pause_s)
-            continue
-        while not await live.wait_for(outcome.index, VIEW_WAIT_S):
-            log.info("waiting for index %d of the store's feed", outcome.index)
-        return outcome
+
+
+async def submit_and_wait(txn: Txn, store: Store, live: LiveViews) -> Outcome:
+    """Like `submit`, but return only once the view includes the transaction."""
+    outcome = await submit(txn, store)
+    while not await live.wait_for(outcome.index, VIEW_WAIT_S):
+        log.info("waiting for index %d of the store's feed", outcome.index)
+    return outcome

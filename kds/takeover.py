@@ -9,7 +9,7 @@ anything to a zone for the first time, it finds out whether the zone has meshes:
 | runs Kuma, which never sends its meshes | its first lists, of all kinds, have a resource that belongs to a mesh |
 
 A zone without meshes is taken over at once. Any other one, and one that does not tell, is refused until the operator
-confirms. The result is a Config record, so all replicas know it, and a zone that is scaled to zero later stays refused.
+confirms. The result is a record, so all replicas know it, and a zone that is scaled to zero later stays refused.
 
 After a restore of Global (ADR 69), more zones wait:
 
@@ -25,46 +25,30 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import datetime
-from typing import Literal
 from urllib.parse import unquote
 
 import msgspec
-from msgspec import Struct
 
 from kds.kuma import messages
 from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
-from kds.link_status import TAKEOVER, epoch_of, is_current, link_of
-from kds.permissions import permitted_at
+from kds.link_status import epoch_of, is_current
 from kds.port import CallRefused, LiveViews
-from kds.rules.outgoing import CLUSTER_ID
-from kds.submission import decided
-from mesh.documents.codec import encode_value
-from mesh.kinds.security.secrets import ConfigSpec
+from kds.submission import put_of, submit_and_wait, unchanged
 from mesh.kinds.zone import Zone
 from mesh.reader import Reader
+from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
+from mesh.records.links import Takeover
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.port import Store
-from raftstore.types import Absent, Guard, Key, Put, Txn, VersionIs, Write
+from raftstore.types import Absent, Key, Txn
 
 # Kuma lists all kinds within seconds, but nothing at all while it has no resource.
 LISTED_S_MAX = 60.0
 # Of the first lists of a zone without meshes, which are kept in memory until it is taken over.
 LISTED_BYTES_MAX = 1 << 20
-
-
-class Takeover(Struct, frozen=True, omit_defaults=True):
-    """state: "refused" lasts until the operator confirms; "unknown" until the zone tells. found: a clause.
-
-    restored: the zone waits because Global was restored. earlier_release: see is_of_earlier_release.
-    """
-
-    state: Literal["confirmed", "refused", "unknown"]
-    found: str = ""
-    restored: bool = False
-    earlier_release: bool = False
 
 
 CONFIRMED = Takeover("confirmed")
@@ -73,18 +57,15 @@ NOT_LISTED = Takeover("unknown", "has not listed its resources, so it may have m
 
 def takeover_of(reader: Reader, zone: str) -> Takeover | None:
     """None for a zone that has never tried to connect. One that an earlier release has served is taken over."""
-    found = reader.get("Config", "", TAKEOVER + zone)
-    if found is not None:
-        return msgspec.json.decode(found.spec.config, type=Takeover)
+    if (takeover := ZONE_TAKEOVER.get(reader, zone)) is not None:
+        return takeover
     return CONFIRMED if reader.get("ZoneInsight", "", zone) is not None else None
 
 
 def is_of_earlier_release(reader: Reader, zone: str) -> bool:
     """Whether a zone was served before there were takeovers, when every zone got the private keys for tokens."""
     takeover = takeover_of(reader, zone)
-    return takeover is not None and (
-        takeover.earlier_release or reader.get("Config", "", TAKEOVER + zone) is None
-    )
+    return takeover is not None and (takeover.earlier_release or ZONE_TAKEOVER.stored(reader, zone) is None)
 
 
 def confirmed(reader: Reader, zone: str, *, restored: bool = False) -> Takeover:
@@ -97,13 +78,13 @@ def zones_ahead(view: View) -> list[str]:
     epoch = epoch_of(view.index)
 
     def is_ahead(zone: str) -> bool:
-        takeover, link = takeover_of(view, zone), link_of(view, zone)
+        takeover, link = takeover_of(view, zone), LINK_STATUS.get(view, zone)
         if takeover is None or takeover.state != "confirmed":
             return False
         if link is not None and link.held_by_peer:
             return True
         is_compared = link is not None and link.peer_epoch == epoch
-        return not is_compared and (takeover.restored or not is_current(view, TAKEOVER + zone))
+        return not is_compared and (takeover.restored or not is_current(view, ZONE_TAKEOVER.key(zone)))
 
     return [each.name for each in view.list("Zone") if is_ahead(each.name)] if epoch else []
 
@@ -140,12 +121,12 @@ def as_new(view: View) -> Takeover:
 
 def announced(reader: View, headers: Mapping[str, str]) -> Takeover:
     """What follows from the metadata of a zone of raftmesh."""
-    meshes, own = headers.get(MESHES_HEADER), reader.get("Config", "", CLUSTER_ID)
+    meshes, own = headers.get(MESHES_HEADER), CLUSTER_ID.get(reader)
     if meshes is None:
         return Takeover("unknown", "runs a release that does not report whether it has meshes")
     if meshes == "0":
         return as_new(reader)
-    if own is not None and unquote(headers.get(GLOBAL_HEADER, "")) == own.spec.config:
+    if own is not None and unquote(headers.get(GLOBAL_HEADER, "")) == own:
         return CONFIRMED
     return Takeover("refused", "has meshes")
 
@@ -153,7 +134,7 @@ def announced(reader: View, headers: Mapping[str, str]) -> Takeover:
 def lost_permissions(view: View, zone: str, headers: Mapping[str, str]) -> str:
     """The finding for a zone of raftmesh that knows of later permissions than this Global has; "" for any other."""
     known = headers.get(PERMITTED_HEADER, "")[:20]
-    if known.isdecimal() and int(known) > permitted_at(view, zone):
+    if known.isdecimal() and int(known) > ZONE_PERMISSIONS.version(view, zone):
         return "had its permissions changed after that (`raftmesh zone allow`), so those here may be wider"
     return ""
 
@@ -201,16 +182,14 @@ class Takeovers:
     async def record(self, zone: str, found: Takeover) -> None:
         """Record a finding, unless there is a decision. It creates the Zone, so that its link is shown."""
         while not self.is_decided(zone) and takeover_of(self._live.view, zone) != found:
-            view, key, record = self._live.view, Key("Config", "", TAKEOVER + zone), Key("Zone", "", zone)
-            spec, stored = ConfigSpec(config=msgspec.json.encode(found).decode()), view.get(*key)
-            writes: list[Write] = [Put(key, encode_value(Resource(*key, spec=spec)))]
-            guards: list[Guard] = [Absent(key) if stored is None else VersionIs(key, stored.version)]
-            guards.append(Absent(Key("ZoneInsight", "", zone)))
+            view, record = self._live.view, Key("Zone", "", zone)
+            writes = [put_of(ZONE_TAKEOVER.resource(found, zone))]
+            guards = [unchanged(view, ZONE_TAKEOVER.key(zone)), Absent(Key("ZoneInsight", "", zone))]
             if view.get(*record) is None:
-                writes.append(Put(record, encode_value(Resource(*record, spec=Zone(enabled=True)))))
+                writes.append(put_of(Resource(*record, spec=Zone(enabled=True))))
                 guards.append(Absent(record))
             cause = f"zone {zone} connects for the first time"
-            await decided(
+            await submit_and_wait(
                 Txn(tuple(writes), tuple(guards), actor=self._actor, cause=cause), self._store, self._live
             )
 
@@ -229,23 +208,22 @@ class Takeovers:
         why: the finding; by default, that it cannot hold differences.
         """
         while True:
-            view, key = self._live.view, Key("Config", "", TAKEOVER + zone)
-            known, stored = takeover_of(view, zone), view.get(*key)
+            view, key = self._live.view, ZONE_TAKEOVER.key(zone)
+            known = takeover_of(view, zone)
             if (
                 known is None
                 or known.state != "confirmed"
                 or not epoch_of(view.index)
-                or is_current(view, key.name)
+                or is_current(view, key)
             ):
                 return
             found = confirmed(view, zone, restored=bool(why) or not _was_served(view, zone))
             found = msgspec.structs.replace(found, found=why)
-            put = Put(
-                key, encode_value(Resource(*key, spec=ConfigSpec(config=msgspec.json.encode(found).decode())))
-            )
-            guard = Absent(key) if stored is None else VersionIs(key, stored.version)
+            put, guard = put_of(ZONE_TAKEOVER.resource(found, zone)), unchanged(view, key)
             cause = f"zone {zone} connects to a restored Global"
-            await decided(Txn((put,), (guard,), actor=self._actor, cause=cause), self._store, self._live)
+            await submit_and_wait(
+                Txn((put,), (guard,), actor=self._actor, cause=cause), self._store, self._live
+            )
 
     def is_held(self, zone: str) -> bool:
         """Whether the zone must get nothing, because Global was restored."""

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 from enum import Enum
 
-from mesh.kinds.security.secrets import ConfigSpec
 from mesh.reader import Reader
-from mesh.resource import Resource, ResourceKey
+from mesh.records import CLUSTER_VERSION
+from mesh.resource import Resource
 
-RECORD = ResourceKey("Config", "", "cluster-version")
 # The version of a log without the record, which release 0.1.0 wrote.
 FIRST = 1
 
@@ -58,8 +57,7 @@ class Feature(Enum):
 
 def cluster_version(reader: Reader) -> int:
     """The cluster version in a view."""
-    record = reader.get(*RECORD)
-    return FIRST if record is None else int(record.spec.config)
+    return CLUSTER_VERSION.get(reader) or FIRST
 
 
 NEWEST = max(feature.version for feature in Feature)
@@ -67,4 +65,4 @@ NEWEST = max(feature.version for feature in Feature)
 
 def version_record(version: int = NEWEST) -> Resource:
     """The record of a cluster version; by default of one that has all features."""
-    return Resource(*RECORD, spec=ConfigSpec(config=str(version)))
+    return CLUSTER_VERSION.resource(version)

@@ -15,6 +15,8 @@ from typing import Any
 
 from mesh.kinds.base import Kds
 from mesh.naming import copy_name
+from mesh.records import FAILURE
+from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS
 from mesh.resource import CREDENTIAL, DISPLAY_NAME, SERVICE_TAG, Resource
 
@@ -167,12 +169,8 @@ def _by_token(insight: Resource) -> Iterable[Parts]:
         yield (str(credential.get("id", "")),)
 
 
-FAILURE_RECORD = "failure."
-"""The prefix of the names of the records of mesh/health/failures.py."""
-
-
 def _failure_record(record: Resource) -> Iterable[Parts]:
-    if record.name.startswith(FAILURE_RECORD):
+    if FAILURE.matches(record.key):
         yield ()
 
 
@@ -204,7 +202,7 @@ INDEXES: Mapping[str, Index] = MappingProxyType(
             Index("by_selected", ("mesh", "key", "value"), _SELECTING, _by_selected),
             Index("registered_by_token", ("id",), _INSIGHTS, _by_token),
             Index("by_copy_name", ("kind", "mesh", "name"), SHARED_KINDS, _by_copy_name),
-            Index("failure_record", (), frozenset({"Config"}), _failure_record),
+            Index("failure_record", (), frozenset({RECORD_KIND}), _failure_record),
             Index("by_zone", ("kind", "zone"), None, _by_zone),
         )
     }

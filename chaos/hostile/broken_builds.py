@@ -94,11 +94,15 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
         "requests-without-a-budget": {"xds.server.budgets:MemoryBudget.excess": returns(None)},
     },
     ("zone-credentials", "ZoneContained"): {
-        "zone-without-token-from-any-address": {"kds.permissions:Permissions.allows_address": returns(True)},
+        "zone-without-token-from-any-address": {
+            "mesh.records.permissions:Permissions.allows_address": returns(True)
+        },
         "zone-gets-keys-that-sign-tokens": {
             "kds.rules.token_keys:is_private": lambda real: lambda each: each.kind != "Secret" and real(each)
         },
-        "zone-gets-every-mesh": {"kds.permissions:Permissions.part_of": lambda _: lambda _, whole: whole},
+        "zone-gets-every-mesh": {
+            "mesh.records.permissions:Permissions.part_of": lambda _: lambda _, whole: whole
+        },
     },
     ("zone-contents", "ZoneContained"): {
         "access-logs-of-a-zone-apply-in-others": {

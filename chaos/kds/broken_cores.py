@@ -10,9 +10,9 @@ from chaos.kds.simulated_link import Build
 from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoded
 from kds.kuma.subscribing import Received, SubscribingSession
-from kds.link_status import Held
 from kds.received_copies import CopyChange, Judgement, Message, ReceivedCopies
 from mesh.reader import Reader
+from mesh.records.links import Held
 from mesh.view import Changes, View
 
 

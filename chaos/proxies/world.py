@@ -20,10 +20,12 @@ from chaos.proxies.routing import Route
 from chaos.proxies.validator import LiveInstanceUnused, Validator
 from chaos.trials import RigFailed
 from cp.problems import Problem
-from cp.restore.epoch import Epoch, document_of, epoch_of, record_name
+from cp.restore.epoch import epoch_number, epoch_of
 from cp.restore.witnesses import held_proxies
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
+from mesh.records import RESTORE_EPOCH
+from mesh.records.values import Epoch
 from raftstore.errors import StoreError
 
 CHECK_S = 0.5
@@ -158,7 +160,8 @@ class World(logging.Handler):
             self.validator.confirmed_at = now()
             try:
                 await self._write(
-                    worker, document_of(record_name(view), Epoch(epoch.id, (*epoch.confirmed, *tokens)))
+                    worker,
+                    RESTORE_EPOCH.document(Epoch(epoch.id, (*epoch.confirmed, *tokens)), epoch_number(view)),
                 )
             except (Problem, StoreError) as error:
                 self.note(f"the confirmation failed: {error}")

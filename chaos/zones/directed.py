@@ -17,7 +17,8 @@ from chaos.zones.cluster import REPLICAS
 from chaos.zones.promises import NeverBackwards, NoPhantomDelete
 from chaos.zones.world import SECOND, World
 from kds.events import position
-from kds.link_status import ALLOWED, Allowed, record
+from mesh.records import CONFIRMATION
+from mesh.records.links import Allowed
 from mesh.resource import Resource
 from raftstore.types import Delete, Key, Txn
 
@@ -142,7 +143,9 @@ async def restored_global(world: World) -> None:
     held = position.read(zone.replicas[0].live.view, ZONE)[0].held
     assert [(each.kind, each.deleted) for each in held] == [("MeshTimeout", 2)]
     world.allowed = frozenset({"MeshTimeout"})
-    await zone.store.submit(transaction_of(resource(record(ALLOWED + ZONE, Allowed({"MeshTimeout": 2})))))
+    await zone.store.submit(
+        transaction_of(resource(CONFIRMATION.document(Allowed({"MeshTimeout": 2}), ZONE)))
+    )
     await asyncio.sleep(5)
     assert not late & {each.name for each in _timeouts(world)}
     assert position.read(zone.replicas[0].live.view, ZONE)[0].held == ()
@@ -232,7 +235,7 @@ async def mesh_deleted_while_cut(world: World) -> None:
     held = {each.kind: each.deleted for each in position.read(live.view, ZONE)[0].held}
     assert held == {"Mesh": 1, "MeshTimeout": 1}
     world.allowed = frozenset(held)
-    await zone.store.submit(transaction_of(resource(record(ALLOWED + ZONE, Allowed(held)))))
+    await zone.store.submit(transaction_of(resource(CONFIRMATION.document(Allowed(held), ZONE))))
     await asyncio.sleep(5)
     assert live.view.get(*proxy.key) is None and position.read(live.view, ZONE)[0].held == ()
 

@@ -13,14 +13,15 @@ from typing import Any, NamedTuple
 from chaos.stored_resources import value_of
 from chaos.zones.expected import expected_copies, present_copies
 from kds.events import position
-from kds.events.position import Position
 from kds.rules.incoming import IncomingRules
 from kds.rules.outgoing import OutgoingRules
 from kds.rules.receiver import Refused
 from mesh.documents.codec import decode_value
+from mesh.records import LINK_POSITION
+from mesh.records.links import Position
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
-from raftstore.types import Commit, Op
+from raftstore.types import Commit, Key, Op
 
 
 class BrokenPromise(AssertionError):
@@ -128,7 +129,7 @@ def _content(copy: Resource | None) -> bytes | None:
 
 def applied(log: Iterable[Commit], base: View, zone: str) -> Iterator[Applied]:
     """The transactions in which the receiver of a link moved its position. base: the state before the log."""
-    key, before = position.key_of(zone), Position()
+    key, before = Key(*LINK_POSITION.key(zone)), Position()
     cleared: set[ResourceKey] = set()
     view = base
     for commit in log:

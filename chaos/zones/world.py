@@ -17,15 +17,15 @@ from chaos.zones.cluster import REPLICAS, Replica, SimCluster
 from chaos.zones.network import Connection, Disconnected
 from kds.events import position
 from kds.events.frames import Compare, Decoder, ProtocolError
-from kds.events.link import LOG_ID
 from kds.events.receiver import Superseded
 from kds.events.session import Silent
-from kds.link_status import ALLOWED, Allowed, record
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver
 from mesh.documents.codec import decode_value
 from mesh.indexes import SHARED_KINDS
+from mesh.records import CONFIRMATION, LOG_ID
+from mesh.records.links import Allowed
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError
@@ -202,7 +202,7 @@ class World:
             if changes := Allowed().with_all(held).changes:
                 self._confirmed_at.setdefault((zone, receiver.name), receiver.store.state.index)
                 await receiver.store.submit(
-                    transaction_of(resource(record(ALLOWED + zone, Allowed({}, changes))))
+                    transaction_of(resource(CONFIRMATION.document(Allowed({}, changes), zone)))
                 )
 
     async def change_mesh(self) -> None:
@@ -333,7 +333,7 @@ def view_of(state: State) -> View:
 
 def log_id_of(cluster: SimCluster) -> str:
     """The identity of a log, as positions have it."""
-    record = view_of(cluster.store.state).get(*LOG_ID)
+    record = LOG_ID.stored(view_of(cluster.store.state))
     return record.spec.config if record is not None else ""
 
 

@@ -23,11 +23,11 @@ from cp.restore.epoch import new_epoch
 from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
 from cp.runtime.settings.schema import Config
 from cp.write.provisioning import Absent, Need
-from kds.rules.outgoing import CLUSTER_ID
-from mesh.admission.defaults import ACCESS_BOUND, default_access, default_mesh, hostname_generators
+from mesh.admission.defaults import default_access, default_mesh, hostname_generators
 from mesh.documents.codec import to_document
 from mesh.features import Feature
 from mesh.reader import Reader
+from mesh.records import ADMINISTRATORS_BOUND, CLUSTER_ID
 from mesh.resource import ORIGIN, ResourceKey
 
 ADMIN_TOKEN = "admin-user-token"
@@ -94,7 +94,7 @@ def _unchanged(document: dict[str, Any], reader: Reader, now_s: float) -> list[d
 
 def _first_administrators(reader: Reader) -> Iterator[Need]:
     """The first administrators are bound once per store, even if the binding is deleted later."""
-    if reader.get("Config", "", ACCESS_BOUND) is None:
+    if ADMINISTRATORS_BOUND.stored(reader) is None:
         yield Need("binding of the first administrators", "", _bind_administrators)
 
 
@@ -111,7 +111,7 @@ def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
     if config.mode == "zone":
         yield from admin_authority(reader)
         yield from new_epoch(reader)
-    elif reader.get("Config", "", CLUSTER_ID) is None:
+    elif CLUSTER_ID.stored(reader) is None:
         yield Need("id of the clusters under this Global", "", _cluster_id)
     issues_zone_tokens = (
         config.dp_server.authn.zone_proxy.zone_token.enable_issuer
@@ -154,7 +154,7 @@ def _new_key(keys: tokens.Keys, reader: Reader, now_s: float, serial: int = 1) -
 
 
 def _cluster_id(reader: Reader, now_s: float) -> list[dict[str, Any]]:
-    return [{"type": "Config", "name": CLUSTER_ID, "config": str(uuid.uuid4())}]
+    return [CLUSTER_ID.document(str(uuid.uuid4()))]
 
 
 def _admin_token(reader: Reader, now_s: float) -> list[dict[str, Any]]:

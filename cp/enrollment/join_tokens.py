@@ -1,6 +1,6 @@
 """Join tokens of proxies: each use gives one machine a dataplane token for its own name (ADR 59). Pure functions.
 
-A join token is signed with the key of its mesh, and revoked like a dataplane token. Two kinds of Config records exist
+A join token is signed with the key of its mesh, and revoked like a dataplane token. Two types of records exist
 until it has expired: one counts its uses, and one for each name says which machine has it. A use writes both in one
 transaction, guarded by their versions, so replicas that race cannot exceed the count or give a name twice.
 """
@@ -13,7 +13,7 @@ import re
 import uuid
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -21,18 +21,18 @@ from cp.auth.proxy_binding import check_new, check_own, services_of
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import KEPT_S
 from cp.auth.tokens import SKEW_S, InvalidToken, Keys, of_dataplanes, revoked, signed_with_newest, verify
-from mesh.documents.codec import encode_value
-from mesh.kinds.security.secrets import ConfigSpec
+from kds.submission import put_of, unchanged
 from mesh.reader import Reader
+from mesh.records import JOIN_TOKEN_USES, JOINED_NAME
+from mesh.records.values import JoinedName, JoinTokenUses
 from mesh.resource import Resource
-from raftstore.types import Absent, Guard, Key, Put, Txn, VersionIs
+from raftstore.types import Txn
 
 USES_MAX = 10_000
 # Of a join token, by default and at most; of each machine's token, by default.
 VALID_S, VALID_S_MAX = 3600, 30 * 24 * 3600
 TOKEN_VALID_S = 30 * 24 * 3600
 NAME_PREFIX = re.compile(r"[a-z0-9._-]{0,200}")
-RECORDS = "enrollment-"
 # Kuma and older releases do not know the claim `Join`. For them, this makes it a token for an impossible Dataplane.
 NO_NAME = "join token"
 
@@ -49,29 +49,6 @@ class Join(msgspec.Struct, frozen=True):
     uses: int
     name_prefix: str
     zone: str
-
-
-class _Record(msgspec.Struct, frozen=True):
-    """expires_s: when the join token does."""
-
-    expires_s: float
-
-
-class _Uses(_Record, frozen=True):
-    count: int
-
-
-class _Holder(_Record, frozen=True):
-    """The machine that has a name. join: the id of its join token. secret: the SHA-256 of what only it knows.
-    id, issued_s: `jti` and `iat` of its token."""
-
-    join: str
-    secret: str
-    id: str
-    issued_s: int
-
-
-R = TypeVar("R", bound=_Record)
 
 
 class Enrollment(NamedTuple):
@@ -118,15 +95,15 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     if join.zone != zone:
         raise CannotEnroll(f"the join token is for zone {join.zone!r}; generate one in zone {zone!r}")
     keys, digest = of_dataplanes(mesh), _digest(secret)
-    name_key, uses_key = Key("Config", "", f"{RECORDS}name-{_digest(f'{mesh}/{name}')}"), _uses_key(own)
-    holder, revocations = _read(reader, name_key, _Holder), revoked(reader, keys)
+    name_digest = _digest(f"{mesh}/{name}")
+    holder, revocations = JOINED_NAME.get(reader, name_digest), revoked(reader, keys)
     is_own = holder is not None and hmac.compare_digest(holder.secret, digest)
     is_free = holder is None or revocations.covers(_claims(join, name, holder, now_s))
     if holder is not None and is_own and holder.join == own["jti"]:
         if is_free:
             raise InvalidToken("the token that this machine got with the join token is revoked")
         return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), None)
-    uses = _read(reader, uses_key, _Uses) or _Uses(own["exp"], 0)
+    uses = JOIN_TOKEN_USES.get(reader, own["jti"]) or JoinTokenUses(own["exp"], 0)
     if uses.count >= join.uses:
         raise CannotEnroll(f"all {join.uses} uses of the join token are taken; generate another one")
     _check_dataplane(reader, join, dataplane)
@@ -137,10 +114,16 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
         )
     if not is_own and reader.get(*dataplane.key) is not None:
         raise CannotEnroll(f"a Dataplane {name!r} exists already; choose another name, or remove that proxy")
-    holder = _Holder(own["exp"], own["jti"], digest, str(uuid.uuid4()), revocations.issue_time(name, now_s))
+    holder = JoinedName(
+        own["exp"], own["jti"], digest, str(uuid.uuid4()), revocations.issue_time(name, now_s)
+    )
+    records = (
+        JOINED_NAME.resource(holder, name_digest),
+        JOIN_TOKEN_USES.resource(JoinTokenUses(own["exp"], uses.count + 1), own["jti"]),
+    )
     txn = Txn(
-        writes=(_put(name_key, holder), _put(uses_key, _Uses(own["exp"], uses.count + 1))),
-        guards=tuple(_unchanged(reader, key) for key in (name_key, uses_key, Key(*dataplane.key))),
+        writes=tuple(map(put_of, records)),
+        guards=tuple(unchanged(reader, each.key) for each in (*records, dataplane)),
         cause=f"{name} joins mesh {mesh}: use {uses.count + 1} of {join.uses} of the join token {own['jti']}",
     )
     return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), txn)
@@ -148,11 +131,10 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
 
 def expired_records(reader: Reader, now_s: float) -> Iterator[Resource]:
     """The records whose join token has expired, also by the clock of a replica that is behind."""
-    for each in reader.list("Config"):
-        if each.name.startswith(RECORDS):
-            record = _read(reader, Key(*each.key), _Record)
-            if record is not None and now_s > record.expires_s + KEPT_S:
-                yield each
+    for record in (JOINED_NAME, JOIN_TOKEN_USES):
+        for stored in record.all(reader):
+            if (value := record.value_of(stored)) is not None and now_s > value.expires_s + KEPT_S:
+                yield stored
 
 
 def _check_dataplane(reader: Reader, join: Join, dataplane: Resource) -> None:
@@ -169,7 +151,7 @@ def _check_dataplane(reader: Reader, join: Join, dataplane: Resource) -> None:
         raise CannotEnroll(str(error).replace("generate dataplane-token", "generate join-token")) from error
 
 
-def _claims(join: Join, name: str, holder: _Holder, now_s: int) -> dict[str, Any]:
+def _claims(join: Join, name: str, holder: JoinedName, now_s: int) -> dict[str, Any]:
     """A repetition gets a token that counts as a renewal of the first."""
     times = {"iat": holder.issued_s, RENEWED: now_s, "nbf": now_s - SKEW_S, "exp": int(now_s + join.valid_s)}
     return join.claims | {"Name": name, "jti": holder.id} | times
@@ -177,23 +159,3 @@ def _claims(join: Join, name: str, holder: _Holder, now_s: int) -> dict[str, Any
 
 def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:40]
-
-
-def _uses_key(claims: Mapping[str, Any]) -> Key:
-    return Key("Config", "", f"{RECORDS}uses-{claims['jti']}")
-
-
-def _read(reader: Reader, key: Key, kind: type[R]) -> R | None:
-    stored = reader.get(*key)
-    return None if stored is None else msgspec.json.decode(stored.spec.config, type=kind)
-
-
-def _put(key: Key, record: _Record) -> Put:
-    return Put(
-        key, encode_value(Resource(*key, spec=ConfigSpec(config=msgspec.json.encode(record).decode())))
-    )
-
-
-def _unchanged(reader: Reader, key: Key) -> Guard:
-    stored = reader.get(*key)
-    return Absent(key) if stored is None else VersionIs(key, stored.version)

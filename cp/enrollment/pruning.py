@@ -11,7 +11,7 @@ from cp.enrollment.join_tokens import expired_records
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.view.live import LiveView
-from kds.submission import decided
+from kds.submission import submit_and_wait
 from raftstore.port import Store
 from raftstore.types import Delete, Key, Txn, VersionIs
 
@@ -28,4 +28,6 @@ async def prune_enrollments(store: Store, live: LiveView, clock: Callable[[], fl
         ):
             writes = tuple(Delete(Key(*each.key)) for each in some)
             guards = tuple(VersionIs(Key(*each.key), each.version) for each in some)
-            await decided(Txn(writes, guards, actor=ACTOR, cause="join tokens have expired"), store, live)
+            await submit_and_wait(
+                Txn(writes, guards, actor=ACTOR, cause="join tokens have expired"), store, live
+            )

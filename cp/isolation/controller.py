@@ -31,15 +31,17 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
+from kds.submission import put_of
 from mesh.documents.codec import encode_value
-from mesh.health.failures import GENERATORS, Failure, failures, record_key, recorded
+from mesh.health.failures import failures, record_key, record_of, recorded
 from mesh.health.set_aside import effective
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
+from mesh.records.values import GENERATORS, Failure
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.errors import Compacted, StoreError
 from raftstore.port import Store
-from raftstore.types import Absent, Commit, Delete, Guard, Key, Put, Txn, VersionIs
+from raftstore.types import Absent, Commit, Delete, Guard, Key, Txn, VersionIs
 from xds.config_source import NodeInfo
 from xds.engine.errors import FAILED_WITH
 from xds.engine.turns import SHARED, Breakers
@@ -271,7 +273,7 @@ class FailureController(Collector):
             return False
         guard: Guard = Absent(record) if stored is None else VersionIs(record, stored.version)
         txn = Txn(
-            writes=(Delete(record) if failure is None else Put(record, encode_value(failure.record)),),
+            writes=(Delete(record) if failure is None else put_of(record_of(failure)),),
             guards=(guard,),
             actor=ACTOR,
             cause=f"{_name(key)} {'does not fail any more' if failure is None else 'fails'}"[:500],

@@ -14,9 +14,9 @@ from typing import NamedTuple
 from cp.isolation.limits import UNSUSPECTED_INBOUNDS_MAX
 from cp.isolation.trials import Failed, Question
 from mesh.documents.codec import decode
-from mesh.health.failures import Failure
 from mesh.health.set_aside import failure_of, replacements, substitutes, with_first_ports
 from mesh.proxies.types import TYPE_OF_KIND
+from mesh.records.values import Failure
 from mesh.registry import KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import View

@@ -13,13 +13,14 @@ from collections.abc import Callable, Collection
 from cp.limits import RECONNECT_S, UNRETURNED_S_MAX
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.presence import insight_key
-from cp.restore.epoch import Epoch, epoch_of
+from cp.restore.epoch import epoch_of
 from cp.restore.hold import Facts, NewProxy, RunningProxy
 from cp.restore.witnesses import DIFFERS, Witnesses, last_held
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.view.live import LiveView
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.proxies.types import CACHED_EPOCHS, KIND_OF_TYPE, type_in
+from mesh.records.values import Epoch
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from raftstore.types import Commit

@@ -12,8 +12,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from cp.auth.revocations import parse
-from kds.link_status import TAKEOVER, LinkStatus, epoch_of, is_current, links
+from kds.link_status import epoch_of, is_current
 from kds.takeover import takeover_of
+from mesh.records import LINK_STATUS, ZONE_TAKEOVER
+from mesh.records.links import LinkStatus
 from mesh.view import View
 
 
@@ -36,7 +38,7 @@ def witness_against(view: View, zone: str, claims: Mapping[str, Any]) -> str:
     if not epoch:
         return ""
     takeover = takeover_of(view, zone)
-    if takeover is not None and not takeover.restored and is_current(view, TAKEOVER + zone):
+    if takeover is not None and not takeover.restored and is_current(view, ZONE_TAKEOVER.key(zone)):
         return ""
-    reports = (each for each in links(view) if each.revoked and each.revoked_epoch == epoch)
+    reports = (each for each in LINK_STATUS.values(view) if each.revoked and each.revoked_epoch == epoch)
     return next((each.zone for each in reports if parse(each.revoked.encode()).covers(claims)), "")

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator
 
 from cp.proxies.lifecycle.presence import PROXIES, belongs_to_proxy, insight_key, is_open, newest, proxy_key
 from cp.restore.epoch import first_index
-from kds.link_status import STATUS, links
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.proxies.host_addresses import ip_of
+from mesh.records import LINK_STATUS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
@@ -107,7 +107,7 @@ def _has_returned(insight: Resource | None, view: View) -> bool:
 
 
 def _has_heard_global(view: View) -> bool:
-    records = ((each, view.get("Config", "", STATUS + each.zone)) for each in links(view))
+    records = ((each, LINK_STATUS.stored(view, each.zone)) for each in LINK_STATUS.values(view))
     return all(link.connected and record and record.version >= first_index(view) for link, record in records)
 
 

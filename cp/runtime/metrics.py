@@ -20,7 +20,8 @@ from prometheus_client.registry import Collector
 
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.version import BASED_ON_KUMA, PRODUCT, version
-from kds.link_status import LinkStatus, count_of
+from kds.link_status import count_of
+from mesh.records.links import LinkStatus
 from raftstore.port import Status
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

@@ -17,15 +17,15 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.view.live import LiveView
-from mesh.documents.codec import encode_value
-from mesh.kinds.security.secrets import ConfigSpec
-from mesh.proxies.host_addresses import KINDS, PREFIX, host_names, ip_of, record_name
+from kds.submission import put_of, unchanged
+from mesh.proxies.host_addresses import KINDS, host_names, ip_of
 from mesh.proxies.local_addresses import is_local, is_localhost
-from mesh.resource import Resource, ResourceKey
+from mesh.records import HOST_ADDRESS
+from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Absent, Commit, Delete, Guard, Key, Put, Txn, VersionIs, Write
+from raftstore.types import Commit, Delete, Guard, Key, Txn, VersionIs, Write
 
 log = logging.getLogger(__name__)
 
@@ -102,18 +102,16 @@ def without_local(name: str, lookup: Lookup = look_up) -> list[str]:
 
 def write_for(view: View, name: str, addresses: list[str]) -> tuple[Write, Guard] | None:
     """The write for an answer; None if the recorded address is still among them, or there is no answer."""
-    key = ResourceKey("Config", "", record_name(name))
-    stored = view.get(*key)
-    if not addresses or (stored is not None and stored.spec.config in addresses):
+    if not addresses or HOST_ADDRESS.get(view, name.lower()) in addresses:
         return None
-    guard = Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version)
-    return Put(Key(*key), encode_value(Resource(*key, spec=ConfigSpec(config=addresses[0])))), guard
+    record = HOST_ADDRESS.resource(addresses[0], name.lower())
+    return put_of(record), unchanged(view, record.key)
 
 
 def unused(view: View, names: HostNames) -> Iterator[tuple[Write, Guard]]:
     """Deletions of the records whose names nothing uses any more."""
-    for record in view.list("Config"):
-        if record.name.startswith(PREFIX) and record.name.removeprefix(PREFIX) not in names:
+    for record in HOST_ADDRESS.all(view):
+        if HOST_ADDRESS.suffix_of(record.key) not in names:
             yield Delete(Key(*record.key)), VersionIs(Key(*record.key), record.version)
 
 

@@ -32,7 +32,6 @@ from mesh.resource import Resource, ResourceKey
 NAMED_MAX = 5
 # Each becomes a guard, of which a transaction has a limited number.
 RELIED_ON_MAX = 200
-_ARRIVALS = "identity-arrivals-"
 _FIELDS = {"Mesh": "mtls", "MeshIdentity": "spec.selector", "Dataplane": "labels"}
 _PERMISSIVE = (
     "{{type: MeshTLS, mesh: {0}, name: permissive, spec: {{rules: [{{default: {{mode: Permissive}}}}]}}}}"
@@ -65,16 +64,6 @@ def relied_on(before: Reader, written: Iterable[ResourceKey]) -> list[Resource]:
         for each in (before.get("Mesh", "", mesh), *before.list("MeshIdentity", mesh))
         if each is not None
     ][:RELIED_ON_MAX]
-
-
-def arrival_record(mesh: str) -> ResourceKey:
-    """The key of the Config whose version changes with each proxy that newly needs an issuer."""
-    return ResourceKey("Config", "", _ARRIVALS + mesh)
-
-
-def is_arrival_record(key: ResourceKey) -> bool:
-    """Whether a key is the `arrival_record` of some mesh."""
-    return key.kind == "Config" and key.name.startswith(_ARRIVALS)
 
 
 def issuers_of_arrivals(before: Reader, after: Reader, written: Iterable[ResourceKey]) -> set[ResourceKey]:

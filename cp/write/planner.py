@@ -33,7 +33,6 @@ from cp.write.checks import (
 from cp.write.denied_traffic import with_misfits, with_mismatches
 from cp.write.lost_identities import (
     Unidentified,
-    arrival_record,
     identity_warnings,
     issuers_of_arrivals,
     may_matter,
@@ -45,7 +44,6 @@ from cp.write.lost_identities import (
 from cp.write.needed_secrets import needed_secrets
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result, in_order, located
 from cp.write.provided_authorities import authority_faults
-from kds.link_status import REMOVAL
 from mesh.admission.admit import AdmissionResult, admit_document, complete
 from mesh.admission.defaults import default_policies
 from mesh.admission.labels import check_delete, only_sent
@@ -55,8 +53,8 @@ from mesh.errors import FieldError
 from mesh.health import permissions, protocols
 from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
-from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies import mtls_rollout
+from mesh.records import IDENTITY_ARRIVALS, MTLS_STEP, ZONE_REMOVAL
 from mesh.redaction import HIDDEN, hidden_fields
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -255,11 +253,11 @@ class _Planner:
         """Make the transaction conflict with those that would have changed the result of `check_identities`."""
         made, base = self._plan, self._base
         issuers = sorted(issuers_of_arrivals(base, made.view, written))
-        records = map(arrival_record, narrowed_meshes(base, made.view, written))
+        records = map(IDENTITY_ARRIVALS.key, narrowed_meshes(base, made.view, written))
         for key in (*(each.key for each in relied_on(base, written)), *issuers, *records):
             self._guard_record(key, Expect(), base.get(*key))
         for mesh in sorted({key.mesh or key.name for key in issuers}):
-            made.put(Resource(*arrival_record(mesh), spec=ConfigSpec(config="written")))
+            made.put(IDENTITY_ARRIVALS.resource("written", mesh))
 
     def _check_accepted(self, admitted: AdmissionResult, resource: Resource) -> None:
         """Raise Problem for faults found by admission, forbidden files in a Mesh, and what Envoy would refuse."""
@@ -302,7 +300,7 @@ class _Planner:
         """Write the first step in the same transaction if running proxies have to switch mTLS on or off."""
         if self._control_plane.mode == "global":
             return  # it serves no proxies, so nothing would end the step
-        key, view = ResourceKey("Config", "", mtls_rollout.record_name(mesh.name)), self._plan.view
+        key, view = MTLS_STEP.key(mesh.name), self._plan.view
         if (
             under_way := view.get(*key)
         ) is not None:  # it changes its direction, unless it ends before this write
@@ -373,7 +371,7 @@ class _Planner:
             self._plan.guard(AbsentScope(Scope("Dataplane", mesh)))
         owned = (r.key for kind in KINDS.values() if kind.scope == "mesh" for r in view.list(kind.name, mesh))
         self._plan.delete(DeleteScope(Scope(None, mesh)), list(owned))
-        if view.get(*(record := arrival_record(mesh))) is not None:
+        if view.get(*(record := IDENTITY_ARRIVALS.key(mesh))) is not None:
             self._plan.delete(Delete(Key(*record)), [record])
 
     def _begin_zone_removal(self, zone: str, title: str) -> None:
@@ -382,7 +380,7 @@ class _Planner:
         if insight is not None and insight.spec.is_online and not self._config.store.unsafe_delete:
             raise not_valid(title, [ZONE_CONNECTED])
         if self._control_plane.mode == "global":
-            self._plan.put(Resource("Config", "", REMOVAL + zone, spec=ConfigSpec(config="pending")))
+            self._plan.put(ZONE_REMOVAL.resource("pending", zone))
 
     # --- guards ---------------------------------------------------------------------------
 

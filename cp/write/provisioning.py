@@ -22,9 +22,9 @@ from cp.runtime.reconciliation.work_queue import WorkQueue
 from cp.runtime.view.live import LiveView
 from cp.write.operations import Expect, PutOp
 from cp.write.writer import Origin, ResourceWriter
-from mesh import features
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.reader import Reader
+from mesh.records import CLUSTER_VERSION
 from mesh.view import Changes, View
 from raftstore.errors import StoreError
 from raftstore.types import Commit
@@ -78,7 +78,7 @@ class Provisions:
     def follow(self, view: View, changes: Changes) -> None:
         """Check the meshes in which a change may have made something absent."""
         self._view = view
-        if features.RECORD in changes.keys:
+        if CLUSTER_VERSION.key() in changes.keys:
             self.resync(view)
         decisive = [key for key in changes.keys if key.kind in _DECISIVE]
         meshes = {"" if key.kind in _OF_ALL_MESHES else key.mesh or key.name for key in decisive}

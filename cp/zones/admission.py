@@ -27,10 +27,10 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.link_target import expiry_of
 from kds.events.renewal import NOT_RENEWABLE, Renewed
-from kds.link_status import POSITION
-from kds.permissions import permissions_of
+from kds.link_status import permissions_of
 from kds.port import CallRefused
 from kds.takeover import is_of_earlier_release
+from mesh.records import LINK_POSITION
 from xds.config_source import AdmittedHeaders
 
 log = logging.getLogger(__name__)
@@ -110,7 +110,7 @@ class ZoneAdmission:
         if permissions.signing_keys is not None:
             return permissions.signing_keys
         is_kuma = permissions.without_token or not self._is_required or is_of_earlier_release(view, zone)
-        return is_kuma and view.get("Config", "", POSITION + zone) is None
+        return is_kuma and LINK_POSITION.stored(view, zone) is None
 
     def _check(self, zone: str, token: str, is_open: bool) -> None:
         try:

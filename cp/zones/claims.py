@@ -31,17 +31,17 @@ from cp.runtime.view.live import LiveView
 from cp.zones.removal import is_being_removed
 from cp.zones.subscriptions import holder, opened
 from kds.events import position
-from kds.link_status import HOLDER, Holder, holder_of, is_current
+from kds.link_status import holder_of, is_current
 from kds.port import CallRefused
-from kds.submission import decided
-from mesh.documents.codec import encode_value
-from mesh.kinds.security.secrets import ConfigSpec
+from kds.submission import put_of, submit_and_wait, unchanged
 from mesh.kinds.zone import KdsSubscription, Zone, ZoneInsight
+from mesh.records import ZONE_HOLDER
+from mesh.records.links import Holder
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Absent, Exists, Guard, Key, Put, Txn, VersionIs, Write
+from raftstore.types import Absent, Exists, Guard, Key, Txn, VersionIs, Write
 
 log = logging.getLogger(__name__)
 
@@ -96,7 +96,7 @@ class Claims:
             refusal = await self._obstacle(view, zone, claimant)
             if refusal is None:
                 txn = claim(view, zone, subscription, claimant)
-                if (await decided(txn, self._store, self._live)).applied:
+                if (await submit_and_wait(txn, self._store, self._live)).applied:
                     return
                 continue
             if clock() >= deadline:
@@ -108,13 +108,13 @@ class Claims:
 
     async def _note_rival(self, view: View, zone: str, rival: Holder) -> None:
         now, known = asyncio.get_running_loop().time(), holder_of(view, zone)
-        stored = view.get("Config", "", HOLDER + zone)
+        stored = ZONE_HOLDER.stored(view, zone)
         if stored is None or known.rival == rival or now < self._rival_at.get(zone, 0.0):
             return
         self._rival_at[zone] = now + RIVAL_S
-        put = _record(zone, msgspec.structs.replace(known, rival=rival))
+        put = put_of(ZONE_HOLDER.resource(msgspec.structs.replace(known, rival=rival), zone))
         cause = f"another cluster asks for the name of zone {zone}"
-        await decided(
+        await submit_and_wait(
             Txn((put,), (VersionIs(put.key, stored.version),), actor=ACTOR, cause=cause),
             self._store,
             self._live,
@@ -163,7 +163,9 @@ def is_holder(view: View, zone: str, claimant: Holder) -> bool:
 def may_own(view: View, zone: str, claimant: Holder, *, was_served: bool = False) -> bool:
     """Whether a cluster may hold the name. The backup of a restored Global may be from before the zone was rebuilt."""
     known = holder_of(view, zone)
-    is_later = was_served and known.key_hash != claimant.key_hash and not is_current(view, HOLDER + zone)
+    is_later = (
+        was_served and known.key_hash != claimant.key_hash and not is_current(view, ZONE_HOLDER.key(zone))
+    )
     return not known.key_hash or is_later or is_holder(view, zone, claimant)
 
 
@@ -197,27 +199,20 @@ def is_connected(view: View, zone: str) -> bool:
     return insight is not None and holder(insight.spec) is not None
 
 
-def _record(zone: str, known: Holder) -> Put:
-    key = Key("Config", "", HOLDER + zone)
-    return Put(key, encode_value(Resource(*key, spec=ConfigSpec(config=msgspec.json.encode(known).decode()))))
-
-
 def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder) -> Txn:
     """The transaction by which a subscription gets the name of a zone. It creates the Zone at the first contact."""
     writes: list[Write] = []
     record = Key("Zone", "", zone)
     guards: list[Guard] = [Exists(record)]
     if view.get(*record) is None:
-        writes.append(Put(record, encode_value(Resource(*ResourceKey(*record), spec=Zone(enabled=True)))))
+        writes.append(put_of(Resource(*record, spec=Zone(enabled=True))))
         guards = [Absent(record)]
     key = ResourceKey("ZoneInsight", "", zone)
     stored = view.get(*key)
     before = stored.spec if stored is not None else ZoneInsight()
     insight = opened(before, subscription, subscription.connect_time or "")
-    writes.append(Put(Key(*key), encode_value(Resource(*key, spec=insight))))
-    guards.append(Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version))
-    known, key = view.get("Config", "", HOLDER + zone), ResourceKey("Config", "", HOLDER + zone)
-    guards.append(Absent(Key(*key)) if known is None else VersionIs(Key(*key), known.version))
-    if holder_of(view, zone) != claimant or not is_current(view, key.name):
-        writes.append(_record(zone, claimant))
+    writes.append(put_of(Resource(*key, spec=insight)))
+    guards += [unchanged(view, key), unchanged(view, ZONE_HOLDER.key(zone))]
+    if holder_of(view, zone) != claimant or not is_current(view, ZONE_HOLDER.key(zone)):
+        writes.append(put_of(ZONE_HOLDER.resource(claimant, zone)))
     return Txn(tuple(writes), tuple(guards), actor=ACTOR, cause=f"zone {zone} has connected")

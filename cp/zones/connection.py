@@ -18,8 +18,8 @@ from kds.kuma import messages
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.global_server import ZoneCall
 from kds.kuma.subscribing import SubscribingSession
-from kds.link_status import Held, Holder, LinkStatus, Problem
 from mesh.kinds.zone import KdsSubscription
+from mesh.records.links import Held, Holder, LinkStatus, Problem
 
 # The fields of KdsStreams for each call.
 EVENTS: Final = f"/{SERVICE}/{METHOD}"

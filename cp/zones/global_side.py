@@ -43,13 +43,14 @@ from kds.kuma.proxy_requests import ProxyRequests
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
 from kds.kuma.zone.identity import MESHES_HEADER
-from kds.link_status import Holder, holder_of, link_of
-from kds.permissions import permissions_of
+from kds.link_status import holder_of, permissions_of
 from kds.port import CallRefused
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToZone
 from kds.takeover import CONFIRMED, Takeovers, announced, as_new, first_lists, lost_permissions, why_refused
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
+from mesh.records import LINK_STATUS
+from mesh.records.links import Holder
 from mesh.view import View
 from raftstore.port import Store
 from raftstore.types import Exists, Key
@@ -366,7 +367,7 @@ class GlobalSide:
             via=self._node_id,
             guards=(Exists(Key("Zone", "", zone)),),
         )
-        known = link_of(self._live.view, zone)
+        known = LINK_STATUS.get(self._live.view, zone)
         connection.copies = CopyWriter(zone, FromZone(zone), destination, known.held if known else ())
         connection.receiving = session
         await subscribe(

@@ -27,8 +27,9 @@ from cp.zones.connection import STREAM_FIELDS
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import holder
 from kds.kuma.proxy_requests import ANSWER_TIMEOUT_S, ASPECTS, CannotInspect
-from kds.link_status import REPLICA, REQUEST_KEY
+from kds.link_status import REQUEST_KEY
 from mesh.reader import Reader
+from mesh.records import REPLICA_PORT
 from mesh.resource import ENV, Resource, ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
@@ -90,12 +91,12 @@ def _served_by(reader: Reader, zone: str, aspect: str) -> tuple[str, str]:
         raise Problem(502, TITLE, f"zone {zone!r} is offline")
     streams = insight.spec.kds_streams
     stream = getattr(streams, STREAM_FIELDS[ASPECTS[aspect].method][0]) if streams is not None else None
-    record = reader.get("Config", "", REPLICA + stream.global_instance_id) if stream is not None else None
-    if stream is None or record is None:
+    port = REPLICA_PORT.get(reader, stream.global_instance_id) if stream is not None else None
+    if stream is None or port is None:
         raise Problem(
             502, TITLE, f"zone {zone!r} is connected, but has not opened its stream for {aspect} yet"
         )
-    return stream.global_instance_id, str(record.spec.config)
+    return stream.global_instance_id, str(port)
 
 
 async def _url(config: Config, store: Store, node_id: str, port: str) -> str:

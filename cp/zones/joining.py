@@ -18,14 +18,12 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from cp.auth.tokens import of_dataplanes
-from kds import retired
-from kds.link_status import POSITION
 from kds.received_copies import CopyChange
-from kds.rules.outgoing import CLUSTER_ID
 from mesh.admission import labels
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode
 from mesh.naming import hashed_name
+from mesh.records import CLUSTER_ID, LINK_POSITION, RETIRED_STATES
 from mesh.redaction import secret_references
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ORIGIN
@@ -111,14 +109,16 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
     can change them, and that another Global does not delete them. Copies from other zones stay what they are."""
     changes = []
     for stored in view.unordered():
-        if retired.is_record(stored.key) or stored.key == ("Config", "", POSITION + control_plane.zone):
+        if RETIRED_STATES.matches(stored.key) or stored.key == LINK_POSITION.key(control_plane.zone):
             changes.append(
                 CopyChange(stored.key, None, stored.version)
             )  # the next Global is not behind this one
         if stored.origin != "global" or stored.zone not in ("", control_plane.zone):
             continue
         new = None
-        if stored.name != CLUSTER_ID and not KINDS[stored.kind].read_only:  # those are computed here, too
+        if (
+            stored.name != CLUSTER_ID.name and not KINDS[stored.kind].read_only
+        ):  # those are computed here, too
             own = {label: value for label, value in stored.labels.items() if label != ORIGIN}
             new = replace(stored, labels=labels.computed(replace(stored, labels=own), control_plane))
         changes.append(CopyChange(stored.key, new, stored.version))

@@ -37,12 +37,14 @@ from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.zone.client import CallEnded, KumaLink, ZoneCalls, run_connection
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.proxy_answers import Inspect
-from kds.link_status import LinkStatus, Problem, allowed, link_of
+from kds.link_status import allowed
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
-from kds.rules.outgoing import CLUSTER_ID, ToGlobal
+from kds.rules.outgoing import ToGlobal
 from mesh.kinds.security.transition import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
+from mesh.records import CLUSTER_ID, LINK_STATUS
+from mesh.records.links import LinkStatus, Problem
 from mesh.view import View
 from raftstore.port import Store
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
@@ -141,7 +143,7 @@ class LinkSession:
     # --- Kuma -----------------------------------------------------------------------------
 
     def _kuma_link(self, target: LinkTarget) -> KumaLink:
-        replica, known = self._config.raft.node_id, link_of(self._live.view, self._zone)
+        replica, known = self._config.raft.node_id, LINK_STATUS.get(self._live.view, self._zone)
         held = known.held if known is not None else ()
         self._confirmed = allowed(self._live.view, self._zone).changed_kinds(held)
         self._hold.begin(is_behind=False, confirmed=self._confirmed)
@@ -205,8 +207,8 @@ class LinkSession:
 
     def _known_cluster(self) -> str:
         """The identity of the Global from which this zone has its resources."""
-        stored = self._live.view.get("Config", "", CLUSTER_ID)
-        return str(stored.spec.config) if stored is not None and stored.origin == "global" else ""
+        stored = CLUSTER_ID.stored(self._live.view)
+        return (CLUSTER_ID.value_of(stored) or "") if stored is not None and stored.origin == "global" else ""
 
     # --- status ---------------------------------------------------------------------------
 

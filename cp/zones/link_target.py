@@ -12,10 +12,11 @@ from pathlib import Path
 
 from cp.auth.token_watch import UNIX_S_MAX
 from cp.auth.tokens import unverified_claims
-from cp.runtime.settings.federation import TOKEN, addresses_of, joined
+from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.runtime.settings.schema import Config
 from kds.channel import CannotConnect, GlobalAddress
 from mesh.reader import Reader
+from mesh.records import GLOBAL_LINK
 
 CLUSTER_KEY = "zone-link-cluster-key"  # GlobalSecret, see LinkTarget
 RENEWED_TOKEN = "zone-link-renewed-token"  # GlobalSecret: `<SHA-256 of the configured token>:<renewed token>`
@@ -75,7 +76,7 @@ def _configured(config: Config, reader: Reader) -> LinkTarget | None:
         return LinkTarget(
             tuple(GlobalAddress(url, ca, zone.kds.tls_skip_verify, size) for url in urls), token.strip()
         )
-    link = joined(reader)
+    link = GLOBAL_LINK.get(reader)
     if link is None:
         return None
     return LinkTarget(

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.view.live import LiveView
-from kds.link_status import ALLOWED, CONFIRMED_FOR, HOLDER, POSITION, REMOVAL, STATUS, TAKEOVER
 from kds.rules.incoming import FromZone
-from kds.submission import decided
+from kds.submission import submit_and_wait
 from mesh.reader import Reader
+from mesh.records import RECORDS, ZONE_REMOVAL
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -32,7 +32,7 @@ LOOK_S = 5.0
 
 def is_being_removed(reader: Reader, zone: str) -> bool:
     """Whether resources of a deleted zone of this name are still being removed."""
-    return reader.get("Config", "", REMOVAL + zone) is not None
+    return ZONE_REMOVAL.stored(reader, zone) is not None
 
 
 def left_by(view: View, zone: str) -> Iterator[ResourceKey]:
@@ -40,24 +40,24 @@ def left_by(view: View, zone: str) -> Iterator[ResourceKey]:
     rule = FromZone(zone)
     for kind in KINDS:
         yield from (stored.key for stored in view.list(kind) if rule.owns(stored))
-    for prefix in (STATUS, POSITION, ALLOWED, CONFIRMED_FOR, HOLDER, TAKEOVER):
-        if view.get("Config", "", prefix + zone) is not None:
-            yield ResourceKey("Config", "", prefix + zone)
+    for record in RECORDS:
+        if record.deleted_with_zone and record.stored(view, zone) is not None:
+            yield record.key(zone)
 
 
 async def remove_deleted_zones(store: Store, live: LiveView) -> None:
     """Remove what deleted zones have left, while this replica is the leader. Runs until cancelled."""
     while True:
-        pending = [each.name for each in live.view.list("Config") if each.name.startswith(REMOVAL)]
+        pending = ZONE_REMOVAL.suffixes(live.view)
         if pending and await leads(store):
-            for name in pending:
-                await _remove(name.removeprefix(REMOVAL), store, live)
+            for zone in pending:
+                await _remove(zone, store, live)
         await live.wait_for(live.index + 1, LOOK_S)
         await asyncio.sleep(0.1)
 
 
 async def _remove(zone: str, store: Store, live: LiveView) -> None:
-    record = Key("Config", "", REMOVAL + zone)
+    record = Key(*ZONE_REMOVAL.key(zone))
     keys = list(left_by(live.view, zone))
     parts = [keys[at : at + DELETED_PER_TXN] for at in range(0, len(keys), DELETED_PER_TXN)]
     for some in (*parts, [ResourceKey(*record)]):
@@ -67,6 +67,6 @@ async def _remove(zone: str, store: Store, live: LiveView) -> None:
             actor=ACTOR,
             cause=f"zone {zone} was deleted",
         )
-        if not (await decided(txn, store, live)).applied:
+        if not (await submit_and_wait(txn, store, live)).applied:
             return
     log.info("zone %s: deleted, with %d resources that came from it", zone, len(keys))

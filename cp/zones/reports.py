@@ -13,7 +13,6 @@ import logging
 import secrets
 from collections.abc import Callable, Sequence
 
-import msgspec
 from msgspec.structs import replace
 
 from cp.restore.lost_revocations import with_first_report
@@ -25,25 +24,19 @@ from cp.runtime.view.live import LiveView
 from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import closed, updated, with_streams
-from kds.link_status import (
-    ALLOWED,
-    CONFIRMED_FOR,
-    HOLDER,
-    REPLICA,
-    REQUEST_KEY,
-    STATUS,
-    LinkStatus,
-    allowed,
-    epoch_of,
-    link_of,
-    newly_held,
-    urgent,
-)
-from kds.permissions import PERMISSIONS
-from kds.submission import decided
+from kds.link_status import REQUEST_KEY, allowed, epoch_of, newly_held, urgent
+from kds.submission import put_of, submit_and_wait
 from mesh.documents.codec import decode, encode_value
-from mesh.kinds.security.secrets import ConfigSpec
 from mesh.kinds.zone import HealthCheck, KdsSubscription
+from mesh.records import (
+    CONFIRMATION,
+    CONFIRMATION_FOR_ZONE,
+    LINK_STATUS,
+    REPLICA_PORT,
+    ZONE_HOLDER,
+    ZONE_PERMISSIONS,
+)
+from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.errors import StoreError
@@ -124,8 +117,8 @@ class LinkReports:
         return self._put(Resource(*key, spec=insight), stored, now, is_urgent=is_urgent)
 
     def _status(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
-        zone = key.name.removeprefix(STATUS)
-        before = link_of(view, zone)
+        zone = LINK_STATUS.suffix_of(key)
+        before = LINK_STATUS.get(view, zone)
         claimed = self._claimed(zone)
         refusal = self._side.refusals.unrecorded.get(zone)
         if claimed:
@@ -157,8 +150,7 @@ class LinkReports:
         if text := newly_held(known, status):
             log.warning("%s", text)
         is_urgent = bool(refusal or used) or _urgent(status) != _urgent(known)
-        spec = ConfigSpec(config=msgspec.json.encode(status).decode())
-        return self._put(Resource(*key, spec=spec), view.get(*key), now, used, is_urgent=is_urgent)
+        return self._put(LINK_STATUS.resource(status, zone), view.get(*key), now, used, is_urgent=is_urgent)
 
     @staticmethod
     def _used_allowance(
@@ -168,9 +160,9 @@ class LinkReports:
         used = []
         is_listed = any(each.receiving is not None and not each.receiving.waiting for each in claimed)
         if is_listed and not status.held:
-            used.append(Key("Config", "", ALLOWED + zone))
-        if not allowed(view, zone, CONFIRMED_FOR).covers_any(status.held_by_peer):
-            used.append(Key("Config", "", CONFIRMED_FOR + zone))
+            used.append(Key(*CONFIRMATION.key(zone)))
+        if not allowed(view, zone, CONFIRMATION_FOR_ZONE).covers_any(status.held_by_peer):
+            used.append(Key(*CONFIRMATION_FOR_ZONE.key(zone)))
         return tuple(Delete(key) for key in used if view.get(*key))
 
     def _put(
@@ -251,19 +243,17 @@ class Reporter:
 
     async def _introduce(self, port: int) -> None:
         """Record the port of this replica for the others, and the key for requests between them."""
-        record = ResourceKey("Config", "", REPLICA + self._config.raft.node_id)
-        known = self._live.view.get(*record)
-        if known is None or known.spec.config != str(port):
-            resource = Resource(*record, spec=ConfigSpec(config=str(port)))
-            await self._write(Put(Key(*record), encode_value(resource)))
+        node_id = self._config.raft.node_id
+        if REPLICA_PORT.get(self._live.view, node_id) != port:
+            await self._write(put_of(REPLICA_PORT.resource(port, node_id)))
         if self._live.view.get("GlobalSecret", "", REQUEST_KEY) is None:
             data = base64.b64encode(secrets.token_bytes(32)).decode()
             key = decode({"type": "GlobalSecret", "name": REQUEST_KEY, "data": data})
-            await self._write(Put(Key(*key.key), encode_value(key)), Absent(Key(*key.key)))
+            await self._write(put_of(key), Absent(Key(*key.key)))
 
     async def _write(self, write: Put, *guards: Guard) -> None:
         txn = Txn((write,), guards, actor=ACTOR, cause="requests between replicas of Global")
-        await decided(txn, self._store, self._live)
+        await submit_and_wait(txn, self._store, self._live)
 
     async def stop(self, timeout_s: float) -> None:
         """Write the end of the streams."""
@@ -280,15 +270,15 @@ class Reporter:
         if zones:
             self.side.follow(zones)
         for key in changes.keys:
-            if key.kind == "Config" and key.name.startswith(PERMISSIONS):
-                self.side.follow_permissions(key.name.removeprefix(PERMISSIONS))
-            elif key.kind == "Config" and key.name.startswith(HOLDER):
-                self.side.follow([key.name.removeprefix(HOLDER)])
-            elif key.kind == "Config" and key.name.startswith(STATUS) and epoch_of(view.index):
-                self._follow_revocations(key.name.removeprefix(STATUS), view)
+            if ZONE_PERMISSIONS.matches(key):
+                self.side.follow_permissions(ZONE_PERMISSIONS.suffix_of(key))
+            elif ZONE_HOLDER.matches(key):
+                self.side.follow([ZONE_HOLDER.suffix_of(key)])
+            elif LINK_STATUS.matches(key) and epoch_of(view.index):
+                self._follow_revocations(LINK_STATUS.suffix_of(key), view)
 
     def _follow_revocations(self, zone: str, view: View) -> None:
-        link = link_of(view, zone)
+        link = LINK_STATUS.get(view, zone)
         if link is None or not link.revoked:
             self._witnesses.discard(zone)
         elif zone not in self._witnesses:
@@ -312,4 +302,4 @@ def _urgent(status: LinkStatus) -> tuple[object, ...]:
 
 
 def _keys(zone: str) -> tuple[ResourceKey, ResourceKey]:
-    return ResourceKey("ZoneInsight", "", zone), ResourceKey("Config", "", STATUS + zone)
+    return ResourceKey("ZoneInsight", "", zone), LINK_STATUS.key(zone)

@@ -29,7 +29,7 @@ from cp.problems import Problem
 from cp.runtime.provenance import ACTOR, wall_time
 from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
-from cp.runtime.settings.federation import LINK, TOKEN, is_federated
+from cp.runtime.settings.federation import TOKEN, is_federated
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, Operation, PutOp
@@ -41,12 +41,14 @@ from cp.zones.subscriptions import closed, opened, updated
 from kds.channel import CannotConnect, GlobalAddress
 from kds.events.renewal import NOT_RENEWABLE
 from kds.kuma.encoding import Encoder
-from kds.link_status import ALLOWED, STATUS, LinkStatus, link_of, newly_held, record, urgent
+from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
 from mesh.backoff import Backoff
 from mesh.documents.codec import to_document
 from mesh.features import Feature
 from mesh.kinds.zone import ZoneInsight
+from mesh.records import CONFIRMATION, GLOBAL_LINK, LINK_STATUS
+from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
@@ -112,14 +114,14 @@ class ZoneSide:
         view = self._live.view
         if self._stopping or not is_federated(self._config, view):
             return None
-        keys = (("Config", "", LINK), ("GlobalSecret", "", TOKEN))
+        keys = (GLOBAL_LINK.key(), ("GlobalSecret", "", TOKEN))
         versions = tuple(found.version if (found := view.get(*key)) is not None else 0 for key in keys)
         needs_lists = self._session is not None and self._session.needs_lists
         return versions, needs_lists, Feature.ZONE_IDENTITY.is_enabled(view)
 
     async def _lead(self, wanted: Hashable) -> None:
         """Connect, and report, as long as this replica leads and the link is wanted."""
-        before = link_of(self._live.view, self._zone)
+        before = LINK_STATUS.get(self._live.view, self._zone)
         self._unclosed = before is not None and before.connected and before.language == "kds"
         self._last_error = ""
         self._token_renews = before is not None and before.token_renews
@@ -247,7 +249,7 @@ class ZoneSide:
         clock = asyncio.get_running_loop().time
         written_s = 0.0
         while True:
-            before = link_of(self._live.view, self._zone) or LinkStatus(self._zone)
+            before = LINK_STATUS.get(self._live.view, self._zone) or LinkStatus(self._zone)
             now = self._status(before)
             is_urgent = urgent(now) != urgent(before) or now.last_error != before.last_error
             if now != before and (is_urgent or clock() - written_s >= REPORT_S):
@@ -285,9 +287,12 @@ class ZoneSide:
     async def _write_status(self) -> None:
         """Write the state of the link. A confirmation is used up when nothing is held."""
         view = self._live.view
-        status = self._status(link_of(view, self._zone) or LinkStatus(self._zone))
-        operations: list[Operation] = [PutOp(record(STATUS + self._zone, status)), PutOp(self._insight())]
-        allowed = ResourceKey("Config", "", ALLOWED + self._zone)
+        status = self._status(LINK_STATUS.get(view, self._zone) or LinkStatus(self._zone))
+        operations: list[Operation] = [
+            PutOp(LINK_STATUS.document(status, self._zone)),
+            PutOp(self._insight()),
+        ]
+        allowed = CONFIRMATION.key(self._zone)
         is_done = self._session is not None and self._session.is_complete and not status.held
         if is_done and view.get(*allowed) is not None:
             operations.append(DeleteOp(allowed))

@@ -32,7 +32,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from kds.events.limits import HELLO_BYTES_MAX, MESSAGE_BYTES_MAX, PART_BYTES
-from kds.link_status import Allowed, Held
+from mesh.records.links import Allowed, Held
 
 PROTOCOL = 1
 # Raised when kds/rules send other copies than before, so that receivers compare once. 1: public keys for tokens.

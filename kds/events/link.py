@@ -17,23 +17,20 @@ from itertools import islice
 from msgspec import structs
 
 from kds.events.limits import PROBLEMS_MAX, VIEW_WAIT_S, WRITE_RETRY_S, WRITE_TIMEOUT_S
-from kds.events.position import key_of
 from kds.events.session import Session
-from kds.link_status import LinkStatus, Problem, epoch_of
+from kds.link_status import epoch_of, is_current
 from kds.port import LiveViews
+from kds.submission import put_of, submit, unchanged
 from mesh.concurrency import race
-from mesh.documents.codec import encode_value
-from mesh.kinds.security.secrets import ConfigSpec
-from mesh.resource import Resource
+from mesh.records import LINK_POSITION, LOG_ID
+from mesh.records.links import LinkStatus, Problem
 from mesh.view import Changes, View
-from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Absent, Commit, Delete, Key, Outcome, Put, Txn, VersionIs
+from raftstore.types import Commit, Delete, Key, Outcome, Txn
 
 log = logging.getLogger(__name__)
 
 ACTOR = "mesh-system:zone-link"
-LOG_ID = Key("Config", "", "zone-link-log")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,7 +90,7 @@ class Link:
 
     async def forget_position(self) -> None:
         """Let the next link compare all resources, because another protocol writes the copies now."""
-        key = key_of(self._zone)
+        key = Key(*LINK_POSITION.key(self._zone))
         if self._cluster.live.view.get(*key) is not None:
             await self._submit(Txn((Delete(key),)))
 
@@ -143,12 +140,10 @@ class Link:
         await self._become_current()
         live = self._cluster.live
         while True:
-            record = live.view.get(*LOG_ID)
-            if record is not None and epoch_of(record.version) == epoch_of(live.view.index):
-                return f"{self._cluster.id}/{record.spec.config}"
-            made = Resource(*LOG_ID, spec=ConfigSpec(config=uuid.uuid4().hex))
-            unchanged = Absent(LOG_ID) if record is None else VersionIs(LOG_ID, record.version)
-            outcome = await self._submit(Txn((Put(LOG_ID, encode_value(made)),), (unchanged,)))
+            if is_current(live.view, LOG_ID.key()):
+                return f"{self._cluster.id}/{LOG_ID.get(live.view)}"
+            write = put_of(LOG_ID.resource(uuid.uuid4().hex))
+            outcome = await self._submit(Txn((write,), (unchanged(live.view, LOG_ID.key()),)))
             await live.wait_for(outcome.index, VIEW_WAIT_S)
 
     def _follow(self, _view: View, _changes: Changes, commit: Commit | None) -> None:
@@ -197,18 +192,5 @@ class Link:
             await self._may_write.wait()
 
     async def _submit(self, txn: Txn) -> Outcome:
-        """Write a transaction once, however often the log has to be asked."""
-        txn = structs.replace(
-            txn, request_id=f"zone-link-{uuid.uuid4()}", actor=ACTOR, via=self._cluster.replica
-        )
-        reported = ""
-        while True:
-            try:
-                return await self._cluster.store.submit(txn, timeout_s=WRITE_TIMEOUT_S)
-            except StoreError as error:
-                if not error.retry:
-                    raise
-                if str(error) != reported:
-                    reported = str(error)
-                    log.warning("zone %s: events wait for the log: %s", self._zone, reported)
-                await asyncio.sleep(WRITE_RETRY_S)
+        txn = structs.replace(txn, actor=ACTOR, via=self._cluster.replica)
+        return await submit(txn, self._cluster.store, pause_s_max=WRITE_RETRY_S)

@@ -25,12 +25,14 @@ from kds.events import frames, position
 from kds.events.differences import Differences
 from kds.events.frames import Frame, Resume
 from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX
-from kds.events.position import Position
 from kds.events.writes import Batch, transactions
-from kds.link_status import ALLOWED, POSITION, Allowed, Held, allowed, bounded, is_current
+from kds.link_status import allowed, bounded, is_current
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import IncomingRules
 from kds.rules.mass_deletion import meshes_in_use
+from kds.submission import put_of
+from mesh.records import CONFIRMATION, LINK_POSITION
+from mesh.records.links import Allowed, Held, Position
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.types import Delete, Guard, Key, Outcome, Txn, VersionIs, Write
@@ -120,7 +122,7 @@ class Receiver:
         self.index = self._last = self.last = self._stored.index
         stored = self._stored
         # After a restore, the events since the position would lead through states that others have left behind.
-        self._is_outdated = bool(self._version) and not is_current(view, POSITION + self._zone)
+        self._is_outdated = bool(self._version) and not is_current(view, LINK_POSITION.key(self._zone))
         is_other = stored.cluster != "" and stored.releases != self._releases
         compare = (
             is_other or self._is_outdated or stored.incomplete or stored.over_budget or bool(stored.held)
@@ -191,8 +193,10 @@ class Receiver:
             return None
         self._writing = True
         step = self._steps[0]
-        own = VersionIs(position.key_of(self._zone), self._version)
-        return Txn((*step.writes, position.written(self._zone, step.position)), (own, *step.guards))
+        own = VersionIs(Key(*LINK_POSITION.key(self._zone)), self._version)
+        return Txn(
+            (*step.writes, put_of(LINK_POSITION.resource(step.position, self._zone))), (own, *step.guards)
+        )
 
     def written(self, outcome: Outcome) -> None:
         """Raises Superseded."""
@@ -257,8 +261,7 @@ class Receiver:
         self._permitted = frame.permitted
         # A confirmation is for the differences from one log, not from that of another restore.
         self._allowed = Allowed() if frame.restored else self._confirmed(view)
-        record = view.get("Config", "", ALLOWED + self._zone)
-        self._allowed_version = record.version if record is not None else 0
+        self._allowed_version = CONFIRMATION.version(view, self._zone)
         is_behind = self._stored.behind or (frame.restored and self._stored.cluster != "")
         self.hold.begin(is_behind=is_behind, confirmed=self._allowed.changed_kinds(self.held))
         self._differences = self.differences_type(view, self._rules, frame, to_global=self._to_global)
@@ -308,7 +311,7 @@ class Receiver:
                 batch.delete(key)
             # With a mesh go the copies that Global still has in it, from a zone that holds the deletion.
             again = any(key.kind == "Mesh" for key in delete)
-            record = view.get("Config", "", ALLOWED + self._zone)
+            record = CONFIRMATION.stored(view, self._zone)
             if record is not None and record.version == self._allowed_version:
                 batch.writes.append(Delete(Key(*record.key)))
         self._report(batch)

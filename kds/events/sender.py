@@ -17,19 +17,17 @@ from itertools import islice
 from kds.events.comparison import Comparison
 from kds.events.frames import Applied, Bookmark, Change, Commit, Compare, Contents, Digests, Frame, Resume
 from kds.events.limits import BATCH_BYTES, BOOKMARK_S, SLICE, UNWRITTEN_INDEXES_MAX
-from kds.link_status import POSITION, STATUS
 from kds.port import LiveViews
 from kds.rules.outgoing import UNSHARED_KINDS, OutgoingRules
 from kds.rules.receiver import Withheld
 from kds.rules.sent import changed_copies
 from mesh.documents.codec import encode_value
+from mesh.records import LINK_POSITION, LINK_STATUS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.errors import Compacted
 from raftstore.types import Commit as LogCommit
 from raftstore.types import Key
-
-_RECORDS = (POSITION, STATUS)
 
 
 class Sender:
@@ -229,7 +227,7 @@ class Sender:
 
 
 def _is_unshared(key: Key) -> bool:
-    return key.kind in UNSHARED_KINDS or (key.kind == "Config" and key.name.startswith(_RECORDS))
+    return key.kind in UNSHARED_KINDS or LINK_POSITION.matches(key) or LINK_STATUS.matches(key)
 
 
 def is_due(at: float, now: float) -> bool:

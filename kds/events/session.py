@@ -23,12 +23,14 @@ from kds.events.limits import (
 )
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
-from kds.link_status import CONFIRMED_FOR, TAKEOVER, Allowed, allowed, bounded
-from kds.permissions import ZONE_REVOCATIONS, permissions_of, permitted_at
+from kds.link_status import allowed, bounded, permissions_of
 from kds.port import LiveViews
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
+from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
+from mesh.records.links import Allowed
+from mesh.records.permissions import ZONE_REVOCATIONS
 from mesh.registry import KINDS
 from mesh.view import View
 from raftstore.types import Outcome, Txn
@@ -201,9 +203,10 @@ class Session:
                 self.sender.may_end = self.receiver.has_compared
             # The zone chooses its position. Older events would be filtered by older permissions, or have Secrets that
             # were deleted before the zone was taken over.
-            takeover = self._live.view.get("Config", "", TAKEOVER + self._zone)
-            self.sender.permitted = permitted_at(self._live.view, self._zone)
-            self.sender.oldest = max(self.sender.permitted, takeover.version if takeover is not None else 0)
+            self.sender.permitted = ZONE_PERMISSIONS.version(self._live.view, self._zone)
+            self.sender.oldest = max(
+                self.sender.permitted, ZONE_TAKEOVER.version(self._live.view, self._zone)
+            )
 
     def _news(self, receiver: Receiver) -> list[Frame]:
         """The frames about held differences that the peer does not have yet."""
@@ -218,7 +221,7 @@ class Session:
             self._told_holding = frames.Holding(receiver.held, roots, self.notice, revoked)
             news.append(self._told_holding)
         if self._is_global and not self.notice and self.holding is not None:
-            confirmed = allowed(view, self._zone, CONFIRMED_FOR)
+            confirmed = allowed(view, self._zone, CONFIRMATION_FOR_ZONE)
             if confirmed and confirmed != self._told_confirmed:
                 news.append(frames.Confirmed(confirmed))
             self._told_confirmed = confirmed

@@ -30,11 +30,12 @@ from kds.kuma.encoding import Encoded, Encoder, response
 from kds.kuma.messages import MESSAGE_BYTES_MAX, DeltaRequest, parse
 from kds.kuma.node import receiver_of
 from kds.kuma.steps import Steps
-from kds.link_status import Problem, bounded
+from kds.link_status import bounded
 from kds.port import CallRefused
 from kds.rules.outgoing import OutgoingRules
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, converted
+from mesh.records.links import Problem
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 

@@ -21,9 +21,9 @@ from kds.kuma.answering import Send
 from kds.kuma.encoding import UndecodableResource, decode
 from kds.kuma.messages import DeltaRequest, DeltaResponse, parse, serialize
 from kds.kuma.steps import Steps, at_once
-from kds.link_status import Held, Problem
 from kds.port import CallRefused
 from kds.received_copies import Message
+from mesh.records.links import Held, Problem
 from mesh.resource import Resource, ResourceKey
 
 _REASONS_MAX = 20

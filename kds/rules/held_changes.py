@@ -26,17 +26,17 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from kds.link_status import NAMES_MAX, Held
-from kds.rules.outgoing import CLUSTER_ID
 from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
 from mesh.kinds.security.secrets import SecretSpec, in_use
 from mesh.kinds.security.transition import RECORD, parsed
 from mesh.reader import Reader
+from mesh.records import CLUSTER_ID
+from mesh.records.links import NAMES_MAX, Held
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 
-IDENTITY = ResourceKey("Config", "", CLUSTER_ID)
+IDENTITY = CLUSTER_ID.key()
 RETURN = "zone confirm"
 """The command of the transition that leads the zones to the CA of a restored Global."""
 _SECRETS = ("Secret", "GlobalSecret")
@@ -151,7 +151,7 @@ class LinkHold:
         if not age.is_new or self._builds_on_loss(new, stored, reader):
             return None
         if self.is_other and stored is not None and not zone_of(new):
-            return None if new.kind in ("Mesh", "Config", *_SECRETS) or not age.is_event else new
+            return None if new.kind in ("Mesh", IDENTITY.kind, *_SECRETS) or not age.is_event else new
         if self._from_global or (age.is_event and not self._is_held(new.key)):
             return new
         # The controllers of a restored zone write what they know so far, while its proxies return one by one.

@@ -20,7 +20,7 @@ from typing import Protocol
 import msgspec
 
 from kds.budget import Budget
-from kds.permissions import permissions_of
+from kds.link_status import permissions_of
 from kds.rules.outgoing import may_travel
 from kds.rules.receiver import KINDS_REMOVED_IN_3_0, Refused
 from kds.rules.zone_fields import FIELDS, label_fault, name_fault, stamped
@@ -29,6 +29,7 @@ from mesh.kinds.base import Kds
 from mesh.kinds.mesh import Mesh, MeshServices
 from mesh.naming import HASHED_NAME_CHARS_MAX
 from mesh.reader import Reader
+from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 
@@ -97,7 +98,7 @@ class FromGlobal:
             return Refused(copy.key, 'has no label "kuma.io/origin: global"')
         if isinstance(copy.spec, Mesh):
             copy = replace(copy, spec=self._with_line(copy.spec, stored))
-        if stored is None or (copy.kind == "Config" and stored.origin != "global"):
+        if stored is None or (CLUSTER_ID.matches(copy.key) and stored.origin != "global"):
             return copy  # also instead of the identity that the zone had before it joined
         # An equal resource passes to Global when a zone joins, but never a service or ingress of this zone.
         if not self.owns(stored) and (stored.spec != copy.spec or Kds.GLOBAL_TO_ZONES not in kind.kds):

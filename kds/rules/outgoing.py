@@ -17,7 +17,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from kds.permissions import permissions_of
+from kds.link_status import permissions_of
 from kds.rules import producers, sharing, token_keys
 from kds.rules.receiver import HASH_SUFFIX, PRODUCER_POLICIES, Abilities, Outgoing, Receiver, Withheld
 from kds.rules.rewriting import rewritten
@@ -29,6 +29,8 @@ from mesh.naming import copy_name, hashed_name
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
 from mesh.proxies.silence import SILENT, STANDBY
 from mesh.reader import Reader
+from mesh.records import RECORDS
+from mesh.records.record import RECORD_KIND
 from mesh.redaction import redacted
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, Resource, ResourceKey
@@ -36,7 +38,6 @@ from mesh.signing_secrets import TOKEN_KEY
 from mesh.view import Changes, View
 
 SYNC = "kuma.io/kds-sync"
-CLUSTER_ID = "kuma-cluster-id"
 _GRACE_PERIOD = "kuma.io/deletion-grace-period-started-at"
 # Secrets of one control plane, which no other may have or set.
 _LOCAL = frozenset({"envoy-admin-ca", "admin-user-token", "inter-cp-ca"})
@@ -50,6 +51,7 @@ _LOCAL_PREFIXES = (
 UNSHARED_KINDS = frozenset(
     kind.name for kind in KINDS.values() if not {Kds.GLOBAL_TO_ZONES, Kds.TO_OTHER_ZONES} & set(kind.kds)
 ) - {"Zone"}
+_SYNCED_RECORDS = tuple(record for record in RECORDS if record.synced)
 _CACHED_COPIES = 20_000
 GLOBAL = Receiver(name="", is_kuma=False)
 
@@ -259,8 +261,8 @@ def _without_generations(spec: Any) -> Any:
 
 def may_travel(resource: Resource) -> bool:
     """Whether it is no internal record or key of one cluster. Those are neither sent nor accepted."""
-    if resource.kind == "Config":
-        return resource.name == CLUSTER_ID
+    if resource.kind == RECORD_KIND:
+        return any(record.matches(resource.key) for record in _SYNCED_RECORDS)
     if resource.kind == "GlobalSecret":
         return resource.name not in _LOCAL and not resource.name.startswith(_LOCAL_PREFIXES)
     if resource.kind == "Secret":  # the key with which a zone signs its own dataplane tokens

@@ -12,7 +12,7 @@ from functools import lru_cache
 
 import msgspec
 
-from kds.permissions import permissions_of
+from kds.link_status import permissions_of
 from kds.rules.receiver import Withheld
 from mesh.documents.plain_values import plain
 from mesh.policy import producers

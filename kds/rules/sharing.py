@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kds.link_status import HOLDER, holder_of
-from kds.permissions import PERMISSIONS, permissions_of
+from kds.link_status import holder_of, permissions_of
 from kds.rules import producers, zone_fields
 from kds.rules.policies_3_0 import INBOUND_PART
 from kds.rules.receiver import Withheld
@@ -20,6 +19,7 @@ from mesh.indexes import SHARED_KINDS
 from mesh.naming import copy_name
 from mesh.proxies.local_addresses import is_local, is_loopback
 from mesh.reader import Reader
+from mesh.records import ZONE_HOLDER, ZONE_PERMISSIONS
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
@@ -72,11 +72,11 @@ def affected(before: View, after: View, changes: Changes, receiver: str) -> Iter
         if key.kind in SHARED_KINDS:
             for name in {copy_name(each) for each in (before.get(*key), after.get(*key)) if each is not None}:
                 yield from (each for each in after.lookup("by_copy_name", *key[:2], name) if each != key)
-        elif key.kind == "Config" and key.name.startswith(PERMISSIONS):
-            zone = key.name.removeprefix(PERMISSIONS)
+        elif ZONE_PERMISSIONS.matches(key):
+            zone = ZONE_PERMISSIONS.suffix_of(key)
             yield from (each for kind in SHARED_KINDS for each in after.lookup("by_zone", kind, zone))
-        elif key.kind == "Config" and key.name.startswith(HOLDER):
-            zone = key.name.removeprefix(HOLDER)
+        elif ZONE_HOLDER.matches(key):
+            zone = ZONE_HOLDER.suffix_of(key)
             if _is_remote(before, zone) != _is_remote(after, zone):
                 with_address = (each for kind in _WITH_ADDRESS for each in after.list(kind))
                 yield from (each.key for each in with_address if zone in (receiver, each.zone))

@@ -1,6 +1,6 @@
 """Keys that sign tokens: other clusters only get the public part, with which they verify.
 
-The exception is a zone of Kuma, which verifies dataplane tokens only with the private key (kds/permissions.py).
+The exception is a zone of Kuma, which verifies dataplane tokens only with the private key (`Permissions`).
 """
 
 from __future__ import annotations

@@ -11,6 +11,7 @@ from typing import Any, get_args
 from mesh.admission.labels import Mode
 from mesh.documents.codec import DEFAULT_MESH, decode
 from mesh.kinds.security.accessrole import AccessKind
+from mesh.records import ADMINISTRATORS_BOUND
 from mesh.resource import Resource
 
 ALL_POLICIES = "*"
@@ -99,19 +100,13 @@ _POLICIES: tuple[tuple[str, str, dict[str, Any]], ...] = (
 )
 
 
-# The Config that marks a store whose first administrators have been bound.
-ACCESS_BOUND = "administrators-bound"
-
-
 def default_access() -> list[Resource]:
     """The role that allows everything, the binding that gives it to the administrators, and the marker that this
     was done: a binding that is deleted later is not created again after a restart."""
     administrators = [{"type": "Group", "name": "mesh-system:admin"}]
     role = {"type": "AccessRole", "name": "admin", "rules": [{"access": list(get_args(AccessKind))}]}
     binding = {"type": "AccessRoleBinding", "name": "default", "subjects": administrators, "roles": ["admin"]}
-    return [
-        decode(each) for each in (role, binding, {"type": "Config", "name": ACCESS_BOUND, "config": "true"})
-    ]
+    return [decode(role), decode(binding), ADMINISTRATORS_BOUND.resource(True)]
 
 
 def hostname_generators(mode: Mode) -> list[Resource]:

@@ -15,11 +15,12 @@ from typing import NamedTuple
 import msgspec
 
 from mesh.documents.codec import decode_value, encode_value
-from mesh.health.failures import Failure, digest_of, failures, record_key
+from mesh.health.failures import failures, record_key
 from mesh.kinds.policy_structs import Match, SpiffeIDMatch
 from mesh.kinds.security import meshtls
 from mesh.kinds.security import meshtrafficpermission as permission
 from mesh.limits import ORDINARY_PORTS, SUBSTITUTE_BYTES_MAX
+from mesh.records.values import Failure, digest_of
 from mesh.redaction import redacted
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, Resource, ResourceKey

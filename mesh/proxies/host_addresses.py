@@ -1,40 +1,29 @@
 """The addresses of proxies that are declared by host name.
 
 Envoy accepts only IP addresses of endpoints and listeners. All replicas have to give proxies the same ones, so the
-leader asks the name server (cp/services/host_addresses.py), and records the answer for each name in a Config.
+leader asks the name server (cp/services/host_addresses.py), and records the answer for each name.
 """
 
 from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator
-from typing import Any, Protocol
+from typing import Any
 
 from msgspec.structs import replace
 
+from mesh.records import HOST_ADDRESS
+from mesh.records.record import HasRecords
 from mesh.resource import Resource
 
-PREFIX = "address-of."
 KINDS = ("Dataplane", "MeshZoneAddress", "ZoneIngress", "ZoneEgress")
-
-
-class HasRecords(Protocol):
-    """A view, or a derivation that reads one."""
-
-    def get(self, kind: str, mesh: str, name: str) -> Resource | None: ...
-
-
-def record_name(host: str) -> str:
-    """The name of the Config with the address of a host."""
-    return PREFIX + host.lower()
 
 
 def ip_of(reader: HasRecords, address: str) -> str:
     """The IP address for a declared one; "" while the name server has not answered."""
     if not address or is_ip(address):
         return address
-    record = reader.get("Config", "", record_name(address))
-    return "" if record is None else str(record.spec.config)
+    return HOST_ADDRESS.get(reader, address.lower()) or ""
 
 
 def at_ips(reader: HasRecords, networking: Any) -> Any:

@@ -10,8 +10,9 @@ import ipaddress
 import re
 from collections.abc import Iterator
 
-from mesh.proxies.host_addresses import HasRecords, ip_of
+from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.self_registration import Rule, fields_of, outline
+from mesh.records.record import HasRecords
 from mesh.resource import Resource
 
 _THIS_NETWORK = ipaddress.ip_network("0.0.0.0/8")

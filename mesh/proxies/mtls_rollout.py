@@ -10,54 +10,42 @@ accept encrypted and plain requests before the first client changes what it send
     SENDS_TLS     both             TLS                               a step
     STRICT        TLS              TLS
 
-A change of the mode moves the proxies one step at a time. While they are at one, a Config records which: it is written
+A change of the mode moves the proxies one step at a time. While they are at one, a record says which: it is written
 in the transaction that changes the Mesh, and moved on by cp/pki/controllers/mtls_rollout.py.
 Without proxies nothing has to be switched, and without a record the mode of the Mesh applies.
 """
 
 from __future__ import annotations
 
-from typing import Protocol
+from dataclasses import replace
 
 from mesh.kinds.mesh import CertificateAuthorityBackend, Mesh
-from mesh.kinds.security.secrets import ConfigSpec
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.reader import Reader
+from mesh.records import MTLS_STEP
+from mesh.records.record import HasRecords
 from mesh.resource import Resource
 
-
-class HasRecords(Protocol):
-    """A view, or a derivation that reads one."""
-
-    def get(self, kind: str, mesh: str, name: str) -> Resource | None: ...
-
-
-PREFIX = "mtls-rollout."
 # A label of the record: the name of the backend that is switched on or off.
 BACKEND = "raftmesh.io/backend"
 OFF, SENDS_PLAIN, PERMISSIVE, SENDS_TLS, STRICT = range(5)
 
 
-def record_name(mesh: str) -> str:
-    """The name of the Config with the step of a mesh."""
-    return PREFIX + mesh
-
-
 def step_of(reader: HasRecords, mesh: str) -> int | None:
     """The step at which the proxies of a mesh are; None if the mode of the Mesh applies."""
-    record = reader.get("Config", "", record_name(mesh))
+    record = MTLS_STEP.stored(reader, mesh)
     return None if record is None else recorded(record)
 
 
 def token_of(reader: HasRecords, mesh: str) -> str:
     """What proxies acknowledge once they have applied the present step of a mesh; "" if there is none."""
-    record, resource = reader.get("Config", "", record_name(mesh)), reader.get("Mesh", "", mesh)
+    record, resource = MTLS_STEP.stored(reader, mesh), reader.get("Mesh", "", mesh)
     return "" if record is None or resource is None else f"mtls-{record.version}-{resource.version}"
 
 
 def recorded(record: Resource) -> int:
     """The step in a record."""
-    return SENDS_TLS if record.spec.config == str(SENDS_TLS) else SENDS_PLAIN
+    return SENDS_TLS if MTLS_STEP.value_of(record) == SENDS_TLS else SENDS_PLAIN
 
 
 def target(mesh: Mesh) -> int:
@@ -85,14 +73,13 @@ def first_record(reader: Reader, previous: Resource, mesh: Resource) -> Resource
     If there is a record already, its step changes direction instead.
     """
     step = next_step(target(previous.spec), mesh.spec)
-    name = record_name(mesh.name)
-    if step is None or reader.get("Config", "", name) is not None:
+    if step is None or MTLS_STEP.stored(reader, mesh.name) is not None:
         return None
     proxies = filter(needs_identity, reader.list("Dataplane", mesh.name))
     if all(intended_identity(reader, each) for each in proxies):
         return None
     labels = {BACKEND: (previous.spec.enabled_ca or mesh.spec.enabled_ca).name}
-    return Resource("Config", "", name, labels=labels, spec=ConfigSpec(config=str(step)))
+    return replace(MTLS_STEP.resource(step, mesh.name), labels=labels)
 
 
 def departing_backend(reader: HasRecords, mesh: str) -> CertificateAuthorityBackend | None:
@@ -100,7 +87,7 @@ def departing_backend(reader: HasRecords, mesh: str) -> CertificateAuthorityBack
 
     If the Mesh no longer lists it, it is taken for a builtin one, whose Secrets are kept.
     """
-    record, resource = reader.get("Config", "", record_name(mesh)), reader.get("Mesh", "", mesh)
+    record, resource = MTLS_STEP.stored(reader, mesh), reader.get("Mesh", "", mesh)
     if record is None or resource is None or not (name := record.labels.get(BACKEND)):
         return None
     listed = resource.spec.mtls.backends if resource.spec.mtls else ()

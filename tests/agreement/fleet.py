@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from kds.link_status import record
-from kds.permissions import PERMISSIONS, Permissions
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
+from mesh.records import ZONE_PERMISSIONS
+from mesh.records.permissions import Permissions
 from mesh.resource import Resource
 from mesh.view import View
 from tests.agreement.worlds import GLOBAL, KUBERNETES, World
@@ -86,7 +86,7 @@ def settled(world: World) -> Mapping[str, View]:
         zone: [*world.written[zone], *(_insights(world, zone) if zone in world.zones else ())]
         for zone in world.places
     }
-    top = [*world.written[GLOBAL], record(PERMISSIONS + KUBERNETES, Permissions(producer_policies=True))]
+    top = [*world.written[GLOBAL], ZONE_PERMISSIONS.document(Permissions(producer_policies=True), KUBERNETES)]
     zones = Zones(top, written, {KUBERNETES: kuma_2_14(KUBERNETES)}, without_controllers=[KUBERNETES])
     return {name: zones.zones[name].cluster.view for name in world.zones}
 

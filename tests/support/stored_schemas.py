@@ -12,11 +12,12 @@ import msgspec
 from msgspec import inspect
 
 import mesh
+from mesh.records import RECORDS
 from mesh.registry import KINDS
 
 ROOT = Path(mesh.__file__).parents[1]
-# A module that mentions one of these may keep its structs as JSON in a Config, in a Secret, or in a record of its own.
-_STORES = re.compile(r'"Config"|ConfigSpec|\bPut\(|^RECORD\w* = |^KEYRING = |def report_key', re.MULTILINE)
+# A module that mentions one of these may keep its structs as JSON in a Secret, in a token, or in a record of the store.
+_STORES = re.compile(r"\bPut\(|\bput_of\(|^RECORD\w* = |^KEYRING = |def report_key", re.MULTILINE)
 
 
 def stored_schema() -> set[str]:
@@ -32,6 +33,7 @@ def stored_schema() -> set[str]:
 
 
 def _of_internal_records() -> Iterator[type]:
+    yield from (record.value_type for record in RECORDS)
     for path in sorted(path for package in ("cp", "kds", "mesh") for path in (ROOT / package).rglob("*.py")):
         text = path.read_text()
         if "Struct" in text and _STORES.search(text):

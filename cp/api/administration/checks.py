@@ -41,8 +41,7 @@ from cp.version import version
 from cp.write.denied_traffic import denies_everything, warning
 from cp.write.lost_identities import some_of
 from kds.budget import EXCEEDED
-from kds.link_status import HOLDER, LinkStatus, count_of, holder_of, links
-from kds.permissions import WITHOUT_TOKEN
+from kds.link_status import count_of, holder_of
 from kds.rules.sharing import held_back
 from kds.rules.token_keys import is_private
 from kds.takeover import is_of_earlier_release
@@ -50,6 +49,8 @@ from mesh.admission import sizes
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.reader import Reader
+from mesh.records import LINK_STATUS, ZONE_HOLDER, ZONE_WITHOUT_TOKEN
+from mesh.records.links import LinkStatus
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -265,23 +266,22 @@ def _admission_of_zones(config: Config, reader: Reader) -> Iterator[Check]:
         remedy = "remove the setting, and use `raftmesh zone token` or `raftmesh zone allow` for each zone"
         text = f"multizone.global.kds.auth.type is none: whoever reaches the port for zones {gets}; {remedy}"
         yield Check("zones", "warning", text)
-    for each in reader.list("Config"):
-        if (zone := each.name.removeprefix(WITHOUT_TOKEN)) != each.name:
-            address = holder_of(reader, zone).address
-            remedy = f"run `raftmesh zone allow {zone} --without-token --from CIDR`"
-            remedy += f"; it last connected from {address}" if address else ""
-            text = f"zone {zone} may connect without a token from any address: whoever knows its name {gets}; {remedy}"
-            yield Check("zones", "warning", text)
+    for zone in ZONE_WITHOUT_TOKEN.suffixes(reader):
+        address = holder_of(reader, zone).address
+        remedy = f"run `raftmesh zone allow {zone} --without-token --from CIDR`"
+        remedy += f"; it last connected from {address}" if address else ""
+        text = f"zone {zone} may connect without a token from any address: whoever knows its name {gets}; {remedy}"
+        yield Check("zones", "warning", text)
 
 
 def _keys_of_zones(reader: Reader) -> Iterator[Check]:
     """Private keys that a zone of Kuma lacks, and those that an earlier release has sent to zones of raftmesh."""
     sent_until_ms = 0.0
-    for link in links(reader):
+    for link in LINK_STATUS.values(reader):
         if reason := next((each.reason for each in link.problems if "--signing-keys" in each.reason), ""):
             yield Check("zones", "warning", f"zone {link.zone} lacks a signing key: {reason}")
         if link.language == "events" and is_of_earlier_release(reader, link.zone):
-            first = reader.get("Config", "", HOLDER + link.zone)  # since its first connection to this release
+            first = ZONE_HOLDER.stored(reader, link.zone)  # since its first connection to this release
             sent_until_ms = max(sent_until_ms, first.created_ms if first is not None else math.inf)
     keys = [each for each in reader.list("Secret") if is_private(each) and each.modified_ms < sent_until_ms]
     if meshes := sorted({each.mesh for each in keys}):

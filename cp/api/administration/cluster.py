@@ -232,7 +232,7 @@ async def _keep_certificate(context: Context) -> None:
     """Write the replica's self-signed certificate to the log, so that the backup contains it. Without a quorum, a
     backup is made all the same."""
     document = await asyncio.to_thread(kept_certificate, context.config)
-    if document is None or context.live.view.get("Config", "", document["name"]) is not None:
+    if document is None or context.live.view.get(document["type"], "", document["name"]) is not None:
         return
     try:
         origin = Origin(actor=ACTOR, cause="a backup contains the certificate that proxies trust")

@@ -19,7 +19,7 @@ from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
 from cp.problems import Problem, not_valid
-from cp.runtime.settings.federation import LINK, TOKEN, GlobalLink, addresses_of, joined
+from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.zones.joining import kept_on_leaving, named_as_by_global
@@ -28,8 +28,10 @@ from kds.channel import CannotConnect, GlobalAddress
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import check_link
 from kds.received_copies import CopyChange, transactions
-from kds.submission import decided
+from kds.submission import submit_and_wait
 from mesh.errors import FieldError
+from mesh.records import GLOBAL_LINK
+from mesh.records.links import GlobalLink
 from mesh.resource import ResourceKey
 
 TITLE = "Could not join Global"
@@ -39,7 +41,7 @@ TITLE = "Could not join Global"
 async def get_global_link(request: web.Request, context: Context) -> Json:
     """The link of this zone to Global."""
     zone = context.config.multizone.zone
-    link = joined(await view_for(request, context))
+    link = GLOBAL_LINK.get(await view_for(request, context))
     by = "" if link is None else "join"
     if context.config.mode == "zone" and zone.global_address:
         link, by = GlobalLink(addresses_of(zone.global_address)), "settings"
@@ -67,7 +69,7 @@ async def join_global(request: web.Request, context: Context) -> web.Response:
     """
     link, token = await _read_link(request, context)
     await _check(context, link, token)
-    record = {"type": "Config", "name": LINK, "config": msgspec.json.encode(link).decode()}
+    record = GLOBAL_LINK.document(link)
     secret = {"type": "GlobalSecret", "name": TOKEN, "data": base64.b64encode(token.encode()).decode()}
     actor = origin_of(request, context).actor
     await _change(context, lambda: named_as_by_global(context.live.view), actor, "the zone joins Global")
@@ -80,7 +82,7 @@ async def leave_global(request: web.Request, context: Context) -> web.Response:
     _require_no_setting(context)
     view = await view_for(request, context)
     keys = (
-        ResourceKey("Config", "", LINK),
+        GLOBAL_LINK.key(),
         *(ResourceKey("GlobalSecret", "", name) for name in (TOKEN, RENEWED_TOKEN)),
     )
     if operations := [DeleteOp(key) for key in keys if view.get(*key) is not None]:
@@ -103,7 +105,7 @@ async def _change(
         if not (changes := remaining()):
             return
         for txn in transactions(changes, (), actor=actor, cause=cause, via=via):
-            await decided(txn, context.store, context.live)
+            await submit_and_wait(txn, context.store, context.live)
 
 
 async def _write(request: web.Request, context: Context, operations: Sequence[Operation]) -> web.Response:

@@ -19,10 +19,12 @@ from cp.auth.rights import Right
 from cp.net.request_body import read_object
 from cp.pki.controllers.mtls_rollout import awaited, skip_document
 from cp.problems import Problem, not_valid
-from cp.restore.epoch import CONFIRMED_MAX, Epoch, document_of, epoch_of, record_name
+from cp.restore.epoch import CONFIRMED_MAX, epoch_number, epoch_of
 from cp.restore.witnesses import held_proxies
 from cp.write.operations import PutOp
 from mesh.errors import FieldError
+from mesh.records import RESTORE_EPOCH
+from mesh.records.values import Epoch
 
 TITLE = "Could not confirm"
 
@@ -48,7 +50,7 @@ async def confirm_held_changes(request: web.Request, context: Context) -> Json:
     new = sorted(known.intersection(tokens) - {"", *epoch.confirmed})
     if new:
         confirmed = (*epoch.confirmed, *new)[-CONFIRMED_MAX:]
-        await _write(request, context, document_of(record_name(view), Epoch(epoch.id, confirmed)))
+        await _write(request, context, RESTORE_EPOCH.document(Epoch(epoch.id, confirmed), epoch_number(view)))
     return {"confirmed": len(known.intersection(tokens) - {""})}
 
 

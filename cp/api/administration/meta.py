@@ -28,10 +28,10 @@ from cp.net.answers import json_answer
 from cp.runtime.metrics import CONTENT_TYPE
 from cp.runtime.settings.loader import redacted
 from cp.version import BASED_ON_KUMA, PRODUCT, version
-from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.kinds.base import Kind
+from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS
 from raftstore.errors import StoreError
 from raftstore.port import Status
@@ -73,9 +73,7 @@ async def get_index(context: Context) -> Json:
     """Product, version and replica."""
     gui = context.config.api_server.gui
     status = await _status(context)
-    shared = context.live.view.get(
-        "Config", "", CLUSTER_ID
-    )  # with all zones; see GET /cluster for the replicas'
+    shared = CLUSTER_ID.get(context.live.view)  # with all zones; see GET /cluster for the replicas'
     own = status.cluster_id if status else ""
     return {
         "hostname": context.hostname,
@@ -83,7 +81,7 @@ async def get_index(context: Context) -> Json:
         "tagline": PRODUCT,  # what kumactl before 2.9 reads
         "version": BASED_ON_KUMA,
         "instanceId": context.instance,
-        "clusterId": shared.spec.config if shared is not None else own,
+        "clusterId": shared if shared is not None else own,
         "gui": (gui.root_url or gui.base_path) if gui.enabled else "",
         "basedOnKuma": BASED_ON_KUMA,
         "raftmesh": {"version": version(), "nodeId": context.config.raft.node_id},

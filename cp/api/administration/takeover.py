@@ -25,15 +25,14 @@ from cp.net.request_body import read_documents, read_object
 from cp.problems import Problem, not_valid
 from cp.write.operations import PutOp
 from kds.copy_writer import CopyWriter, Destination
-from kds.link_status import Problem as Refused
-from kds.link_status import link_of
 from kds.port import CallRefused
 from kds.received_copies import Message
 from kds.rules.incoming import FromZone
-from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.kinds.base import Kds
+from mesh.records import CLUSTER_ID, LINK_STATUS
+from mesh.records.links import Problem as Refused
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
 
@@ -52,7 +51,7 @@ async def set_cluster_id(request: web.Request, context: Context) -> web.Response
     if not isinstance(given, str) or not given.isprintable() or not 0 < len(given) <= ID_CHARS_MAX:
         fault = FieldError("id", f"must be a string of 1 to {ID_CHARS_MAX} printable characters")
         raise not_valid("Could not change the id", [fault])
-    document = {"type": "Config", "name": CLUSTER_ID, "config": given}
+    document = CLUSTER_ID.document(given)
     written = await context.resources.write([PutOp(document)], origin_of(request, context))
     return json_answer({"id": given}, 200, {INDEX_HEADER: str(written.index)})
 
@@ -71,7 +70,7 @@ async def store_copies(request: web.Request, context: Context, zone: str) -> Jso
     """
     _require_global(context)
     message, refused = _message(await read_documents(request, TRANSACTION_BYTES_MAX))
-    link = link_of(informed(context).view, zone)
+    link = LINK_STATUS.get(informed(context).view, zone)
     if link is not None and link.connected:
         raise Problem(409, TITLE, f"zone {zone} is connected here, and sends its resources itself")
     origin = origin_of(request, context)

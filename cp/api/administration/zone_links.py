@@ -24,32 +24,33 @@ from cp.runtime.settings.schema import Config
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp
 from cp.zones.admission import is_zone_name
 from cp.zones.claims import is_connected, waiting_rival
-from kds import link_status
 from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
-    ALLOWED,
-    CONFIRMED_FOR,
-    HOLDER,
-    TAKEOVER,
-    Holder,
-    LinkStatus,
     allowed,
     allowed_deletions,
     epoch_of,
     holder_of,
     is_current,
-    link_of,
-    links,
+    permissions_of,
     plan_of,
-    record,
 )
-from kds.permissions import PERMISSIONS, WITHOUT_TOKEN, Permissions, permissions_of
 from kds.rules.sharing import held_back
 from kds.takeover import confirmed, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.features import Feature
 from mesh.reader import Reader
-from mesh.resource import ResourceKey
+from mesh.records import (
+    CONFIRMATION,
+    CONFIRMATION_FOR_ZONE,
+    LINK_STATUS,
+    ZONE_HOLDER,
+    ZONE_PERMISSIONS,
+    ZONE_TAKEOVER,
+    ZONE_WITHOUT_TOKEN,
+)
+from mesh.records.links import Holder, LinkStatus
+from mesh.records.links import Problem as LinkProblem
+from mesh.records.permissions import Permissions
 from mesh.view import View
 
 TITLE = "Could not change the link"
@@ -91,9 +92,9 @@ async def confirm_differences(request: web.Request, context: Context, zone: str)
         raise Problem(
             409, TITLE, f"the differences have changed; see `raftmesh zone status {zone}`, and retry"
         )
-    sides = {ALLOWED: link.held}
+    sides = {CONFIRMATION: link.held}
     if context.config.mode == "global":
-        sides[CONFIRMED_FOR] = link.held_by_peer
+        sides[CONFIRMATION_FOR_ZONE] = link.held_by_peer
     known = sorted({each.kind for held in sides.values() for each in held})
     kinds = body.get("kinds", known)
     if not isinstance(kinds, list) or not all(isinstance(kind, str) for kind in kinds):
@@ -104,8 +105,8 @@ async def confirm_differences(request: web.Request, context: Context, zone: str)
     if not kinds:
         raise Problem(409, TITLE, f"the link of {zone} holds nothing that can be confirmed here")
     operations = [
-        PutOp(record(prefix + zone, allowed(view, zone, prefix).with_all(chosen)))
-        for prefix, held in sides.items()
+        PutOp(record.document(allowed(view, zone, record).with_all(chosen), zone))
+        for record, held in sides.items()
         if (chosen := [each for each in held if each.kind in kinds])
     ]
     return await _write(request, context, *operations)
@@ -122,7 +123,7 @@ async def change_permissions(request: web.Request, context: Context) -> web.Resp
     """Change what a zone may do; fields that are left out stay as they are."""
     zone, body = _zone_of_global(request, context), await read_object(request)
     view = await view_for(request, context)
-    before, stored = permissions_of(view, zone), view.get("Config", "", PERMISSIONS + zone)
+    before, stored = permissions_of(view, zone), ZONE_PERMISSIONS.stored(view, zone)
     refusal = Feature.ZONE_LIMITS.refusal(view)
     after = _changed(before, body, needs_networks=not refusal)
     operations: list[Operation] = []
@@ -132,9 +133,9 @@ async def change_permissions(request: web.Request, context: Context) -> web.Resp
         # Older replicas know only the former record, so it stays the one that admits without a token.
         written = msgspec.structs.replace(after, without_token=False) if refusal else after
         expect = Expect(absent=True) if stored is None else Expect(version=stored.version)
-        operations.append(PutOp(record(PERMISSIONS + zone, written), expect=expect))
-        if written == after and view.get("Config", "", WITHOUT_TOKEN + zone) is not None:
-            operations.append(DeleteOp(ResourceKey("Config", "", WITHOUT_TOKEN + zone)))
+        operations.append(PutOp(ZONE_PERMISSIONS.document(written, zone), expect=expect))
+        if written == after and ZONE_WITHOUT_TOKEN.stored(view, zone) is not None:
+            operations.append(DeleteOp(ZONE_WITHOUT_TOKEN.key(zone)))
     return await _write(request, context, *operations, answer=msgspec.to_builtins(after))
 
 
@@ -146,15 +147,15 @@ async def take_over(request: web.Request, context: Context) -> web.Response:
     operations: list[Operation] = []
     wanted, is_stale = (
         confirmed(view, zone),
-        epoch_of(view.index) and not is_current(view, TAKEOVER + zone),
+        epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone)),
     )
     known = takeover_of(view, zone)
     if known is None or known.state != "confirmed" or known.restored or is_stale:
-        operations.append(PutOp(record(TAKEOVER + zone, wanted)))
-    holder, stored = holder_of(view, zone), view.get("Config", "", HOLDER + zone)
+        operations.append(PutOp(ZONE_TAKEOVER.document(wanted, zone)))
+    holder, stored = holder_of(view, zone), ZONE_HOLDER.stored(view, zone)
     if stored is not None and holder.key_hash and not is_connected(view, zone):
         successor = holder.rival or Holder(holder.address)  # without a rival, the next that connects
-        operations.append(PutOp(record(HOLDER + zone, successor), expect=Expect(version=stored.version)))
+        operations.append(PutOp(ZONE_HOLDER.document(successor, zone), expect=Expect(version=stored.version)))
     return await _write(request, context, *operations)
 
 
@@ -187,7 +188,7 @@ def _link(context: Context, view: View, zone: str) -> LinkStatus:
 def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
     """The record, and what the operator decided about the link. Resources of the zone that Global does not pass on
     count as withheld."""
-    kept = [link_status.Problem(*each.key, each.reason) for each in held_back(view, link.zone)]
+    kept = [LinkProblem(*each.key, each.reason) for each in held_back(view, link.zone)]
     problems = (*link.problems, *kept[:PROBLEMS_MAX])
     link = msgspec.structs.replace(link, withheld=link.withheld + len(kept), problems=problems)
     document: dict[str, Any] = msgspec.to_builtins(link)
@@ -258,8 +259,8 @@ def known_links(config: Config, reader: Reader) -> Iterator[LinkStatus]:
     """
     if config.mode == "global":
         known = {zone.name: LinkStatus(zone.name) for zone in reader.list("Zone")}
-        known |= {link.zone: link for link in links(reader)}
+        known |= {link.zone: link for link in LINK_STATUS.values(reader)}
         yield from (known[zone] for zone in sorted(known))
     elif is_federated(config, reader):
         name = config.multizone.zone.name
-        yield link_of(reader, name) or LinkStatus(name)
+        yield LINK_STATUS.get(reader, name) or LinkStatus(name)

@@ -15,8 +15,8 @@ from aiohttp import web
 
 from cp.limits import DOCUMENTS_BYTES_MAX
 from mesh.documents.codec import to_json
-from mesh.health.failures import Failure
 from mesh.policy.inspection.telemetry_backends import KINDS as COMPUTED
+from mesh.records.values import Failure
 from mesh.redaction import may_hold_keys, redacted
 from mesh.resource import Resource, ResourceKey
 

@@ -27,11 +27,11 @@ from cp.observability.traffic.summary import Summary
 from cp.write.denied_traffic import with_warnings
 from cp.write.field_diff import field_changes
 from cp.write.impact import Impact, Impacts, ProxyChange, meshes_of
-from cp.write.lost_identities import is_arrival_record
 from cp.write.operations import Operation
 from cp.write.planner import Plan, plan
 from cp.write.writer import checked
 from mesh.documents.codec import to_document
+from mesh.records import IDENTITY_ARRIVALS
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
@@ -76,7 +76,7 @@ def _results(
     after = dict(changes)
     asked = dict.fromkeys(result.key for result in made.results)
     warned = {result.key: result.warnings for result in with_warnings(made.results, made.view)}
-    for key in dict.fromkeys([*asked, *(key for key in after if not is_arrival_record(key))]):
+    for key in dict.fromkeys([*asked, *(key for key in after if not IDENTITY_ARRIVALS.matches(key))]):
         item = _result(key, view.get(*key), after[key], warned.get(key, ()), implied=key not in asked)
         if may_see(request, context, KINDS[key.kind], key):
             yield item

@@ -24,6 +24,7 @@ from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from cp.net.answers import json_answer
 from cp.problems import Problem, bad_parameter
 from mesh.documents.codec import to_document
+from mesh.records.record import RECORD_KIND
 from mesh.redaction import redacted
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -94,7 +95,7 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
     to, selection = request.query.get("to", ""), _selection(request)
     index = moment(to, context.live, "to")
     then = await view_at(context, index)
-    is_empty = len(then) == then.count("Config")  # but for internal records
+    is_empty = len(then) == then.count(RECORD_KIND)  # but for internal records
     if is_empty and not context.live.history.base_index and not context.live.history.between(0, index):
         reason = "the cluster did not exist yet; its oldest changes: `raftmesh history`"
         raise Problem(400, TITLE, f"to {to}: {reason}")  # a rollback would delete everything

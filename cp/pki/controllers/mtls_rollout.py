@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from cp.proxies.lifecycle.presence import is_open, newest
@@ -18,21 +19,17 @@ from cp.runtime.reconciliation.leadership import leads
 from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.view.live import LiveView
 from cp.write.lost_identities import some_of
-from kds.submission import decided
-from mesh.documents.codec import encode_value
+from kds.submission import put_of, submit_and_wait
 from mesh.features import FIRST, cluster_version
-from mesh.kinds.security.secrets import ConfigSpec
-from mesh.proxies.mtls_rollout import PREFIX, next_step, recorded, token_of
+from mesh.proxies.mtls_rollout import next_step, recorded, token_of
 from mesh.proxies.serving import said_goodbye
-from mesh.resource import Resource
+from mesh.records import MTLS_SKIPPED, MTLS_STEP
 from mesh.view import Changes, View
 from raftstore.port import Store
-from raftstore.types import Absent, Commit, Delete, Guard, Key, Put, Txn, VersionIs, Write
+from raftstore.types import Absent, Commit, Delete, Guard, Key, Txn, VersionIs, Write
 
 log = logging.getLogger(__name__)
 
-# + the name of a mesh: the proxies that an operator has excluded from the present switch, one a line.
-SKIPPED = "mtls-skipped."
 # Seconds between two looks while mTLS is being switched.
 LOOK_S = 0.5
 # Seconds between two lines in the log about a step that waits.
@@ -53,24 +50,16 @@ class Step(NamedTuple):
 
 def due(view: View) -> Iterator[Step]:
     """The writes for the meshes whose step is over."""
-    for record in records_in(view):
-        name, key = record.name.removeprefix(PREFIX), Key(*record.key)
+    for record in MTLS_STEP.all(view):
+        name, key = MTLS_STEP.suffix_of(record.key), Key(*record.key)
         mesh, unchanged = view.get("Mesh", "", name), VersionIs(key, record.version)
-        end = Delete(key), Delete(Key("Config", "", SKIPPED + name))
+        end = Delete(key), Delete(Key(*MTLS_SKIPPED.key(name)))
         if mesh is None:
             yield Step(name, (unchanged, Absent(Key("Mesh", "", name))), end)
         elif not awaited(view, name):
             step = next_step(recorded(record), mesh.spec)
-            put = Put(
-                key,
-                encode_value(Resource(*record.key, labels=record.labels, spec=ConfigSpec(config=str(step)))),
-            )
-            yield Step(name, (unchanged, VersionIs(Key(*mesh.key), mesh.version)), (put,) if step else end)
-
-
-def records_in(view: View) -> list[Resource]:
-    """The records of all meshes in which mTLS is being switched."""
-    return [record for record in view.list("Config") if record.name.startswith(PREFIX)]
+            writes = (put_of(replace(MTLS_STEP.resource(step, name), labels=record.labels)),) if step else end
+            yield Step(name, (unchanged, VersionIs(Key(*mesh.key), mesh.version)), writes)
 
 
 def awaited(view: View, mesh: str) -> dict[str, str]:
@@ -109,12 +98,11 @@ def waiting_message(view: View, mesh: str) -> str:
 
 def skip_document(view: View, mesh: str, names: Iterable[str]) -> dict[str, Any]:
     """The record with which the present switch of a mesh no longer waits for these proxies."""
-    return {"type": "Config", "name": SKIPPED + mesh, "config": "\n".join([*_skipped(view, mesh), *names])}
+    return MTLS_SKIPPED.document("\n".join([*_skipped(view, mesh), *names]), mesh)
 
 
 def _skipped(view: View, mesh: str) -> list[str]:
-    record = view.get("Config", "", SKIPPED + mesh)
-    return [] if record is None else list(record.spec.config.split())
+    return (MTLS_SKIPPED.get(view, mesh) or "").split()
 
 
 async def roll_out_mtls(node_id: str, store: Store, live: LiveView) -> None:
@@ -122,14 +110,14 @@ async def roll_out_mtls(node_id: str, store: Store, live: LiveView) -> None:
     clock, wakeup = asyncio.get_running_loop().time, Wakeup()
 
     def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-        if any(key.kind == "Config" for key in changes.keys):
+        if any(map(MTLS_STEP.matches, changes.keys)):
             wakeup.notify()
 
     unsubscribe = live.subscribe(follow)
     warn_at = clock() + WARN_S
     try:
         while True:
-            if not records_in(live.view):
+            if not MTLS_STEP.all(live.view):
                 await wakeup.wait()
                 warn_at = clock() + WARN_S
             elif await leads(store):
@@ -146,11 +134,11 @@ async def roll_out_mtls(node_id: str, store: Store, live: LiveView) -> None:
 
 def waiting_messages(view: View) -> list[str]:
     """The `waiting_message` of each mesh that has one."""
-    meshes = (record.name.removeprefix(PREFIX) for record in records_in(view))
+    meshes = MTLS_STEP.suffixes(view)
     return [message for mesh in meshes if (message := waiting_message(view, mesh))]
 
 
 async def _submit(node_id: str, store: Store, live: LiveView, step: Step) -> None:
     txn = Txn(step.writes, step.guards, ACTOR, cause="mTLS is switched on or off in steps", via=node_id)
-    if (await decided(txn, store, live)).applied and isinstance(step.writes[0], Delete):
+    if (await submit_and_wait(txn, store, live)).applied and isinstance(step.writes[0], Delete):
         log.info("mesh %s: all proxies follow the mode of mTLS", step.mesh)

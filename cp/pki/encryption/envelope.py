@@ -16,6 +16,7 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from mesh.records.record import RECORD_KIND
 from mesh.redaction import may_hold_keys, without_keys
 from mesh.registry import KINDS
 from raftstore.limits import VALUE_BYTES_MAX
@@ -41,7 +42,7 @@ class KeyProblem(Exception):
 
 def is_sensitive(key: Key, value: bytes) -> bool:
     """Whether a record with this plain value must be encrypted."""
-    if key.kind == "Config":  # most are positions and leases, whose versions a rotation should not change
+    if key.kind == RECORD_KIND:  # most are positions and leases, whose versions a rotation should not change
         return without_keys(value) != value
     return is_sensitive_kind(key.kind)
 

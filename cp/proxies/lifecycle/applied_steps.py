@@ -17,7 +17,8 @@ from cp.runtime.reconciliation.waiting import Wakeup
 from cp.runtime.view.live import LiveView
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
 from mesh.naming import admin_name
-from mesh.proxies.mtls_rollout import OFF, PREFIX, STRICT, target, token_of
+from mesh.proxies.mtls_rollout import OFF, STRICT, target, token_of
+from mesh.records import MTLS_STEP
 from mesh.view import Changes, View
 from raftstore.types import Commit
 from xds.envoy.observability.admin import ADMIN_SECRET
@@ -53,7 +54,7 @@ async def note_applied_steps(
     wakeup = Wakeup()
 
     def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-        if any(key.name == RECORD or key.name.startswith(PREFIX) for key in changes.keys):
+        if any(key.name == RECORD or MTLS_STEP.matches(key) for key in changes.keys):
             wakeup.notify()
 
     unsubscribe = live.subscribe(follow)

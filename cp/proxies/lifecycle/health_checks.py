@@ -16,6 +16,7 @@ from cp.runtime.view.live import LiveView
 from mesh.naming import admin_name, draining_name
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.service_checks import service_checks
+from mesh.records import HOST_ADDRESS
 from mesh.resource import ResourceKey
 from mesh.view import Changes, View
 from raftstore.port import Store
@@ -77,7 +78,7 @@ class HealthChecks:
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
         for key in changes.keys & self._streams.keys():
             self._streams[key].on_change()
-        if self.without_address and any(key.kind == "Config" for key in changes.keys):
+        if self.without_address and any(map(HOST_ADDRESS.matches, changes.keys)):
             for stream in tuple(self.without_address):
                 stream.on_change()
 

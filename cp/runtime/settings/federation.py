@@ -7,29 +7,13 @@ zone is federated depends on the state, too, and is computed only here. The sett
 
 from __future__ import annotations
 
-import msgspec
-from msgspec import Struct
-
 from cp.runtime.settings.schema import Config
 from mesh.reader import Reader
+from mesh.records import GLOBAL_LINK
 
-LINK = "zone-link-global"  # Config: the GlobalLink that `raftmesh zone join` writes
 TOKEN = (
     "zone-link-token"  # GlobalSecret: the zone token with which a zone that joined at runtime authenticates
 )
-
-
-class GlobalLink(Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """How to reach the global control plane.
-
-    addresses: URLs with the scheme grpcs or grpc, tried in turn. ca: PEM certificates of the authority that signed the
-    server's certificate; "" for those of the system. cluster: the id of the global control plane that was joined.
-    """
-
-    addresses: tuple[str, ...]
-    ca: str = ""
-    skip_verify: bool = False
-    cluster: str = ""
 
 
 def addresses_of(text: str) -> tuple[str, ...]:
@@ -37,22 +21,11 @@ def addresses_of(text: str) -> tuple[str, ...]:
     return tuple(filter(None, (each.strip() for each in text.split(","))))
 
 
-def joined(reader: Reader) -> GlobalLink | None:
-    """The record of a zone that joined at runtime."""
-    record = reader.get("Config", "", LINK)
-    if record is None:
-        return None
-    try:
-        return msgspec.json.decode(record.spec.config, type=GlobalLink)
-    except msgspec.MsgspecError:  # written by a newer release; the zone stays federated
-        return GlobalLink(())
-
-
 def is_federated(config: Config, reader: Reader) -> bool:
     """Whether this is a zone under a global control plane."""
     if config.mode != "zone":
         return False
-    return bool(config.multizone.zone.global_address) or reader.get("Config", "", LINK) is not None
+    return bool(config.multizone.zone.global_address) or GLOBAL_LINK.stored(reader) is not None
 
 
 def signs_dataplane_tokens(config: Config, reader: Reader) -> bool:

@@ -7,22 +7,21 @@ import contextlib
 
 from cp.limits import CATCH_UP_RETRY_S, INDEX_WAIT_S
 from cp.runtime.view.live import LiveView
-from mesh.documents.codec import encode_value
-from mesh.features import RECORD, version_record
+from kds.submission import put_of, unchanged
+from mesh.features import version_record
+from mesh.records import CLUSTER_VERSION
 from mesh.view import View
 from raftstore import build
 from raftstore.errors import StoreError
 from raftstore.port import Status, Store
 from raftstore.state.cluster_version import put_version
-from raftstore.types import Absent, Key, Put, Txn, VersionIs
+from raftstore.types import Txn
 
 
 def raising(view: View, version: int, actor: str, cause: str) -> Txn:
     """The transaction that sets the version for views and for stores, unless it has changed since `view`."""
-    key, stored = Key(*RECORD), view.get(*RECORD)
-    guard = Absent(key) if stored is None else VersionIs(key, stored.version)
-    writes = (Put(key, encode_value(version_record(version))), put_version(version))
-    return Txn(writes, (guard,), actor=actor, cause=cause)
+    writes = (put_of(version_record(version)), put_version(version))
+    return Txn(writes, (unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
 
 
 def target_of(status: Status) -> int:

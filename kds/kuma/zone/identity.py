@@ -21,7 +21,7 @@ class ZoneIdentity:
     cluster. key: a secret of that cluster, by which a Global of raftmesh knows that a new leader is of the same zone.
     log: the identity of the cluster's log, which a restore changes (cp/zones/claims.py).
     meshes, global_id: how many meshes the zone has, and the id of the Global that they are from (kds/takeover.py).
-    permitted: see kds.events.position.Position."""
+    permitted: see mesh.records.links.Position."""
 
     name: str
     instance: str = ""

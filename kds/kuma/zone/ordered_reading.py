@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from kds.kuma.encoding import UndecodableResource, decode
 from kds.kuma.messages import DeltaResponse, parse
-from kds.rules.outgoing import CLUSTER_ID
+from mesh.records import CLUSTER_ID
 
 FIRST = ("Config", "Mesh")
 # Kuma answers all subscriptions within a few seconds; what is missing then does not exist.
@@ -90,6 +90,6 @@ def cluster_id_in(message: bytes) -> str:
             config = decode("Config", entry)
         except UndecodableResource:
             continue
-        if config.name == CLUSTER_ID:
-            return str(config.spec.config)
+        if config.name == CLUSTER_ID.name:
+            return CLUSTER_ID.value_of(config) or ""
     return ""

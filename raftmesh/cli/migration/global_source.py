@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 from cp.auth.tokens import KNOWN_TO_ZONE
 from cp.auth.tokens import ZONE as ZONE_TOKENS
 from cp.zones.joining import KINDS_TO_COPY
-from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.kubernetes import SYSTEM_NAMESPACE
 from mesh.kinds.base import Kds
+from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE
 from raftmesh.cli.client import Client
@@ -44,7 +44,7 @@ class GlobalInventory:
     """own: what is written on Global. copies: what each zone has sent. cluster_id: shared with the zones, "" if
     unknown. requires_tokens: only zones with a token may connect. namespace: of the system on Kubernetes, where the
     API is read-only; "" elsewhere. is_alone: the source is a zone without a Global; `own` is what it needs.
-    own_secrets: those that such a zone keeps (kds/permissions.py)."""
+    own_secrets: those that such a zone keeps (mesh/records/permissions.py)."""
 
     own: Inventory
     cluster_id: str = ""
@@ -94,7 +94,7 @@ def read_global(
         secrets = [key_of(each) for each in own.documents if each["type"] in ("Secret", "GlobalSecret")]
         # Of a key for zone tokens, Global sends the public part under another name, and the zone needs that.
         kept = tuple("/".join(key) for key in secrets if not key.name.startswith(ZONE_TOKENS.prefix))
-        kept += (f"Config//{CLUSTER_ID}",)
+        kept += ("/".join(CLUSTER_ID.key()),)
         own.documents = [_of_global(each, own.zone) for each in own.documents if _is_needed(each)]
         own.translated, own.differences = Counter(), []  # its policies stay its own
         own.documents.append({"type": "Zone", "name": own.zone, "enabled": True})

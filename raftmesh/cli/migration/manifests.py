@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.kubernetes import SECRET_TYPES, from_kubernetes
 from mesh.kinds.base import Kds
+from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME
 from raftmesh.cli.migration.global_source import GlobalInventory
@@ -30,7 +30,7 @@ def add_manifests(found: GlobalInventory, files: Sequence[str]) -> None:
         for document in documents
     }
     for manifest in _items(read(files, {})):
-        if manifest.get("kind") == "ConfigMap" and at(manifest, "metadata").get("name") == CLUSTER_ID:
+        if manifest.get("kind") == "ConfigMap" and at(manifest, "metadata").get("name") == CLUSTER_ID.name:
             found.cluster_id = found.cluster_id or str(at(manifest, "data").get("config", ""))
         document = _document(manifest)
         if document is not None and key_of(document) not in known:

@@ -1,4 +1,4 @@
-"""The flags of `raftmesh zone allow`, and the permissions of a zone in words (kds/permissions.py)."""
+"""The flags of `raftmesh zone allow`, and the permissions of a zone in words (mesh/records/permissions.py)."""
 
 from __future__ import annotations
 

@@ -23,10 +23,11 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.services.controller import generate
 from mesh.documents.codec import to_json, unknown_fields
-from mesh.health.failures import Failure, failures, recorded
+from mesh.health.failures import failures, recorded
 from mesh.health.set_aside import EffectiveView, effective, substitutes
 from mesh.health.troubles import failed_resources
 from mesh.limits import ORDINARY_PORTS, WORK_MAX
+from mesh.records.values import Failure
 from mesh.resource import Resource, ResourceKey
 from mesh.work import spend
 from raftstore.errors import TooLarge

@@ -42,6 +42,17 @@ def test_only_the_engine_imports_pysyncobj() -> None:
     assert offenders == ["raftstore/consensus/engine.py"]
 
 
+def test_internal_records_are_reached_through_their_declarations() -> None:
+    """See mesh/records. Only the kind itself and Kuma's protocol know in which kind they are stored."""
+    offenders = {
+        name
+        for path in modules()
+        if not (name := str(path.relative_to(ROOT))).startswith(("kds/kuma/", "chaos/"))
+        and re.search(r'"Config"|\bConfigSpec\b', path.read_text())
+    }
+    assert offenders == {"mesh/kinds/security/secrets.py", "mesh/records/record.py"}
+
+
 def test_nobody_imports_pickle() -> None:
     offenders = [str(path) for path in modules() if imported(path) & {"pickle", "shelve", "marshal", "dill"}]
     assert offenders == []

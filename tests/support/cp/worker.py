@@ -15,9 +15,10 @@ from chaos.memory.store import MemoryStore
 from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
 from chaos.stored_resources import resource, value_of
 from cp.process.worker import Worker
-from cp.restore.epoch import PREFIX, Epoch, document_of
 from cp.runtime.settings.loader import load
 from mesh.features import version_record
+from mesh.records import RESTORE_EPOCH
+from mesh.records.values import Epoch
 from raftstore.types import Key, Record
 
 # No other port than the API's, no default mesh: a test starts from nothing unless it says otherwise.
@@ -98,7 +99,7 @@ async def make_api() -> AsyncIterator[ApiFactory]:
         async def make(store: MemoryStore | None = None, **environ: str) -> Api:
             store = store or MemoryStore()
             if store.state.index == 0:  # so that the first write of a test has index 1
-                for each in (version_record(), resource(document_of(f"{PREFIX}0", Epoch("first")))):
+                for each in (version_record(), resource(RESTORE_EPOCH.document(Epoch("first"), "0"))):
                     store.begin_with(Record(Key(*each.key), value_of(each), 0, 0, 0))
             worker = Worker(load(None, ENVIRON | environ).config, store, generate=False)
             stack.push_async_callback(store.close)

@@ -10,11 +10,11 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from typing import Any, ClassVar
 
-from cp.pki.controllers.mtls_rollout import records_in
 from dp.envoy.admin import Admin, admin_address
 from dp.envoy.process import find_envoy
 from dp.http.client import Address
 from dp.ports import free_ports
+from mesh.records import MTLS_STEP
 from raftmesh.demo.scenario import until
 from tests.support.policies.harness import HOST, MESH, Proxy, running
 from tests.support.policies.security import Secured
@@ -34,7 +34,7 @@ class Switched(Secured):
         await self.call("PUT", f"/meshes/{MESH}", body)
 
         async def followed() -> bool:
-            return not records_in(self.worker.live.view)
+            return not MTLS_STEP.all(self.worker.live.view)
 
         await until(f"all proxies are in the mode {mode}", followed)
         await self.settled()

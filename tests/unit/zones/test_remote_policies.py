@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from kds.link_status import record
-from kds.permissions import PERMISSIONS, Permissions
 from mesh.documents.codec import decode
 from mesh.naming import hashed_sni, identifier_of, kri_of
 from mesh.policy.matching.proxy import item_of, proxy_of
+from mesh.records import ZONE_PERMISSIONS
+from mesh.records.permissions import Permissions
 from tests.support.xds.envoy.explained import causes, reasons
 from tests.support.xds.envoy.worlds import node
 from tests.support.zones import documents
@@ -70,7 +70,7 @@ def in_zone(zone: str) -> list[Json]:
 def linked(on_global: Iterable[Json] = (), **written: Iterable[Json]) -> Zones:
     """written: further documents of each zone. East may have producers."""
     settings = {"mtls": documents.MTLS, "meshServices": {"mode": "Everywhere"}}
-    allowed = record(PERMISSIONS + "east", Permissions(producer_policies=True))
+    allowed = ZONE_PERMISSIONS.document(Permissions(producer_policies=True), "east")
     top = [{"type": "Mesh", "name": MESH, **settings}, allowed, *on_global]
     return Zones(top, {zone: [*in_zone(zone), *written.get(zone, ())] for zone in documents.ZONES})
 

@@ -10,13 +10,14 @@ import pytest
 from cp.auth.tokens import ZONE
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
-from kds.link_status import STATUS, LinkStatus, record
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import HASH_SUFFIX, Receiver
 from kds.rules.sent import all_copies
 from kds.takeover import CONFIRMED, takeover_of
 from mesh.documents.codec import decode
 from mesh.reader import NoResources
+from mesh.records import LINK_STATUS
+from mesh.records.links import LinkStatus
 from mesh.resource import Resource
 from tests.support.cli.migration.serving import Serve
 from tests.support.cli.migration.takeover import CLUSTER, MESH, kuma
@@ -95,7 +96,7 @@ async def test_a_zone_that_has_moved_is_the_only_source_of_its_resources(
     target: Api, serve: Serve, cli: Cli
 ) -> None:
     await target.mesh()
-    link = record(STATUS + "east", LinkStatus("east", connected=True, since="2026-12-22T08:00:00Z"))
+    link = LINK_STATUS.document(LinkStatus("east", connected=True, since="2026-12-22T08:00:00Z"), "east")
     await target.worker.resources.write([PutOp(link)], Origin("test"))
     address = await kuma(serve, MeshService=[SERVICE], GlobalSecret=[DELETED_HERE])
     ran = await cli("migrate", "kuma", "--global", "--address", address, "--yes", "--follow", api=target)

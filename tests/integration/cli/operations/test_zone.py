@@ -10,7 +10,8 @@ import pytest
 
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
-from kds.link_status import STATUS, Held, LinkStatus, Problem, record
+from mesh.records import LINK_STATUS
+from mesh.records.links import Held, LinkStatus, Problem
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
 
@@ -19,7 +20,7 @@ EVENTS = {"connected": True, "language": "events", "peer": "10.0.0.1:5685", "pee
 
 async def write_link(api: Api, **fields: Any) -> None:
     link = LinkStatus(**{"zone": "east", **EVENTS, **fields})
-    await api.worker.resources.write([PutOp(record(STATUS + link.zone, link))], Origin("test"))
+    await api.worker.resources.write([PutOp(LINK_STATUS.document(link, link.zone))], Origin("test"))
 
 
 @pytest.fixture

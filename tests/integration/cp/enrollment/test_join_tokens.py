@@ -16,7 +16,6 @@ from cp.auth.proxy_claims import check_names
 from cp.auth.revocations import KEPT_S
 from cp.auth.tokens import InvalidToken, of_dataplanes, signed_with_newest, unverified_claims
 from cp.enrollment import pruning
-from cp.enrollment.join_tokens import RECORDS
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.errors import BootstrapRefused, NoControlPlane
@@ -67,7 +66,7 @@ class Plane:
         assert (await self.api.call("POST", "/tokens/revocations", body)).status == 200
 
     def records(self) -> int:
-        return sum(each.name.startswith(RECORDS) for each in self.api.worker.live.view.list("Config"))
+        return sum(each.name.startswith("enrollment-") for each in self.api.worker.live.view.list("Config"))
 
 
 @pytest.fixture

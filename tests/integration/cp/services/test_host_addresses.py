@@ -11,7 +11,8 @@ import pytest
 from chaos.stored_resources import transaction_of
 from cp.services import host_addresses
 from cp.services.host_addresses import HostNames, look_up, look_up_hosts, write_for
-from mesh.proxies.host_addresses import ip_of, record_name
+from mesh.proxies.host_addresses import ip_of
+from mesh.records import HOST_ADDRESS
 from mesh.resource import ResourceKey
 from mesh.view import Changes
 from raftstore.types import Put
@@ -38,7 +39,7 @@ INGRESS: dict[str, Any] = {
 
 
 def record(address: str) -> dict[str, str]:
-    return {"type": "Config", "name": record_name("ingress.test"), "config": address}
+    return HOST_ADDRESS.document(address, "ingress.test")
 
 
 def test_names_in_use_follow_the_view() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kds.link_status import link_of
+from mesh.records import LINK_STATUS
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import DATAPLANE, Zone, allow, connected
 from tests.support.kds.rules.producers import WEB
@@ -56,7 +56,7 @@ async def test_a_zone_beyond_its_budget_is_reported_and_others_go_on(api: Api) -
     for zone in (east, west):
         await zone.put(*(DATAPLANE | {"name": f"dp-{number}"} for number in range(3)))
     async with connected(east), connected(west):
-        await eventually(lambda: (link := link_of(api.worker.live.view, "east")) and link.refused)
+        await eventually(lambda: (link := LINK_STATUS.get(api.worker.live.view, "east")) and link.refused)
         await eventually(lambda: len(copies(api, "Dataplane", "west")) == 3)
         assert len(copies(api, "Dataplane")) == 2
         assert "raftmesh zone allow east --max-resources" in (await api.get("/cluster/checks")).text

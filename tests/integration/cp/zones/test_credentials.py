@@ -20,9 +20,9 @@ from cp.zones.admission import ZoneAdmission
 from cp.zones.connection import EVENTS
 from cp.zones.link_target import link_target
 from kds.events import frames, position
-from kds.link_status import HOLDER, TAKEOVER, link_of
 from kds.port import CallRefused
 from kds.rules import outgoing
+from mesh.records import LINK_STATUS, ZONE_HOLDER, ZONE_TAKEOVER
 from mesh.view import View
 from raftstore.types import Delete, Key, Txn
 from tests.support.cli.running import Cli, cli  # noqa: F401
@@ -156,9 +156,11 @@ async def test_after_the_upgrade_a_zone_gives_up_the_private_keys_and_its_tokens
             ),
         )
         zone = await start_zone(api, make_api, "east")
-        await eventually(lambda: len(list(KEYS.serials(view(zone)))) == 13 and link_of(view(api), "east"))
+        await eventually(
+            lambda: len(list(KEYS.serials(view(zone)))) == 13 and LINK_STATUS.get(view(api), "east")
+        )
         await api.store.submit(
-            Txn(tuple(Delete(Key("Config", "", each + "east")) for each in (TAKEOVER, HOLDER)))
+            Txn(tuple(Delete(Key(*each.key("east"))) for each in (ZONE_TAKEOVER, ZONE_HOLDER)))
         )
     token = tokens.sign(pem, "1", {"Mesh": "default"}, int(time.time()), 600)
     await reconnect(api)
@@ -174,7 +176,7 @@ async def test_speaking_the_protocol_of_kuma_is_not_enough_to_get_private_keys(a
     zone = Zone(api, "east", token=zone_token(api, "east"))
     async with connected(zone):
         await eventually(
-            lambda: (link := link_of(view(api), "east")) and link.withheld and link.lag_events == 0
+            lambda: (link := LINK_STATUS.get(view(api), "east")) and link.withheld and link.lag_events == 0
         )
         assert zone.live.view.list("GlobalSecret") and not private_keys(zone.live.view)
         assert await advice(api, "raftmesh zone allow east --signing-keys")
@@ -271,7 +273,7 @@ async def test_a_zone_renews_its_token_keeps_it_and_takes_a_replaced_file(
     assert expires_s >= unverified_claims(old)["exp"] + 600
     await eventually(
         lambda: (
-            (link := link_of(view(api), "east"))
+            (link := LINK_STATUS.get(view(api), "east"))
             and (link.token_expires_s, link.token_renews) == (expires_s, True)
         )
     )
@@ -283,6 +285,6 @@ async def test_a_zone_renews_its_token_keeps_it_and_takes_a_replaced_file(
 
     revocation = {"type": "zone", "id": unverified_claims(old)["jti"]}
     assert (await api.call("POST", "/tokens/revocations", revocation)).status == 200
-    await eventually(lambda: (link := link_of(view(zone), "east")) and "revoked" in link.last_error)
+    await eventually(lambda: (link := LINK_STATUS.get(view(zone), "east")) and "revoked" in link.last_error)
     file.write_text(zone_token(api, "east"))
-    await eventually(lambda: (link := link_of(view(zone), "east")) and link.connected)
+    await eventually(lambda: (link := LINK_STATUS.get(view(zone), "east")) and link.connected)

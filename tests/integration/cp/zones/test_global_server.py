@@ -17,8 +17,10 @@ from cp.write.provisioning import Need
 from cp.zones import admission, claims, global_side, supervision
 from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded
-from kds.link_status import allowed_deletions, link_of
-from kds.permissions import PERMISSIONS
+from kds.link_status import allowed_deletions
+from kds.rules.outgoing import may_travel
+from mesh.records import LINK_STATUS, ZONE_PERMISSIONS
+from mesh.records.permissions import Permissions
 from mesh.resource import ResourceKey
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, Key, Txn
@@ -214,7 +216,7 @@ async def test_a_zone_of_raftmesh_gets_events_on_the_same_port(api: Api, make_ap
     answer = await zone.put("/meshes/default/dataplanes/dp-1", DATAPLANE)
     assert answer.status == 201, answer.text
     await eventually(lambda: api.worker.live.view.list("Dataplane"))
-    recorded = lambda: link_of(api.worker.live.view, "east")  # noqa: E731
+    recorded = lambda: LINK_STATUS.get(api.worker.live.view, "east")  # noqa: E731
     await eventually(lambda: (link := recorded()) and link.sent and link.received)
     link = (await api.get("/zone-links/east")).json
     assert (link["connected"], link["language"], link["peerVersion"]) == (True, "events", version())
@@ -332,11 +334,11 @@ async def test_the_consent_to_deletions_is_used_once(api: Api) -> None:
     async with connected(zone := Zone(api, "east")):  # it has lost its store
         await eventually(lambda: zone.live.view.get("Mesh", "", "default"))
         await zone.put(DATAPLANE | {"name": "new"})
-        await eventually(lambda: (link := link_of(view(), "east")) is not None and link.held)
+        await eventually(lambda: (link := LINK_STATUS.get(view(), "east")) is not None and link.held)
         assert (await api.put("/zone-links/east/allowed-deletions", {})).status == 200
         await eventually(lambda: len(view().list("Dataplane")) == 1)
         await eventually(lambda: not allowed_deletions(view(), "east"))
 
 
 def test_the_record_that_allows_a_zone_never_travels() -> None:
-    assert PERMISSIONS.startswith("zone-link-")
+    assert not may_travel(ZONE_PERMISSIONS.resource(Permissions(), "east"))

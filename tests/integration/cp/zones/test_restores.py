@@ -15,10 +15,11 @@ from cp.zones import claims, zone_side
 from cp.zones.claims import is_connected, may_own, waiting_rival
 from dp.ports import free_ports
 from kds.events import position
-from kds.link_status import Held, Holder, LinkStatus, link_of
-from kds.permissions import ZONE_REVOCATIONS
 from kds.takeover import why_refused
 from mesh.features import FIRST, version_record
+from mesh.records import LINK_STATUS
+from mesh.records.links import Held, Holder, LinkStatus
+from mesh.records.permissions import ZONE_REVOCATIONS
 from mesh.resource import Resource
 from mesh.view import View
 from raftstore.limits import RESTORE_EPOCH_GAP
@@ -114,7 +115,7 @@ async def test_zones_keep_what_a_restored_global_has_lost_until_its_plan_is_conf
     await kuma.put(DATAPLANE)
     async with connected(kuma):
         await eventually(lambda: view(top).list("Dataplane") and "is new" in why_refused(view(top), "new"))
-        await eventually(lambda: (link := link_of(view(top), "east")) and link.held_by_peer)
+        await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and link.held_by_peer)
         assert names(east, PERMISSIONS) == {"deny", "anew"} and not view(new).list("Mesh")
         assert [each.display_name for each in kuma.live.view.list(PERMISSIONS)] == ["deny"]
         checks = (await top.get("/cluster/checks")).json["checks"]
@@ -167,7 +168,9 @@ async def test_a_restored_global_refuses_a_token_that_its_zones_know_to_be_revok
     await stopped(top)
 
     top = await clusters.global_(restored(backup), needs_tokens=True)
-    await eventually(lambda: (link := link_of(view(top), "east")) and "was revoked after" in link.last_error)
+    await eventually(
+        lambda: (link := LINK_STATUS.get(view(top), "east")) and "was revoked after" in link.last_error
+    )
     await allow(top, "anew")
     await eventually(lambda: names(west, PERMISSIONS))
     assert not names(east, PERMISSIONS)
@@ -243,10 +246,10 @@ async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_anot
     assert (await cli("zone", "confirm", "east", "--yes", api=top)).status == 0
 
     # The restored zone knows fewer services. Global keeps them until its proxies are back.
-    await eventually(lambda: (link := link_of(view(top), "east")) and link.held)
+    await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and link.held)
     await successor.store.submit(ingress("new"))
     await eventually(lambda: offered(top) == {"old", "late", "new"})
     await successor.store.submit(ingress("old", "late", "new"))
-    await eventually(lambda: (link := link_of(view(top), "east")) and not link.held)
+    await eventually(lambda: (link := LINK_STATUS.get(view(top), "east")) and not link.held)
     await successor.store.submit(ingress("new"))
     await eventually(lambda: offered(top) == {"new"})

@@ -16,7 +16,7 @@ from cp.zones.connection import EVENTS, STREAM_FIELDS
 from kds.events.renewal import RENEW
 from kds.kuma import messages
 from kds.kuma.zone.client import CallEnded
-from kds.permissions import WITHOUT_TOKEN
+from mesh.records import ZONE_WITHOUT_TOKEN
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.kuma_client import Zone, allow, connected
 from tests.support.waiting import eventually
@@ -126,7 +126,7 @@ async def test_a_zone_that_an_earlier_release_allowed_connects_and_doctor_names_
         checks = (await api.get("/cluster/checks")).json["checks"]
         return [each["message"] for each in checks if "--from CIDR" in each["message"]]
 
-    earlier = {"type": "Config", "name": WITHOUT_TOKEN + "east", "config": "true"}
+    earlier = ZONE_WITHOUT_TOKEN.document(True, "east")
     outcome = await api.store.submit(transaction_of(earlier, {"type": "ZoneInsight", "name": "east"}))
     await api.worker.live.wait_for(outcome.index, 5)
     async with connected(zone := Zone(api, "east")) as connection:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from kds.link_status import LinkStatus, link_of
+from mesh.records import LINK_STATUS
+from mesh.records.links import LinkStatus
 from raftmesh.demo.scenario import until
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.cp.zones.local_global import LocalGlobal, local_global
@@ -39,7 +40,7 @@ async def link(zone: Api, **wanted: Any) -> LinkStatus:
 
     async def there() -> bool:
         nonlocal found
-        found = link_of(zone.worker.live.view, ZONE) or found
+        found = LINK_STATUS.get(zone.worker.live.view, ZONE) or found
         return all(getattr(found, name) == value for name, value in wanted.items())
 
     await until(f"link {wanted}", there, 15.0)
@@ -48,7 +49,7 @@ async def link(zone: Api, **wanted: Any) -> LinkStatus:
 
 async def holds(zone: Api, *kinds: str) -> None:
     async def held() -> bool:
-        found = link_of(zone.worker.live.view, ZONE)
+        found = LINK_STATUS.get(zone.worker.live.view, ZONE)
         return found is not None and tuple(each.kind for each in found.held) == kinds
 
     await until(f"the zone holds {kinds}", held, 15.0)

@@ -16,9 +16,8 @@ from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from cp.zones.reports import Reporter
 from kds.kuma.global_server import GlobalServer
-from kds.link_status import TAKEOVER, record
-from kds.rules.outgoing import CLUSTER_ID
 from kds.takeover import CONFIRMED
+from mesh.records import CLUSTER_ID, ZONE_TAKEOVER
 from mesh.resource import ResourceKey
 
 ENVIRON = {"KUMA_MODE": "global", "KUMA_MULTIZONE_GLOBAL_KDS_AUTH_TYPE": "none"}
@@ -57,8 +56,8 @@ async def local_global(cluster: str = "c1", port: int = 0) -> AsyncIterator[Loca
     found = LocalGlobal(
         live, ResourceWriter(store, live, config, metrics), GlobalServer(reporter.side), reporter
     )
-    await found.put({"type": "Config", "name": CLUSTER_ID, "config": cluster})
-    await found.put(record(TAKEOVER + "east", CONFIRMED))
+    await found.put(CLUSTER_ID.document(cluster))
+    await found.put(ZONE_TAKEOVER.document(CONFIRMED, "east"))
     reporting = asyncio.ensure_future(reporter.run(port))
     try:
         found.port = await found.server.start(f"127.0.0.1:{port}")

@@ -17,12 +17,12 @@ from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.messages import DeltaRequest, DeltaResponse, serialize
 from kds.kuma.node import make_node
 from kds.kuma.subscribing import Received, SubscribingSession
-from kds.link_status import Held
 from kds.received_copies import ReceivedCopies
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from mesh.documents.codec import decode as from_document
 from mesh.kinds.base import Kds
+from mesh.records.links import Held
 from mesh.registry import KINDS
 from mesh.resource import ORIGIN, Resource, ResourceKey
 from mesh.view import Changes, View

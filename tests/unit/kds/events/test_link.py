@@ -15,11 +15,11 @@ from chaos.stored_resources import resource
 from cp.runtime.view.history import History
 from kds.events import client, server
 from kds.events.link import Link
-from kds.events.position import key_of, read
-from kds.link_status import ALLOWED, Allowed, record
-from kds.permissions import PERMISSIONS, Permissions
+from kds.events.position import read
 from kds.port import CallRefused
-from kds.rules.outgoing import CLUSTER_ID
+from mesh.records import CLUSTER_ID, CONFIRMATION, LINK_POSITION, ZONE_PERMISSIONS
+from mesh.records.links import Allowed
+from mesh.records.permissions import Permissions
 from tests.support.kds.events.clusters import MESH, TestCluster, cluster, dataplane, difference, timeout
 from tests.support.waiting import eventually
 
@@ -72,12 +72,14 @@ async def test_a_global_without_this_service_runs_kuma() -> None:
         await made.start()
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             link = zone.link("east", is_global=False)
-            await zone.write(resource({"type": "Config", "name": key_of("east").name, "config": "{}"}))
+            await zone.write(
+                resource({"type": "Config", "name": LINK_POSITION.key("east").name, "config": "{}"})
+            )
             with pytest.raises(client.NotSupported):
                 await client.run(channel, link)
             # From now on, copies are written without a position.
             await link.forget_position()
-            await eventually(lambda: zone.live.view.get(*key_of("east")) is None)
+            await eventually(lambda: zone.live.view.get(*LINK_POSITION.key("east")) is None)
         await made.stop(None)
 
 
@@ -121,9 +123,7 @@ async def test_a_global_that_lost_its_log_changes_no_mesh_until_it_is_accepted()
 
     async with cluster("east") as zone:
         for number, mesh in enumerate((before, MESH, MESH)):
-            id = resource(
-                {"type": "Config", "name": CLUSTER_ID, "config": str(min(number, 1))}, is_global=True
-            )
+            id = resource(CLUSTER_ID.document(str(min(number, 1))), is_global=True)
             async with cluster("global") as one, served(one) as channel:
                 await one.write(id, mesh, timeout(f"t{number}"))
                 link = zone.link("east", is_global=False)
@@ -134,7 +134,7 @@ async def test_a_global_that_lost_its_log_changes_no_mesh_until_it_is_accepted()
                 if number == 2:
                     await eventually(lambda link=link: link.session.receiver.is_settled)
                     await zone.write(
-                        resource(record(ALLOWED + "east", Allowed().with_all(link.status().held)))
+                        resource(CONFIRMATION.document(Allowed().with_all(link.status().held), "east"))
                     )
                     await eventually(lambda: not encrypts())
                     await eventually(lambda link=link: not link.status().held)
@@ -169,7 +169,7 @@ async def test_what_exceeded_the_budget_arrives_when_it_is_raised() -> None:
     async with cluster("east") as zone, cluster("global") as one, served(one) as channel:
         await one.write(MESH)
         for limit in (1, 2):
-            await one.write(resource(record(PERMISSIONS + "east", Permissions(max_resources=limit))))
+            await one.write(resource(ZONE_PERMISSIONS.document(Permissions(max_resources=limit), "east")))
             link = zone.link("east", is_global=False)
             running = asyncio.ensure_future(client.run(channel, link, [("zone", "east")]))
             if limit == 1:

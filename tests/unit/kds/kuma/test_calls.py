@@ -17,9 +17,10 @@ from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.node import make_node
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
-from kds.link_status import ALLOWED, Allowed, record
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToGlobal
+from mesh.records import CONFIRMATION
+from mesh.records.links import Allowed
 from mesh.resource import ResourceKey
 from raftstore.types import Delete, Key, Txn
 from tests.support.waiting import eventually
@@ -124,7 +125,7 @@ async def test_a_zone_that_lost_its_store_deletes_only_what_the_operator_allows(
             await central.names(*names, "new")
             await eventually(lambda: "MeshTimeout" in copies.held)
             assert copies.held["MeshTimeout"].deleted == 19
-            await central.put(record(ALLOWED + "east", Allowed({"MeshTimeout": 19})))
+            await central.put(CONFIRMATION.document(Allowed({"MeshTimeout": 19}), "east"))
             await central.names("t0", "new")
             await eventually(lambda: not copies.held)
 

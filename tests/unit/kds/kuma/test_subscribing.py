@@ -9,9 +9,9 @@ from kds.kuma.encoding import encode, response
 from kds.kuma.messages import DeltaRequest
 from kds.kuma.node import make_node, receiver_of
 from kds.kuma.subscribing import Received, SubscribingSession
-from kds.link_status import Held, Problem
 from kds.port import CallRefused
 from kds.rules.receiver import Receiver
+from mesh.records.links import Held, Problem
 from tests.support.kds.kuma.wire import resource
 
 A, B = (resource("MeshTimeout", name) for name in "ab")

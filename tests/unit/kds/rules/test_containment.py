@@ -10,8 +10,6 @@ import pytest
 
 from kds.events.frames import Change
 from kds.events.writes import Batch
-from kds.link_status import HOLDER, Holder, record
-from kds.permissions import PERMISSIONS, Permissions
 from kds.received_copies import Message, ReceivedCopies
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import ToGlobal, ToZone
@@ -21,6 +19,9 @@ from kds.rules.sharing import held_back
 from mesh.documents.codec import decode, decode_value, encode_value
 from mesh.kinds.base import Kds
 from mesh.naming import copy_name
+from mesh.records import ZONE_HOLDER, ZONE_PERMISSIONS
+from mesh.records.links import Holder
+from mesh.records.permissions import Permissions
 from mesh.redaction import may_hold_keys
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -55,7 +56,7 @@ def copy(
 
 
 def permitted(zone: str = "east", **permissions: Any) -> Resource:
-    return decode(record(PERMISSIONS + zone, Permissions(**permissions)))
+    return decode(ZONE_PERMISSIONS.document(Permissions(**permissions), zone))
 
 
 class Connection:
@@ -251,7 +252,7 @@ def test_a_zone_has_no_effect_on_a_mesh_that_it_is_not_allowed_in(protocol: str)
 
 
 def connected(zone: str, address: str) -> Resource:
-    return decode(record(HOLDER + zone, Holder(address)))
+    return decode(ZONE_HOLDER.document(Holder(address), zone))
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "::1", "169.254.1.1", "localhost"])

@@ -10,7 +10,6 @@ from kds.received_copies import Message, ReceivedCopies
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
 from mesh.documents.codec import decode
-from mesh.proxies import mtls_rollout
 from mesh.resource import ORIGIN, Resource
 from mesh.view import View
 from tests.support.kds.rules.known_global import DATAPLANE, KEY, MESH, resource
@@ -73,7 +72,7 @@ def test_the_removal_of_a_mesh_with_proxies_waits_for_the_operator() -> None:
 
 def test_running_proxies_switch_mtls_in_steps() -> None:
     changes = ReceivedCopies(FromGlobal()).judge(VIEW, complete("Mesh", resource("Mesh", "default"))).changes
-    assert [change.key.name for change in changes] == [mtls_rollout.record_name("default"), "default"]
+    assert [change.key.name for change in changes] == ["mtls-rollout.default", "default"]
     assert (
         len(
             ReceivedCopies(FromGlobal())

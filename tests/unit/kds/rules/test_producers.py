@@ -6,8 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from kds.link_status import record
-from kds.permissions import PERMISSIONS, Permissions
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import Outgoing, Receiver, Withheld
 from kds.rules.sent import changed_copies
@@ -16,13 +14,15 @@ from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.documents.plain_values import plain
 from mesh.policy.matching.proxy import item_of
+from mesh.records import ZONE_PERMISSIONS
+from mesh.records.permissions import Permissions
 from mesh.resource import Resource
 from mesh.view import View
 from tests.support.kds.rules.clusters import kuma_2_14, kuma_3_0
 from tests.support.kds.rules.producers import WEB, Json, labels, policy, route, service, timeout
 
 WEST = ToZone(Receiver(name="west", is_kuma=False))
-ALLOWED = decode(record(PERMISSIONS + "east", Permissions(producer_policies=True)))
+ALLOWED = decode(ZONE_PERMISSIONS.document(Permissions(producer_policies=True), "east"))
 
 
 def mirror(ref: Json) -> Resource:

@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from mesh.documents.codec import decode
-from mesh.proxies.host_addresses import record_name
+from mesh.records import HOST_ADDRESS
 from tests.support.xds.envoy.worlds import Json, dataplane, mesh, mesh_service, node, policy, view_of
 from xds.engine import Engine
 from xds.envoy.proxies.derived_config import DerivedConfigSource
@@ -78,7 +78,7 @@ def test_clients_send_their_tags_once_a_fault_may_select_a_server() -> None:
 
 
 def test_policies_for_inbounds_apply_to_a_proxy_with_a_host_name() -> None:
-    address = {"type": "Config", "name": record_name("web.test"), "config": "10.0.0.1"}
+    address = HOST_ADDRESS.document("10.0.0.1", "web.test")
     log = policy(
         "MeshAccessLog", "l", rules=[{"default": {"backends": [{"type": "File", "file": {"path": "/log"}}]}}]
     )

@@ -9,8 +9,10 @@ import grpc
 import grpc.aio
 import pytest
 
-from cp.runtime.settings.federation import LINK, TOKEN, GlobalLink, joined
+from cp.runtime.settings.federation import TOKEN
 from kds.kuma.messages import HEALTH_CHECK
+from mesh.records import GLOBAL_LINK
+from mesh.records.links import GlobalLink
 from tests.support.cp.worker import Api, ApiFactory
 
 
@@ -54,12 +56,12 @@ async def test_a_zone_joins_and_leaves(api: Api, address: str) -> None:
         "cluster": "c1",
     }
     view = api.worker.live.view
-    assert joined(view) == GlobalLink((address,), cluster="c1")
+    assert GLOBAL_LINK.get(view) == GlobalLink((address,), cluster="c1")
     assert view.get("GlobalSecret", "", TOKEN).spec.value() == b"valid"  # type: ignore[union-attr]
     assert (await api.put("/meshes/other", {"type": "Mesh", "name": "other"})).status == 405
     for _ in range(2):
         assert (await api.delete("/global-link")).status == 200
-    assert api.worker.live.view.get("Config", "", LINK) is None
+    assert GLOBAL_LINK.stored(api.worker.live.view) is None
     assert (await api.put("/meshes/other", {"type": "Mesh", "name": "other"})).status == 201
 
 
@@ -70,7 +72,7 @@ async def test_nothing_is_recorded_if_global_refuses(api: Api, address: str) -> 
     assert absent.status == 502
     for body in ({}, {"addresses": []}, {"addresses": ["http://x"]}, {"addresses": "x"}):
         assert (await api.put("/global-link", body)).status == 400
-    assert joined(api.worker.live.view) is None
+    assert GLOBAL_LINK.get(api.worker.live.view) is None
 
 
 async def test_settings_and_global_do_not_join(make_api: ApiFactory) -> None:

@@ -14,9 +14,10 @@ from cp.auth import tokens
 from cp.controllers.initial_resources import provided_by
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
-from kds.permissions import WITHOUT_TOKEN, permissions_of
+from kds.link_status import permissions_of
 from mesh.documents.codec import decode
 from mesh.features import cluster_version, version_record
+from mesh.records import ZONE_WITHOUT_TOKEN
 from mesh.view import View
 from raftstore import build
 from raftstore.port import Member, Status
@@ -112,7 +113,7 @@ async def test_a_token_that_an_older_replica_would_misread_waits_for_the_end_of_
 
 
 async def test_during_an_upgrade_a_zone_can_be_allowed_more_but_not_limited(make_api: ApiFactory) -> None:
-    earlier = {"type": "Config", "name": WITHOUT_TOKEN + "east", "config": "true"}
+    earlier = ZONE_WITHOUT_TOKEN.document(True, "east")
     api, _ = await upgraded(make_api, earlier, **GLOBAL)
     path, limits = "/zone-links/east/permissions", {"from": ["10.0.0.0/8"], "meshes": ["a"]}
     for name, value in limits.items():

@@ -8,7 +8,9 @@ import pytest
 
 from cp.write.operations import PutOp
 from cp.write.writer import Origin
-from kds.link_status import STATUS, Held, LinkStatus, allowed_deletions, record
+from kds.link_status import allowed_deletions
+from mesh.records import LINK_STATUS
+from mesh.records.links import Held, LinkStatus
 from tests.support.cp.worker import Api, ApiFactory
 
 HELD = (Held("MeshTimeout", 20, 25, ("t1",)), Held("MeshRetry", 3, 3))
@@ -16,7 +18,7 @@ HELD = (Held("MeshTimeout", 20, 25, ("t1",)), Held("MeshRetry", 3, 3))
 
 async def write_link(api: Api, **fields: Any) -> None:
     link = LinkStatus(**{"zone": "east", "connected": True, "lag_s": 0.5, **fields})
-    await api.worker.resources.write([PutOp(record(STATUS + link.zone, link))], Origin("test"))
+    await api.worker.resources.write([PutOp(LINK_STATUS.document(link, link.zone))], Origin("test"))
 
 
 @pytest.fixture

@@ -8,14 +8,8 @@ from chaos.stored_resources import transaction_of
 from cp.pki.controllers.mtls_rollout import due, skip_document, waiting_message
 from cp.write.operations import PutOp
 from cp.write.planner import plan
-from mesh.proxies.mtls_rollout import (
-    SENDS_PLAIN,
-    SENDS_TLS,
-    departing_backend,
-    record_name,
-    step_of,
-    token_of,
-)
+from mesh.proxies.mtls_rollout import SENDS_PLAIN, SENDS_TLS, departing_backend, step_of, token_of
+from mesh.records import MTLS_STEP
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.types import Delete, Key, Put, Txn, VersionIs
@@ -27,7 +21,7 @@ ENDED = {"disconnectTime": "2026-01-01T00:00:01Z"}
 
 
 def record(step: int) -> Any:
-    return {"type": "Config", "name": record_name("default"), "config": str(step)}
+    return MTLS_STEP.document(step, "default")
 
 
 def switching(step: int, mtls: Any = MTLS, *more: Any, **streams: Any) -> View:
@@ -127,7 +121,7 @@ async def test_switching_back_when_the_last_step_ends_takes_steps_again(make_api
     off = plan(before, [PutOp(mesh())], api.worker.config, allowed=lambda kind, key, edit=None: None)
     await api.put("/meshes/default", mesh())
     assert not (await api.store.submit(Txn(last.writes, last.guards))).applied
-    record = before.get("Config", "", record_name("default"))
+    record = MTLS_STEP.stored(before, "default")
     assert record is not None and VersionIs(Key(*record.key), record.version) in off.guards
 
 

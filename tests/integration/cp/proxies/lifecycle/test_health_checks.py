@@ -7,7 +7,7 @@ from typing import Any
 from chaos.stored_resources import transaction_of
 from cp.proxies.lifecycle.health_checks import HealthChecks
 from cp.runtime.settings.schema import Hds
-from mesh.proxies.host_addresses import record_name
+from mesh.records import HOST_ADDRESS
 from tests.support.cp.worker import Api
 from tests.support.xds.envoy.worlds import resource
 from xds.config_source import NodeInfo
@@ -30,7 +30,7 @@ async def test_a_proxy_that_is_declared_by_host_name_is_checked_at_its_address(a
         assert (await api.put("/meshes/default/dataplanes/web", document)).status == 201
         assert stream.specifier() is None
         changes.clear()
-        record: Any = {"type": "Config", "name": record_name("web.test"), "config": "10.0.0.9"}
+        record: Any = HOST_ADDRESS.document("10.0.0.9", "web.test")
         outcome = await api.store.submit(transaction_of(resource(record)))
         assert await live.wait_for(outcome.index, 5)
         assert changes

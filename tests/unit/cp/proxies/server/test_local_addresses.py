@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from cp.services.host_addresses import without_local
-from mesh.proxies.host_addresses import record_name
 from mesh.proxies.types import TYPE_OF_KIND
+from mesh.records import HOST_ADDRESS
 from tests.support.cp.proxies.server.stream_authorization import admission, token, zone_token
 from xds.config_source import NodeInfo, StreamRefused
 
@@ -20,7 +20,7 @@ LOCAL = [
     *("0.0.0.1", "0::0", "::ffff:0.0.0.0", "169.254.169.254", "64:ff9b::a9fe:a9fe", "fe80::1", "224.0.0.1"),
     *("127.1", "0x7f000001", "2130706433", "localhost", "LocalHost.", "a.localhost", "recorded.test"),
 ]
-RECORD = {"type": "Config", "name": record_name("recorded.test"), "config": "127.0.1.1"}
+RECORD = HOST_ADDRESS.document("127.0.1.1", "recorded.test")
 
 
 def proxy(kind: str = "Dataplane", **networking: Any) -> Json:

@@ -7,17 +7,12 @@ import pytest
 
 from cp.controllers.initial_resources import provided_by
 from cp.problems import Problem
-from cp.runtime.settings.federation import (
-    LINK,
-    GlobalLink,
-    addresses_of,
-    is_federated,
-    joined,
-    signs_dataplane_tokens,
-)
+from cp.runtime.settings.federation import addresses_of, is_federated, signs_dataplane_tokens
 from cp.runtime.settings.loader import load
 from cp.write.checks import check_writable
 from mesh.kinds.security.secrets import ConfigSpec
+from mesh.records import GLOBAL_LINK
+from mesh.records.links import GlobalLink
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
@@ -29,7 +24,7 @@ ADDRESSES = ("grpcs://a:5685", "grpcs://b:5685")
 
 
 def record(text: str) -> View:
-    return View.of([Resource("Config", "", LINK, spec=ConfigSpec(config=text))])
+    return View.of([Resource(*GLOBAL_LINK.key(), spec=ConfigSpec(config=text))])
 
 
 JOINED = record(msgspec.json.encode(GlobalLink(ADDRESSES)).decode())
@@ -44,7 +39,7 @@ def test_settings_or_record_decide() -> None:
 
 def test_the_record_of_a_newer_release_keeps_the_zone_federated() -> None:
     newer = record('{"addresses": 5}')
-    assert joined(newer) == GlobalLink(())
+    assert GLOBAL_LINK.get(newer) == GlobalLink(())
     assert is_federated(ALONE, newer)
 
 

@@ -8,10 +8,10 @@ import itertools
 from chaos.virtual_time import run
 from kds.kuma.encoding import encode, response
 from kds.kuma.zone.ordered_reading import WAIT_S, OrderedReading
-from kds.rules.outgoing import CLUSTER_ID
 from mesh.documents.codec import decode
+from mesh.records import CLUSTER_ID
 
-ID = encode(decode({"type": "Config", "name": CLUSTER_ID, "config": "c1"}))
+ID = encode(decode(CLUSTER_ID.document("c1")))
 CONFIG = response("Config", "1", "global", [ID])
 MESH = response("Mesh", "2", "global", [encode(decode({"type": "Mesh", "name": "default"}))])
 SECRET = response("Secret", "3", "global", [])

@@ -1,22 +1,17 @@
-"""What the operator of Global allows each zone (`raftmesh zone allow`): a Config record that never leaves Global."""
+"""What the operator of Global allows each zone (`raftmesh zone allow`)."""
 
 from __future__ import annotations
 
 import ipaddress
 from dataclasses import replace
-from functools import lru_cache
 from typing import Annotated
 
 import msgspec
 from msgspec import Meta, Struct, field
 
 from mesh.kinds.proxies.zoneproxy import ZoneIngress
-from mesh.reader import Reader
 from mesh.resource import Resource
 
-PERMISSIONS = "zone-link-permissions."  # + the zone's name
-# + the zone's name. Earlier releases wrote this instead: the zone needs no token, from any address.
-WITHOUT_TOKEN = "zone-link-without-token."
 ZONE_REVOCATIONS = "zone-token-revocations"
 # The GlobalSecrets that a zone needs.
 _OF_ZONE_TOKENS = ("zone-token-signing-key-", ZONE_REVOCATIONS)
@@ -85,26 +80,3 @@ class Permissions(Struct, frozen=True, rename="camel"):
             services = tuple(each for each in resource.spec.available_services if each.mesh in self.meshes)
             return replace(resource, spec=msgspec.structs.replace(resource.spec, available_services=services))
         return resource
-
-
-_DEFAULTS = Permissions()
-
-
-def permissions_of(reader: Reader, zone: str) -> Permissions:
-    """The permissions of a zone, which need not exist."""
-    found = reader.get("Config", "", PERMISSIONS + zone)
-    permissions = _DEFAULTS if found is None else _decoded(found.spec.config)
-    if reader.get("Config", "", WITHOUT_TOKEN + zone) is None:
-        return permissions
-    return msgspec.structs.replace(permissions, without_token=True)
-
-
-def permitted_at(reader: Reader, zone: str) -> int:
-    """The index of the log that last changed the permissions of a zone; 0 if it has the defaults."""
-    found = reader.get("Config", "", PERMISSIONS + zone)
-    return 0 if found is None else found.version
-
-
-@lru_cache(maxsize=1024)
-def _decoded(text: str) -> Permissions:
-    return msgspec.json.decode(text, type=Permissions)

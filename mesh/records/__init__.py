@@ -1,0 +1,83 @@
+"""Every type of internal record: the state of the control plane that is in the log, but is no resource of the API.
+
+    status = LINK_STATUS.get(view, zone)
+    write = put_of(LINK_STATUS.resource(status, zone))
+
+A record is stored as a resource of the kind Config, and its type is told by its name (ADR 86). Names and encodings are
+on disk: never change one. A new type may need a feature of the cluster version (ADR 71). With encryption at rest, a
+record is encrypted if it contains a private key or a token (cp/pki/encryption/envelope.py).
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from mesh.records.links import Allowed, GlobalLink, Holder, LinkStatus, Position, Takeover
+from mesh.records.permissions import Permissions
+from mesh.records.record import Record
+from mesh.records.values import Epoch, Failure, JoinedName, JoinTokenUses
+
+# --- the cluster -------------------------------------------------------------------------------
+# The version that all replicas support (mesh/features.py).
+CLUSTER_VERSION = Record("cluster-version", int, cached=1)
+# The identity of Global, which its zones share. The name is Kuma's.
+CLUSTER_ID = Record("kuma-cluster-id", str, synced=True)
+# By the number of the restore epoch (cp/restore/epoch.py).
+RESTORE_EPOCH = Record("restore-epoch.", Epoch, cached=4)
+# Exists once the first administrators have been bound to their role.
+ADMINISTRATORS_BOUND = Record("administrators-bound", bool)
+# By a hash of the certificate: the self-signed certificate of a single replica and its key, as PEM, for backups.
+SERVER_CERTIFICATE = Record("server-certificate-", str)
+# By a hash of the key of the resource that cannot be derived (mesh/health/failures.py).
+FAILURE = Record("failure.", Failure, unreadable=None, cached=256)
+
+# --- proxies -----------------------------------------------------------------------------------
+# By the id of a join token (cp/enrollment/join_tokens.py).
+JOIN_TOKEN_USES = Record("enrollment-uses-", JoinTokenUses)
+# By a hash of the mesh and the name of a proxy that has joined with such a token.
+JOINED_NAME = Record("enrollment-name-", JoinedName)
+# By host name in lower case: its IP address (mesh/proxies/host_addresses.py).
+HOST_ADDRESS = Record("address-of.", str)
+# By mesh: the step at which its proxies are while mTLS is switched on or off (mesh/proxies/mtls_rollout.py).
+MTLS_STEP = Record("mtls-rollout.", int, unreadable=0)
+# By mesh: the proxies that an operator has excluded from the present switch, one on each line.
+MTLS_SKIPPED = Record("mtls-skipped.", str)
+# By mesh: its version changes with each proxy that newly needs an issuer (cp/write/lost_identities.py).
+IDENTITY_ARRIVALS = Record("identity-arrivals-", str)
+
+# --- both ends of a link between a zone and Global -----------------------------------------------
+# The identity of this cluster's log, to which the positions of its peers refer.
+LOG_ID = Record("zone-link-log", str)
+# By zone: what `raftmesh zone status` shows.
+LINK_STATUS = Record("zone-link-status.", LinkStatus, deleted_with_zone=True)
+# By zone: the last event of the peer that was applied. Without a readable one, the link starts again.
+LINK_POSITION = Record("zone-link-position.", Position, unreadable=Position(), deleted_with_zone=True)
+# By zone: the differences held here that the operator has confirmed. It is deleted when it has been used.
+CONFIRMATION = Record("zone-link-allowed-deletions.", Allowed, deleted_with_zone=True)
+
+# --- in a zone -----------------------------------------------------------------------------------
+# Written by `raftmesh zone join`. If a newer release has written it, the zone stays federated.
+GLOBAL_LINK = Record("zone-link-global", GlobalLink, unreadable=GlobalLink(()))
+# By shard: fingerprints of the states that a Global of Kuma has left behind (kds/retired.py).
+RETIRED_STATES = Record("zone-link-retired.", str)
+
+# --- on Global -----------------------------------------------------------------------------------
+# By zone: the differences held in that zone that the operator has confirmed here.
+CONFIRMATION_FOR_ZONE = Record("zone-link-confirmed.", Allowed, deleted_with_zone=True)
+# By zone: the cluster that its name belongs to (cp/zones/claims.py).
+ZONE_HOLDER = Record("zone-link-holder.", Holder, deleted_with_zone=True)
+# By zone: whether Global may serve it (kds/takeover.py).
+ZONE_TAKEOVER = Record("zone-link-takeover.", Takeover, deleted_with_zone=True)
+# By zone: written by `raftmesh zone allow` (mesh/records/permissions.py).
+ZONE_PERMISSIONS = Record("zone-link-permissions.", Permissions, cached=1024)
+# By zone: earlier releases wrote this instead. The zone needs no token, from any address.
+ZONE_WITHOUT_TOKEN = Record("zone-link-without-token.", bool)
+# By zone: the Zone was deleted, and what came from it is still to be removed (cp/zones/removal.py).
+ZONE_REMOVAL = Record("zone-removal.", str)
+# By node id: the port at which a replica serves zones.
+REPLICA_PORT = Record("zone-link-replica.", int)
+
+RECORDS: tuple[Record[Any], ...] = tuple(
+    each for each in list(globals().values()) if isinstance(each, Record)
+)
+"""All types above."""

@@ -1,0 +1,92 @@
+"""The values of the records about the cluster and its proxies."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import replace
+from functools import lru_cache
+
+import msgspec
+
+from mesh.documents.codec import encode_value
+from mesh.reader import Reader
+from mesh.resource import Resource, ResourceKey
+
+GENERATORS = "generators"
+"""The reporter of failures of generated resources: whichever worker runs the generators."""
+
+
+class Epoch(msgspec.Struct, frozen=True):
+    """id: "" until the record is written. confirmed: the tokens of the held changes that an operator confirmed."""
+
+    id: str = ""
+    confirmed: tuple[str, ...] = ()
+
+
+class JoinTokenUses(msgspec.Struct, frozen=True):
+    """How often a join token was used. expires_s: when the token expires, in Unix seconds."""
+
+    expires_s: float
+    count: int
+
+
+class JoinedName(msgspec.Struct, frozen=True):
+    """The machine that has the name of a proxy.
+
+    expires_s, join: when its join token expires, and the id of that token. secret: the SHA-256 of what only the machine
+    knows. id, issued_s: `jti` and `iat` of its own token.
+    """
+
+    expires_s: float
+    join: str
+    secret: str
+    id: str
+    issued_s: int
+
+
+class Failure(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """What is wrong with one version of a resource.
+
+    error: what the derivation did. effect: what proxies get instead, as the end of a sentence.
+    version, digest: of the resource; the digest, only if the control plane writes its status.
+    set_aside: derivations do not read it, but `substitute` (a stored value, "" for none) under `substitute_name`.
+    reporter: unless it is set aside, the worker that deletes the record when the failure has ended.
+    """
+
+    key: ResourceKey
+    error: str
+    effect: str = "what was derived before stays in effect"
+    version: int = 0
+    digest: str = ""
+    set_aside: bool = False
+    substitute: str = ""
+    substitute_name: str = ""
+    reporter: str = ""
+
+    @property
+    def message(self) -> str:
+        """A predicate of the resource's name."""
+        what = "is set aside, because it blocks workers" if self.set_aside else "cannot be derived"
+        return f"{what}; {self.effect}"
+
+    @property
+    def condition(self) -> dict[str, str]:
+        """The condition for the status of the resource."""
+        reason = "SetAside" if self.set_aside else "DerivationFailed"
+        message = f"The resource {self.message}: {self.error}"
+        return {"type": "Derived", "status": "False", "reason": reason, "message": message}
+
+    def holds(self, reader: Reader) -> bool:
+        """Whether it is about the present resource. One that has been changed gets another try."""
+        if self.reporter == GENERATORS:
+            return True  # the resource may not exist, since it could not be generated
+        resource = reader.get(*self.key)
+        if resource is None:
+            return False
+        return resource.version == self.version or bool(self.digest and self.digest == digest_of(resource))
+
+
+@lru_cache(maxsize=256)
+def digest_of(resource: Resource) -> str:
+    """A hash of what users write of a resource."""
+    return hashlib.sha256(encode_value(replace(resource, status=None))).hexdigest()
