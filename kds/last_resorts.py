@@ -25,11 +25,11 @@ import msgspec
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
 from mesh.proxies.silence import LAST_RESORT, SILENT, Pair
+from mesh.registry import ROUTE_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 
-_ROUTES = frozenset({"MeshHTTPRoute", "MeshTCPRoute"})
-_READ = _ROUTES | {"Zone", "ZoneIngress", "ZoneServices", "MeshZoneAddress", "Dataplane"}
+_READ = ROUTE_KINDS | {"Zone", "ZoneIngress", "ZoneServices", "MeshZoneAddress", "Dataplane"}
 _READ |= {"MeshService", "MeshMultiZoneService"}
 
 Tags = frozenset[Pair]
@@ -148,7 +148,7 @@ class _Zones:
 
     def _is_selected(self, mesh: str, pair: Pair, tags: Tags) -> bool:
         """Whether a route or a caller's outbound may select the instances with these tags by one of them."""
-        if any(key.kind in _ROUTES for key in self._view.lookup("by_selected", mesh, *pair)):
+        if any(key.kind in ROUTE_KINDS for key in self._view.lookup("by_selected", mesh, *pair)):
             return True
         callers = (
             self._view.get(*key) for key in self._view.lookup("dataplane_by_outbound_tag", mesh, *pair)

@@ -17,7 +17,7 @@ from mesh.kinds.base import Kds
 from mesh.naming import copy_name
 from mesh.records import FAILURE
 from mesh.records.record import RECORD_KIND
-from mesh.registry import KINDS
+from mesh.registry import KINDS, POLICY_KINDS, ROUTE_KINDS
 from mesh.resource import CREDENTIAL, DISPLAY_NAME, SERVICE_TAG, Resource
 
 Parts = tuple[str, ...]
@@ -174,11 +174,11 @@ def _failure_record(record: Resource) -> Iterable[Parts]:
         yield ()
 
 
-_POLICIES = frozenset(kind.name for kind in KINDS.values() if kind.order is not None)
+_POLICIES = frozenset(POLICY_KINDS)
 _LABELLED = frozenset(
     {"Dataplane", "MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshHTTPRoute"}
 )
-_NAMED = _LABELLED | {"MeshTCPRoute", "MeshIdentity", "MeshTrust", "MeshGateway", "MeshOpenTelemetryBackend"}
+_NAMED = _LABELLED | ROUTE_KINDS | {"MeshIdentity", "MeshTrust", "MeshGateway", "MeshOpenTelemetryBackend"}
 _SELECTING = _POLICIES | {"MeshGateway", "MeshIdentity", "MeshService"}
 _INSIGHTS = frozenset({"DataplaneInsight", "ZoneIngressInsight", "ZoneEgressInsight"})
 _DATAPLANE = frozenset({"Dataplane"})

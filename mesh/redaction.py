@@ -69,7 +69,7 @@ def _hidden_key(found: str) -> str:
 
 def may_hold_keys(kind: str) -> bool:
     """Whether resources of a kind can contain key material."""
-    return _walk_of(KINDS[kind].spec_type) is not None
+    return _walk_of(KINDS[kind].model) is not None
 
 
 def redacted(resource: Resource, *, stays_valid: bool = False) -> Resource:
@@ -77,7 +77,7 @@ def redacted(resource: Resource, *, stays_valid: bool = False) -> Resource:
 
     stays_valid: the placeholder is in base64 where a data source needs that.
     """
-    walk = _walk_of(KINDS[resource.kind].spec_type)
+    walk = _walk_of(KINDS[resource.kind].model)
     if walk is None:
         return resource
     spec = plain(resource.spec)
@@ -90,7 +90,7 @@ def redacted(resource: Resource, *, stays_valid: bool = False) -> Resource:
 def redacted_document(document: Mapping[str, Any]) -> Mapping[str, Any]:
     """The same for the flat form of a resource; a document that is not a resource is returned unchanged."""
     kind = KINDS.get(document.get("type", ""))
-    walk = _walk_of(kind.spec_type) if kind is not None else None
+    walk = _walk_of(kind.model) if kind is not None else None
     if kind is None or walk is None:
         return document
     if not kind.wrapped:
@@ -124,7 +124,7 @@ def _hide_validly(declared: str, path: str, text: str) -> str:
 
 def _marked(resource: Resource) -> Iterator[tuple[str, str, str]]:
     kind = KINDS[resource.kind]
-    walk = _walk_of(kind.spec_type)
+    walk = _walk_of(kind.model)
     if walk is None:
         return
     found: list[tuple[str, str, str]] = []

@@ -9,7 +9,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple
+
+if TYPE_CHECKING:  # before Python 3.13, only the backport has defaults; it is not needed at run time
+    from typing_extensions import TypeVar
+
+    Spec_co = TypeVar("Spec_co", covariant=True, default=Any)
+    SpecT = TypeVar("SpecT", default=Any)
+    ConfigT = TypeVar("ConfigT", default=Any)
+else:
+    from typing import TypeVar
+
+    Spec_co, SpecT, ConfigT = TypeVar("Spec_co", covariant=True), TypeVar("SpecT"), TypeVar("ConfigT")
 
 DISPLAY_NAME = "kuma.io/display-name"
 ENV = "kuma.io/env"
@@ -31,6 +42,8 @@ EXTERNAL_SERVICE_TAG = "kuma.io/external-service-name"
 ZONE_TAG = "kuma.io/zone"
 
 CREDENTIAL = "credential"  # in the metadata of a proxy's insight: mesh/proxies/credential.py
+
+_NO_SPEC: Any = None
 
 
 def display_name_in(labels: Mapping[str, str], stored_name: str) -> str:
@@ -62,8 +75,8 @@ class ResourceKey(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Resource:
-    """One resource at one version.
+class Resource(Generic[Spec_co]):
+    """One resource at one version: `Resource[Dataplane]`, or plain `Resource` for one of any kind.
 
     version: the log index that wrote it; 0 if it is not stored.
     created_ms, modified_ms: Unix milliseconds; 0 means unknown and is rendered as the year 1.
@@ -73,7 +86,7 @@ class Resource:
     mesh: str
     name: str
     labels: Mapping[str, str] = field(default_factory=dict)
-    spec: Any = None
+    spec: Spec_co = _NO_SPEC
     status: Any = None
     version: int = 0
     created_ms: int = 0

@@ -77,11 +77,11 @@ def documents_of(kind: Kind) -> st.SearchStrategy[dict[str, Any]]:
     if kind.scope == "mesh":
         head["mesh"] = NAMES
     if not kind.wrapped:
-        flat = values(kind.spec_type)
+        flat = values(kind.model)
         return st.builds(
             lambda top, spec: {**spec, **top}, st.fixed_dictionaries(head, optional=optional), flat
         )
-    head["spec"] = values(kind.spec_type)
+    head["spec"] = values(kind.model)
     if kind.status_type is not None:
         optional["status"] = values(kind.status_type)
     return st.fixed_dictionaries(head, optional=optional)

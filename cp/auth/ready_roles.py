@@ -20,6 +20,7 @@ from mesh.kinds.security.accessrole import (
     Rule,
     TokenTag,
 )
+from mesh.registry import policies_with
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, WORKLOAD
 
 PREFIX = "mesh-system:role:"
@@ -32,25 +33,8 @@ _WRITE: tuple[AccessKind, ...] = ("CREATE", "UPDATE", "DELETE")
 _INSPECT: tuple[AccessKind, ...] = ("VIEW_CONFIG_DUMP", "VIEW_STATS", "VIEW_CLUSTERS")
 _SETTINGS = Rule(access=("VIEW_CONTROL_PLANE_METADATA",))
 # Policies for the calls to a service, which configure the proxies of its callers.
-_FOR_CALLERS = (
-    "MeshCircuitBreaker",
-    "MeshHTTPRoute",
-    "MeshLoadBalancingStrategy",
-    "MeshRetry",
-    "MeshTCPRoute",
-    "MeshTimeout",
-)
-# Not MeshTLS and MeshPassthrough, which can lift what the owner of the mesh requires, and not MeshProxyPatch.
-_FOR_OWN_PROXIES = (
-    *_FOR_CALLERS,
-    "MeshAccessLog",
-    "MeshFaultInjection",
-    "MeshHealthCheck",
-    "MeshMetric",
-    "MeshRateLimit",
-    "MeshTrace",
-    "MeshTrafficPermission",
-)
+_FOR_CALLERS = policies_with(lambda kind: kind.service_owner == "callers")
+_FOR_OWN_PROXIES = (*_FOR_CALLERS, *policies_with(lambda kind: kind.service_owner == "proxies"))
 
 
 def group_of(role: str, mesh: str, service: str) -> str:

@@ -119,7 +119,7 @@ def _rank(mesh: str, proxy: Resource | None, resource: Resource) -> tuple[int, i
     elif resource.kind in TYPE_OF_KIND or (mesh and resource.mesh not in ("", mesh)):
         group = 1 if resource is proxy else 2
     else:
-        group = 3 if KINDS[resource.kind].order is None else 4
+        group = 4 if KINDS[resource.kind].is_policy else 3
     return group, resource.version, resource.key
 
 

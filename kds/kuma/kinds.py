@@ -7,8 +7,8 @@ from typing import Final
 from mesh.kinds.base import Kds
 from mesh.registry import KINDS
 
-# Kuma gets these services as a part of each ZoneIngress (kds/rules/sources.py).
-_KINDS = {name: kind for name, kind in KINDS.items() if name != "ZoneServices"}
+# Only those that Kuma knows. It gets the ZoneServices as a part of each ZoneIngress (kds/rules/sources.py).
+_KINDS = {name: kind for name, kind in KINDS.items() if kind.in_kumactl}
 
 FROM_GLOBAL: Final = frozenset(
     name for name, kind in _KINDS.items() if kind.kds & (Kds.GLOBAL_TO_ZONES | Kds.TO_OTHER_ZONES)

@@ -19,12 +19,12 @@ from mesh.policy import producers
 from mesh.policy.matching.destination import resolve
 from mesh.policy.metadata import Meta
 from mesh.reader import Reader
-from mesh.registry import KINDS
+from mesh.registry import POLICY_KINDS
 from mesh.resource import POLICY_ROLE, ZONE_TAG, Resource, ResourceKey
 from mesh.view import Changes, View
 
 PRODUCER = "producer"
-_POLICIES = tuple(kind.name for kind in KINDS.values() if kind.is_policy)
+_POLICIES = sorted(POLICY_KINDS)
 _CACHED_POLICIES = 2_000
 
 

@@ -25,7 +25,7 @@ import msgspec
 from mesh.formats.dns_names import is_1123_label, label_key_faults
 from mesh.limits import NAME_CHARS_MAX
 from mesh.naming import copy_name, parse_service_tag
-from mesh.policy import producers
+from mesh.registry import policies_with
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, MESH, ORIGIN, POLICY_ROLE, SERVICE_TAG, ZONE, Resource
 
 # A pod with all the labels of Helm, Kubernetes and Kuma has about forty.
@@ -68,10 +68,10 @@ LABELS: Mapping[str, Rule] = MappingProxyType(
 
 _SHOWN = {"*": Rule.SHOWN}
 _ONLY_SHOWN = (
-    "DataplaneInsight HostnameGenerator MeshAccessLog MeshExternalService MeshFaultInjection MeshGateway "
-    "MeshIdentity MeshMetric MeshOpenTelemetryBackend MeshPassthrough MeshProxyPatch MeshRateLimit MeshTLS "
-    "MeshTrace MeshTrafficPermission MeshTrust Workload ZoneEgressInsight ZoneIngressInsight"
+    "DataplaneInsight HostnameGenerator MeshExternalService MeshGateway MeshIdentity MeshOpenTelemetryBackend "
+    "MeshTrust Workload ZoneEgressInsight ZoneIngressInsight"
 )
+_OF_PRODUCERS = {**_rows(Rule.PRODUCER, "targetRef to"), **_SHOWN}
 
 FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
     {
@@ -87,7 +87,8 @@ FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
         "ZoneServices": {"availableServices": Rule.OFFERS, "availableServices[].tags": Rule.TAGS},
         "ZoneEgress": {"zone": Rule.GLOBAL, **_SHOWN},
         "Dataplane": {**_rows(Rule.TAGS, "inbound[].tags gateway.tags", "networking."), **_SHOWN},
-        **{kind: {**_rows(Rule.PRODUCER, "targetRef to"), **_SHOWN} for kind in producers.SETTINGS},
+        **dict.fromkeys(policies_with(lambda kind: kind.producer_fields), _OF_PRODUCERS),
+        **dict.fromkeys(policies_with(lambda kind: not kind.producer_fields), _SHOWN),
         **dict.fromkeys(_ONLY_SHOWN.split(), _SHOWN),
     }
 )

@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesh.admission import between_zones, kuma_lines, labels, patterns, removed_forms, sizes
+from mesh.admission import between_zones, kuma_lines, labels, removed_forms, sizes
 from mesh.admission.available_services import with_available_services, with_serving_kept
 from mesh.admission.backend_settings import with_backend_settings
 from mesh.admission.effects import selecting_by_tags, without_effect
@@ -24,6 +24,7 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
+from mesh.registry import KINDS
 from mesh.resource import Resource
 
 Step = Literal["request", "document", "resource"]
@@ -105,7 +106,7 @@ def admit_document(
             *kuma_lines.warnings(document, resource, line),
             *(removed_forms.warnings(decoded) if line == "3.0" else ()),
             *without_effect(resource),
-            *patterns.warnings(resource),
+            *KINDS[resource.kind].pattern_warnings(resource),
             *selecting_by_tags(resource, before),
             *between_zones.warnings(resource, control_plane, before),
             *states_without_effect(decoded, resource, are_probed=control_plane.probes_services),

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from mesh.admission.labels import ControlPlane
 from mesh.reader import Reader
+from mesh.registry import ROUTE_KINDS
 from mesh.resource import MESH, SERVICE_TAG, Resource
 
 _SUBSET = (
@@ -35,7 +36,7 @@ def _subsets(resource: Resource) -> Iterator[str]:
         for number, outbound in enumerate(resource.spec.networking.outbound):
             if (outbound.tags or {}).keys() - {SERVICE_TAG, MESH}:
                 yield f"networking.outbound[{number}].tags"
-    if resource.kind in ("MeshHTTPRoute", "MeshTCPRoute"):
+    if resource.kind in ROUTE_KINDS:
         for number, entry in enumerate(resource.spec.to or ()):
             refs = (ref for rule in entry.rules or () for ref in rule.default.backend_refs or ())
             if any(ref.kind == "MeshServiceSubset" and ref.tags for ref in refs):

@@ -44,7 +44,7 @@ def document_schema(kind: Kind) -> Schema:
         properties[moment] = {"type": "string", "format": "date-time", "readOnly": True}
     if kind.short:
         properties["kri"] = {"type": "string", "readOnly": True}
-    spec = schema_of(kind.spec_type)
+    spec = schema_of(kind.model)
     if kind.wrapped:
         properties["spec"] = spec
         if kind.status_type is not None:

@@ -8,25 +8,22 @@ from typing import Any
 from mesh.formats.log_formats import log_dirs_of, may_write_log
 from mesh.health.topology import Topology
 from mesh.health.troubles import Trouble, trouble
+from mesh.kinds.policy_checks import defaults_of
 from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS, policies_with
 from mesh.resource import Resource
 
-_KINDS = ("MeshAccessLog", "MeshHealthCheck")
+_KINDS = policies_with(lambda kind: kind.log_files)
 
 
 def log_files(resource: Resource) -> list[str]:
     """The paths of the files that a resource makes proxies write."""
-    if resource.kind not in _KINDS:
+    kind = POLICY_KINDS.get(resource.kind)
+    if kind is None or kind.log_files is None:
         return []
-    spec = resource.spec
-    entries = (*spec.to, *getattr(spec, "from_", ()), *getattr(spec, "rules", ()))
-    configs = [entry.default for entry in entries if entry.default is not None]
-    if resource.kind == "MeshHealthCheck":
-        return sorted({each.event_log_path for each in configs if each.event_log_path})
-    backends = (backend for each in configs for backend in each.backends or ())
-    return sorted({each.file.path for each in backends if each.type == "File" and each.file})
+    return sorted({path for config in defaults_of(resource.spec) for path in kind.log_files(config)})
 
 
 def log_file_warnings(resource: Resource, default_dirs: Sequence[str]) -> Iterator[str]:

@@ -12,39 +12,24 @@ from typing import Any
 
 from mesh.health.permissions import Mismatch
 from mesh.indexes import target_term
+from mesh.kinds.policy_structs import BYTES, REQUESTS
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import gateway_proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
 from mesh.policy.values import Item, TargetRef, elements, target_of
 from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS, policies_with
 from mesh.resource import SERVICE_TAG, Resource
 
 # Bounds of the work for one policy: further entries are not examined, and nothing is said of more proxies.
 ENTRIES_MAX = 32
 PROXIES_MAX = 100
 
-_HTTP = frozenset({"http", "http2"})
-_REQUESTS = _HTTP | {"grpc"}
-_BYTES = frozenset({"tcp", "kafka"})
-# Kind -> the settings of an entry that depend on the protocol -> the protocols to which they apply.
-_SETTINGS: Mapping[str, Mapping[str, frozenset[str]]] = {
-    "MeshFaultInjection": {"default.http": _REQUESTS},
-    "MeshHealthCheck": {
-        "default.http": _HTTP,
-        "default.grpc": frozenset({"grpc"}),
-        "default.tcp": frozenset({"tcp"}),
-    },
-    "MeshHTTPRoute": {"rules": _REQUESTS},
-    "MeshRateLimit": {"default.local.http": _REQUESTS, "default.local.tcp": _REQUESTS | _BYTES},
-    "MeshRetry": {"default.http": _HTTP, "default.grpc": frozenset({"grpc"}), "default.tcp": _BYTES},
-    "MeshTCPRoute": {"rules": _REQUESTS | _BYTES},
-    "MeshTimeout": {"default.http": _REQUESTS},
-}
-_ONLY_AT_GATEWAYS = ("MeshFaultInjection", "MeshRateLimit")
-# Kinds whose settings above belong to the listeners and routes of a builtin gateway, not to its destinations.
-_OF_LISTENERS = frozenset(_SETTINGS) - {"MeshHealthCheck"}
-KINDS = frozenset(_SETTINGS)
+
+KINDS = frozenset(policies_with(lambda kind: kind.protocols))
+# The kinds whose settings belong to the listeners and routes of a builtin gateway, not to its destinations.
+_OF_LISTENERS = KINDS - {"MeshHealthCheck"}
 
 
 def misfits(reader: Reader, policies: Iterable[Resource]) -> Iterator[Mismatch]:
@@ -57,7 +42,7 @@ def misfits(reader: Reader, policies: Iterable[Resource]) -> Iterator[Mismatch]:
 
 def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[str, str]]:
     kind, mesh = stored.kind, stored.mesh
-    if kind in _ONLY_AT_GATEWAYS and elements(policy, "to") and not reader.list("MeshGateway", mesh):
+    if POLICY_KINDS[kind].to_of_gateways and elements(policy, "to") and not reader.list("MeshGateway", mesh):
         yield "no-builtin-gateway", "has no effect in `to`, which only applies to builtin gateways"
     by_tags = any(each["targetRef"]["kind"] != "Mesh" for each in elements(policy, "from"))
     if kind == "MeshFaultInjection" and by_tags and stored.origin == "zone" and _has_ingress(reader, mesh):
@@ -70,7 +55,7 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
         for index, entry in enumerate(islice(elements(policy, field), ENTRIES_MAX)):
             if field == "to" and listeners == {"tcp"} and _has(entry, "default.idleTimeout"):
                 yield "idle-at-gateway", f"has no effect in to[{index}].default.idleTimeout at a TCP listener"
-            settings = {path: fit for path, fit in _SETTINGS[kind].items() if _has(entry, path)}
+            settings = {path: fit for path, fit in POLICY_KINDS[kind].protocols.items() if _has(entry, path)}
             if not settings:
                 continue
             where = f"has no effect in {field}[{index}].{next(iter(settings))}"
@@ -80,7 +65,7 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
                 what, protocols = "its destination has", _of_destination(reader, policy, entry["targetRef"])
             elif entry["targetRef"]["kind"] in ("Mesh", "MeshHTTPRoute"):
                 what, protocols = "the selected listeners have", listeners
-                settings = {"rules": _BYTES} if kind == "MeshTCPRoute" else settings
+                settings = {"rules": BYTES} if kind == "MeshTCPRoute" else settings
             else:
                 yield "destination-at-gateway", f"{where}: a builtin gateway does not apply it by destination"
                 continue
@@ -100,7 +85,7 @@ def _has(entry: Mapping[str, Any], path: str) -> bool:
 
 
 def _known(protocol: str | None) -> str:
-    return protocol if protocol is not None and protocol in _REQUESTS | _BYTES else "tcp"
+    return protocol if protocol is not None and protocol in REQUESTS | BYTES else "tcp"
 
 
 def _of_inbound(inbound: Any) -> str:
@@ -178,7 +163,7 @@ def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str],
         has_others = True
         by_port = {each.port: _of_inbound(each) for each in networking.inbound or ()}
         for endpoint in selection.endpoints:  # the listener of a zone proxy carries all protocols
-            inbounds |= {by_port[endpoint.port]} if endpoint.port in by_port else _REQUESTS | _BYTES
+            inbounds |= {by_port[endpoint.port]} if endpoint.port in by_port else REQUESTS | BYTES
     return inbounds, set() if has_others else listeners
 
 

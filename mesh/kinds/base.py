@@ -25,17 +25,21 @@ Declaring a kind
 2. Write what types cannot say as a generator `validate(resource, reader)` that yields `FieldError`s
    with full paths (`spec.to[0]...`), and deprecations as `warn(resource)` that yields sentences.
 
-3. Declare `KIND = Kind(name="MeshTimeout", ...)` and add it to the tuple of its package
-   (`mesh/kinds/policy_kinds.py: KINDS`, or `mesh/kinds/__init__.py: KINDS`).  Nothing is
-   registered by being imported: `mesh.registry` reads those tuples and nothing else.
+3. Declare `KIND = PolicyKind(name="MeshTimeout", ...)`, or `Kind(...)` for what is not a policy.  `mesh.registry` finds
+   it in any module of this package, and every list of kinds is derived from these declarations (ADR 88).
+
+Reading a kind
+--------------
+`DATAPLANE.get(reader, mesh, name)` and `DATAPLANE.list(reader, mesh)` return resources with typed specs, and
+`DATAPLANE.owns(resource)` narrows one of any kind.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from enum import Flag, auto
-from typing import Annotated, Any, Literal, dataclass_transform
+from typing import Annotated, Any, ClassVar, Generic, Literal, TypeGuard, TypeVar, cast, dataclass_transform
 
 import msgspec
 from msgspec import Meta
@@ -43,7 +47,7 @@ from msgspec import Meta
 from mesh.errors import FieldError
 from mesh.formats.durations import DURATION_CHARS_MAX, DURATION_PATTERN
 from mesh.reader import Reader
-from mesh.resource import Resource
+from mesh.resource import ConfigT, Resource, SpecT
 
 
 def default(value: Any) -> Any:
@@ -124,9 +128,10 @@ class Kds(Flag):
     WRITABLE_ON_ZONE = auto()
 
 
+_T = TypeVar("_T")
 Scope = Literal["global", "mesh"]
-Validator = Callable[[Resource, Reader], Iterable[FieldError]]
-Warner = Callable[[Resource], Iterable[str]]
+Validator = Callable[[Resource[SpecT], Reader], Iterable[FieldError]]
+Warner = Callable[[Resource[SpecT]], Iterable[str]]
 
 
 def no_faults(resource: Resource, reader: Reader) -> Iterable[FieldError]:
@@ -137,23 +142,25 @@ def no_warnings(resource: Resource) -> Iterable[str]:
     return ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Kind:
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Kind(Generic[SpecT]):
     """The declaration of a kind.
 
     path: the URL segment ("meshtimeouts"), "" if the kind has no HTTP path.
     singular, plural: display names; arg: its name in `get <arg>`, "" if there is none.
     short: used in KRIs ("mt"), "" if the kind has none.
     wrapped: the spec is under `spec:` (and the status under `status:`), else at the top level.
-    in_kumactl: a real kumactl knows the kind; it exports nothing while `/_resources` lists one that it does not know.
-    from_is_rules: `from` is equivalent to `rules`: its targetRef can only be the whole mesh.
-    order: position among policies in derivation; None for other kinds.
+    in_kumactl: Kuma knows the kind. Others are not exchanged with its control planes, and `/_resources` lists them
+        apart, because kumactl exports nothing if it finds an unknown kind.
+    holds_credentials: it declares no keys, but has headers, payloads or URLs in which users put credentials, so it is
+        encrypted at rest.
+    pattern_warnings: reports the regular expressions that are stored although Envoy cannot use them (ADR 78).
     """
 
     name: str
     scope: Scope
     path: str
-    spec_type: type[Model]
+    spec_type: type[SpecT]
     status_type: type[Model] | None = None
     path_aliases: tuple[str, ...] = ()
     arg: str = ""
@@ -167,17 +174,50 @@ class Kind:
     in_kumactl: bool = True
     kds: Kds = Kds.NONE
     hashed_name: bool = True
-    is_policy: bool = False
-    has_to: bool = False
-    has_from: bool = False
-    has_rules: bool = False
-    from_is_rules: bool = False
-    order: int | None = None
+    holds_credentials: bool = False
     is_destination: bool = False
     has_insight: str = ""
-    validate: Validator = no_faults
-    warn: Warner = no_warnings
+    validate: Validator[SpecT] = no_faults
+    warn: Warner[SpecT] = no_warnings
+    pattern_warnings: Warner[SpecT] = no_warnings
     description: str = ""
+
+    is_policy: ClassVar[bool] = False
+
+    def get(self, reader: Reader, mesh: str, name: str) -> Resource[SpecT] | None:
+        """Return the resource of this kind with a name, or None. mesh: "" for kinds of global scope."""
+        return reader.get(self.name, mesh, name)
+
+    def list(self, reader: Reader, mesh: str | None = None) -> Sequence[Resource[SpecT]]:
+        """Return the resources of this kind in a mesh, or in all meshes, sorted by mesh and name."""
+        return reader.list(self.name, mesh)
+
+    def owns(self, resource: Resource) -> TypeGuard[Resource[SpecT]]:
+        """Return whether a resource is of this kind."""
+        return resource.kind == self.name
+
+    @property
+    def model(self) -> type[Model]:
+        """The type of the spec, for code that works on the declarations of all kinds."""
+        return cast("type[Model]", self.spec_type)
+
+    @property
+    def has_to(self) -> bool:
+        """Whether it is a policy with the list `to`, for outbound traffic."""
+        return self._has_list("to")
+
+    @property
+    def has_from(self) -> bool:
+        """Whether it is a policy with the list `from`, the older form for inbound traffic."""
+        return self._has_list("from_")
+
+    @property
+    def has_rules(self) -> bool:
+        """Whether it is a policy with the list `rules`, for inbound traffic."""
+        return self._has_list("rules")
+
+    def _has_list(self, name: str) -> bool:
+        return self.is_policy and hasattr(self.spec_type, name)
 
     @property
     def writable_on_global(self) -> bool:
@@ -195,3 +235,62 @@ class Kind:
 
 
 POLICY_KDS = Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class PolicyKind(Kind[SpecT], Generic[SpecT, ConfigT]):
+    """The declaration of a policy, which selects proxies by `targetRef`. The defaults are the restrictive choices.
+
+    config_type: the type of a merged config, usually that of `default`.
+    order: its position when configuration is built, and in listings of policies; lower ones come first.
+    from_is_rules: `from` is equivalent to `rules`: its targetRef can only be the whole mesh.
+    to_of_gateways: only builtin gateways apply its `to`.
+    by_caller: its `rules` have `matches`, which select clients.
+    is_route: it routes traffic, and other policies may refer to it.
+    routes_inherit: its config for a route inherits unset fields from the config for the destination.
+    has_otel_backends: its `backends` may refer to a MeshOpenTelemetryBackend.
+    protocols: for each setting of an entry that depends on the protocol, the protocols to which it applies.
+    log_files: returns the paths of the files that a config makes proxies write (ADR 61).
+    producer_fields: the fields of `default` that only affect the calls to the target, and so may apply in other zones
+        (mesh/policy/producers.py). Without any, a policy that a zone writes stays in that zone.
+    service_owner: for what the ready role service-owner may write it: the service's own "proxies", also for the
+        "callers" of the service, or not at all.
+    """
+
+    config_type: type[ConfigT]
+    order: int
+    scope: Scope = "mesh"
+    kds: Kds = POLICY_KDS
+    in_kumactl: bool = False
+    from_is_rules: bool = False
+    to_of_gateways: bool = False
+    by_caller: bool = False
+    is_route: bool = False
+    routes_inherit: bool = False
+    has_otel_backends: bool = False
+    protocols: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    log_files: Callable[[ConfigT], Iterable[str]] | None = None
+    producer_fields: tuple[str, ...] = ()
+    service_owner: Literal["proxies", "callers"] | None = None
+
+    is_policy: ClassVar[bool] = True
+
+    def has_to_for(self, gateway: str) -> bool:
+        """Return whether `to` applies to a proxy. gateway: its type, "" for a sidecar."""
+        return self.has_to and (gateway == "BUILTIN" or not self.to_of_gateways)
+
+    @property
+    def single(self) -> bool:
+        """Whether it has one `default`, which configures the proxy as a whole."""
+        return not (self.has_to or self.has_from or self.has_rules)
+
+
+def required(value: _T | None) -> _T:
+    """Return an optional field that validation requires in this case, such as `zipkin` of the type Zipkin.
+
+    Raises:
+        ValueError: It is absent.
+    """
+    if value is None:
+        raise ValueError("a required field is absent")
+    return value

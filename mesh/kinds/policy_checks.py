@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from mesh.errors import FieldError
+from mesh.formats import regexes
 from mesh.formats.dns_names import NOT_A_SUBDOMAIN, is_1123_subdomain
 from mesh.formats.durations import parse_ns
 from mesh.kinds import checks
@@ -317,6 +318,25 @@ def one_of(owner: str, path: str, present: Iterable[str], allowed: Sequence[str]
         yield FieldError(path, f"{owner} must have only one type defined: {names}")
 
 
+# Patterns that Envoy cannot use (ADR 78). Kuma accepts them, so they are stored here as well, also as copies from other
+# clusters. The derivation of configuration replaces such a pattern by one that matches nothing.
+
+
+def unusable_pattern(
+    path: str, pattern: str, consequence: str = "so this condition never matches"
+) -> Iterator[str]:
+    """Yield a warning if Envoy cannot use a pattern."""
+    if fault := regexes.matcher_fault(pattern):
+        yield f"{path}: invalid regular expression ({fault}), {consequence}; {regexes.REMEDY}"
+
+
+def unusable_conditions(conditions: Iterable[Any] | None, path: str) -> Iterator[str]:
+    """Yield a warning for each condition on a header or query parameter whose pattern Envoy cannot use."""
+    for index, condition in enumerate(conditions or ()):
+        if condition.type == "RegularExpression":
+            yield from unusable_pattern(f"{path}[{index}].value", condition.value or "")
+
+
 # Deprecations, as returned in the response to a PUT.
 
 _BY_LABELS = "{} value for 'targetRef.kind' is deprecated, use Dataplane with labels instead"
@@ -327,24 +347,21 @@ _OLD_KINDS = {
     "MeshHTTPRoute": "{0} value for 'targetRef.kind' is deprecated, use {0} in spec.to[].targetRef",
 }
 _OLD_FROM = "'from' field is deprecated, use 'rules' instead"
-_OLD_FROM_OF = {
-    "MeshFaultInjection": "'from' field is deprecated, use 'rules' with SPIFFE-based 'matches' instead",
-    "MeshTrafficPermission": (
-        "'from' field is deprecated and will be removed in 3.0, use 'rules' with MeshIdentity (spiffeId) instead"
-    ),
-}
 
 
-def warnings(resource: Resource) -> Iterator[str]:
-    """Warnings about old forms (kinds of targets, `from`, addresses of collectors), and about parts without effect."""
+def warnings(resource: Resource, *, old_from: str = _OLD_FROM, old_targets: bool = True) -> Iterator[str]:
+    """Warnings about old forms (kinds of targets, `from`, addresses of collectors), and about parts without effect.
+
+    old_from: the warning about `from`. old_targets: whether the older kinds of targets are deprecated for this policy.
+    """
     spec = resource.spec
     ref: TargetRef | None = spec.target_ref
-    if ref is not None and ref.kind in _OLD_KINDS and resource.kind != "MeshPassthrough":
+    if ref is not None and ref.kind in _OLD_KINDS and old_targets:
         yield _OLD_KINDS[ref.kind].format(ref.kind)
     if getattr(spec, "from_", ()):
-        yield _OLD_FROM_OF.get(resource.kind, _OLD_FROM)
+        yield old_from
     yield from _without_effect(spec)
-    if any(_names_collector(config) for config in _configs(spec)):
+    if any(_names_collector(config) for config in defaults_of(spec)):
         yield (
             "openTelemetry.endpoint is deprecated, use openTelemetry.backendRef with a "
             "MeshOpenTelemetryBackend resource instead"
@@ -363,12 +380,10 @@ def _without_effect(spec: Any) -> Iterator[str]:
             yield f"'{name}' has no effect on a MeshGateway, which has no inbounds: use 'to' instead"
 
 
-def _configs(spec: Any) -> Iterator[Any]:
-    """Every `default` in a policy."""
-    yield getattr(spec, "default", None)
-    for name in ("to", "from_", "rules"):
-        for entry in getattr(spec, name, None) or ():
-            yield getattr(entry, "default", None)
+def defaults_of(spec: Any) -> list[Any]:
+    """Return every `default` in the spec of a policy."""
+    entries = (entry for name in ("to", "from_", "rules") for entry in getattr(spec, name, None) or ())
+    return [config for each in (spec, *entries) if (config := getattr(each, "default", None)) is not None]
 
 
 def _names_collector(config: Any) -> bool:

@@ -21,6 +21,11 @@ RefKind = Literal[
     "Dataplane",
 ]
 
+# Sets of protocols, for `PolicyKind.protocols`.
+PLAIN_HTTP = frozenset({"http", "http2"})
+REQUESTS = PLAIN_HTTP | {"grpc"}
+BYTES = frozenset({"tcp", "kafka"})
+
 HeaderName = Annotated[str, Meta(min_length=1, max_length=256, pattern=r"^[a-z0-9!#$%&'*+\-.^_\x60|~]+$")]
 
 

@@ -10,7 +10,6 @@ From stored policies to a configuration there is one module for each step, all p
     merging/last_match    `from` by tags of the client, as conditions for Envoy
     merging/subset        the same as combinations of tags, which the inspection API lists
     merging/single        policies with one `default` (`single_rule`)
-    merging/typed         a merged policy config as the typed value of its kind
     inspection/documents  the rules of a proxy and their origins, as the inspection API returns them
 
 Example: the timeouts of a proxy towards one port of a service.
@@ -18,7 +17,7 @@ Example: the timeouts of a proxy towards one port of a service.
     found = matched(reader, dataplane, "MeshTimeout")
     rules = outbound_rules(reader, "MeshTimeout", dataplane.mesh, found.policies)
     rule = rules.config_for(kri_of(service), "http")
-    timeouts = typed("MeshTimeout", rule.config) if rule else None     # and rule.origins
+    timeouts = rule.config if rule else None     # and rule.origins
 
 `found.key` identifies the policies; proxies with equal keys have equal outbound rules, so these are computed
 once per key.  All reads go through the reader, so the engine knows when to compute them again.

@@ -10,31 +10,16 @@ evaluates one (`mesh.policy.matching.proxy.item_of`), because its Global may run
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from mesh.naming import parse_service_tag
 from mesh.policy.metadata import Meta
+from mesh.registry import POLICY_KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
 
 Json = dict[str, Any]
 
-_OF_HEALTH_CHECKS = (
-    "interval timeout unhealthyThreshold healthyThreshold initialJitter intervalJitter intervalJitterPercent "
-    "healthyPanicThreshold failTrafficOnPanic alwaysLogHealthCheckFailures noTrafficInterval tcp http grpc "
-    "reuseConnection"
-)
-SETTINGS: Mapping[str, Sequence[str]] = {
-    "MeshCircuitBreaker": ("connectionLimits", "outlierDetection"),
-    "MeshHTTPRoute": ("filters", "backendRefs"),
-    "MeshHealthCheck": _OF_HEALTH_CHECKS.split(),
-    "MeshLoadBalancingStrategy": ("localityAwareness", "loadBalancer", "hashPolicies"),
-    "MeshRetry": ("tcp", "http", "grpc"),
-    "MeshTCPRoute": ("backendRefs",),
-    "MeshTimeout": ("connectionTimeout", "idleTimeout", "http"),
-}
-"""The kinds, and the fields of their `default`, that only affect the calls to the target. Left out are MeshAccessLog
-and `eventLogPath`, which make proxies write files or call collectors."""
 TARGET_KINDS = ("MeshService", "MeshHTTPRoute")
 # A policy that selects a gateway or a route applies to all its traffic, whatever `to` says.
 _TOP_KINDS = ("Mesh", "MeshSubset", "MeshService", "MeshServiceSubset", "Dataplane")
@@ -50,7 +35,7 @@ def confined(policy: Meta, spec: Mapping[str, Any]) -> Json:
 
     Raises NotConfined.
     """
-    if policy.kind not in SETTINGS:
+    if policy.kind not in POLICY_KINDS or not POLICY_KINDS[policy.kind].producer_fields:
         raise NotConfined(f"a {policy.kind} of a zone does not apply in other zones; write it on Global")
     if not policy.namespace or not spec.get("to") or spec.get("from") or spec.get("rules"):
         raise NotConfined("spec: a producer policy must have a namespace and 'to', and no 'from' or 'rules'")
@@ -87,7 +72,7 @@ def _field(policy: Meta, field: str, value: Any, path: str) -> Any:
         return _backend(policy, value, path)
     if field == "backendRefs":
         return [_backend(policy, each, f"{path}[{n}]") for n, each in enumerate(value)]
-    if field == "default" and (others := sorted(value.keys() - SETTINGS[policy.kind])):
+    if field == "default" and (others := sorted(value.keys() - POLICY_KINDS[policy.kind].producer_fields)):
         raise NotConfined(f"{path}.{others[0]}: would affect the hosts of other zones; remove it")
     if field in _HEADER_FIELDS and any("%" in text for text in _header_values(value)):
         raise NotConfined(f"{path}: a value with '%' would send data of the calling proxy; remove it")

@@ -20,6 +20,7 @@ from typing import Literal, NamedTuple
 from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
+from mesh.registry import ROUTE_KINDS
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, WORKLOAD, Resource, ResourceKey
 
 SILENT = "raftmesh.io/silent"
@@ -30,7 +31,7 @@ LAST_RESORT, STANDBY = "last-resort", "standby"
 # Proxies fell silent together if no more than this lies between one and the next: lost streams are detected within it.
 TOGETHER_MS = 60_000
 MANY_MIN = 2
-_ROUTING_KINDS = frozenset({"MeshService", "MeshGateway", "MeshHTTPRoute", "MeshTCPRoute"})
+_ROUTING_KINDS = ROUTE_KINDS | {"MeshService", "MeshGateway"}
 
 Hold = Literal["last", "many"]
 Pair = tuple[str, str]

@@ -11,9 +11,9 @@ from cp.runtime.settings.schema import Config
 from cp.write.impact import Derivation
 from mesh.naming import parse_kri
 from mesh.policy.inspection import documents
-from mesh.policy.kinds import BY_NAME
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.proxies.layout import layout_document
+from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG
 from tests.agreement.fleet import Disagreement, Port, Proxy, destinations_of, find, proxies_of
 from tests.agreement.hops import cluster_stem
@@ -80,7 +80,9 @@ class Inspector:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        policies = [each for listed in world.written.values() for each in listed if each["type"] in BY_NAME]
+        policies = [
+            each for listed in world.written.values() for each in listed if each["type"] in POLICY_KINDS
+        ]
         self._kinds = {marker: each["type"] for each in policies for marker in markers(each["spec"])}
         self._of_routes = markers(
             [
@@ -110,7 +112,7 @@ class Inspector:
             found, said = self._of_kind(everything, kind), markers(listed.get(kind, {}))
             if found - said - self._of_routes:
                 yield Disagreement(f"_rules omits a {kind}", f"{proxy}: {found - said}")
-            if BY_NAME[kind].single:
+            if POLICY_KINDS[kind].single:
                 self.effective |= {(kind, "proxy")} if found else set()
                 if said != found and not _has_no_use_for(proxy, kind, everything):
                     yield Disagreement(f"_rules lists a {kind} without effect", f"{proxy}: {said} != {found}")
@@ -119,7 +121,7 @@ class Inspector:
         for place in places_of(proxy):
             yield from self._at_routes(proxy, place)
             for kind in sorted(set(self._kinds.values())):
-                if not BY_NAME[kind].single and (kind in OF_CLUSTERS) == (place.type_url == CLUSTER):
+                if not POLICY_KINDS[kind].single and (kind in OF_CLUSTERS) == (place.type_url == CLUSTER):
                     yield from self._at(proxy, place, kind, listed)
 
     def _at(
@@ -203,7 +205,7 @@ class Inspector:
     def plan(self, proxies: Sequence[Proxy]) -> Iterator[Disagreement]:
         """The plan of deleting a policy names exactly the resources that differ afterwards. proxies: of one zone."""
         zone, view = proxies[0].zone, proxies[0].view
-        stored = [each.key for kind in BY_NAME for each in view.list(kind, self._world.mesh)]
+        stored = [each.key for kind in POLICY_KINDS for each in view.list(kind, self._world.mesh)]
         if not stored:
             return
         changes = [(key, None) for key in self._world.random.sample(stored, min(2, len(stored)))]

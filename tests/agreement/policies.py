@@ -12,7 +12,7 @@ from chaos.stored_resources import resource
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.formats.durations import parse_ns
-from mesh.policy.kinds import BY_NAME
+from mesh.registry import POLICY_KINDS
 from mesh.resource import DISPLAY_NAME, POLICY_ROLE, SERVICE_TAG, ZONE
 from mesh.view import View
 from tests.agreement.worlds import (
@@ -172,7 +172,7 @@ def _named_routes(world: World, numbers: Iterator[int]) -> Iterator[Json]:
 
 
 def _spec(world: World, kind: str, numbers: Iterator[int]) -> Json:
-    shape, spec = BY_NAME[kind], {"targetRef": _top(world)} if world.chance(0.6) else {}
+    shape, spec = POLICY_KINDS[kind], {"targetRef": _top(world)} if world.chance(0.6) else {}
     if shape.single:
         return spec | {"default": DEFAULTS[kind](next(numbers))}
     fields = ["to", "to"] * shape.has_to + ["from"] * shape.has_from + ["rules"] * shape.has_rules

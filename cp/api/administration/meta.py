@@ -32,7 +32,7 @@ from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
 from mesh.kinds.base import Kind
 from mesh.records import CLUSTER_ID
-from mesh.registry import KINDS
+from mesh.registry import KINDS, PolicyKind
 from raftstore.errors import StoreError
 from raftstore.port import Status
 
@@ -257,7 +257,7 @@ def _resource(kind: Kind) -> dict[str, Any]:
         "singularDisplayName": kind.singular,
         "pluralDisplayName": kind.plural,
     }
-    if kind.is_policy:
+    if isinstance(kind, PolicyKind):
         body["policy"] = {
             "isTargetRef": True,
             "hasToTargetRef": kind.has_to,

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from mesh.kinds.observability.meshmetric import KIND
 from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.policy.matching.proxy import gateway_for, item_of, proxy_in
 from mesh.policy.matching.targetref import match_policies
@@ -17,9 +18,8 @@ from xds.engine import Context, derivation
 from xds.envoy.observability.mesh_metrics import scrape_of
 from xds.envoy.resources.dynamic_config import tag_labels
 from xds.model.inputs.facts import Pairs, pairs
-from xds.model.inputs.policy_config import config_of, selectors_of, single_config
+from xds.model.inputs.policy_config import decode_config, selectors_of, single_config
 
-KIND = "MeshMetric"
 UNKNOWN_SERVICE = "unknown"
 
 
@@ -47,7 +47,7 @@ class Endpoint(NamedTuple):
 @derivation
 def clients(ctx: Context) -> frozenset[str]:
     """The ids of all Prometheus servers that a MeshMetric names."""
-    backends = [each for policy in ctx.list(KIND) for each in policy.spec.default.backends or ()]
+    backends = [each for policy in ctx.list(KIND.name) for each in policy.spec.default.backends or ()]
     return frozenset(each.prometheus.client_id for each in backends if each.prometheus is not None) - {
         None,
         "",
@@ -57,7 +57,7 @@ def clients(ctx: Context) -> frozenset[str]:
 @derivation
 def endpoints_of(ctx: Context, mesh: str, names: tuple[str, ...]) -> tuple[Endpoint, ...] | None:
     """The endpoints that the MeshMetrics with these names configure; None if they configure no backends."""
-    config = config_of(KIND, ((KIND, single_config(ctx, KIND, mesh, names) or "{}"),))
+    config = decode_config(KIND, single_config(ctx, KIND.name, mesh, names) or "{}")
     if not config.backends:
         return None
     found = [each.prometheus for each in config.backends if each.prometheus is not None]
@@ -82,7 +82,7 @@ def targets_of(ctx: Context, mesh: str, name: str) -> tuple[Target, ...]:
     host = networking.reached_at()
     host = f"[{host}]" if ":" in host else host
     service = _service(resource.spec, resource.labels)
-    found = match_policies(ctx, proxy_in(ctx, resource), KIND, selectors_of(ctx, KIND, mesh))
+    found = match_policies(ctx, proxy_in(ctx, resource), KIND.name, selectors_of(ctx, KIND.name, mesh))
     endpoints = endpoints_of(ctx, mesh, found.key) if found.key else None
     if endpoints is not None:
         return tuple(

@@ -26,14 +26,6 @@ MARK = b"\xc1"
 KEY_BYTES, ID_BYTES, NONCE_BYTES, TAG_BYTES = 32, 8, 12, 16
 _HEADER_BYTES = 2 + ID_BYTES
 _AS_IS, _COMPRESSED = b"\x01", b"\x02"
-# They declare no keys, but have headers, payloads or URLs, in which users put credentials.
-_WITH_CREDENTIALS = (
-    "MeshHTTPRoute",
-    "MeshHealthCheck",
-    "MeshTrace",
-    "MeshAccessLog",
-    "MeshOpenTelemetryBackend",
-)
 
 
 class KeyProblem(Exception):
@@ -50,7 +42,7 @@ def is_sensitive(key: Key, value: bytes) -> bool:
 @cache
 def is_sensitive_kind(kind: str) -> bool:
     """Whether records of a kind may be encrypted."""
-    return kind in _WITH_CREDENTIALS or (kind in KINDS and may_hold_keys(kind))
+    return kind in KINDS and (KINDS[kind].holds_credentials or may_hold_keys(kind))
 
 
 def key_id_of(value: bytes) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -12,9 +12,15 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Kind, Model, default
+from mesh.kinds.base import Model, PolicyKind, default
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import BackendResourceRef, Match, OpenTelemetry, PolicyStatus, TargetRef
+from mesh.kinds.policy_structs import (
+    BackendResourceRef,
+    Match,
+    OpenTelemetry,
+    PolicyStatus,
+    TargetRef,
+)
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -119,8 +125,8 @@ class MeshAccessLog(Model):
 _PATH = re.compile(r"/[^\0]*[^\0/]")
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshAccessLog = resource.spec
+def validate(resource: Resource[MeshAccessLog], reader: Reader) -> Errors:
+    spec = resource.spec
     top = policy_checks.top_kind(spec.target_ref)
     yield from policy_checks.top_ref(spec, policy_checks.SYSTEM_TOP)
     yield from policy_checks.lists(spec)
@@ -194,23 +200,29 @@ def _json_field(field: JsonValue, path: str) -> Errors:
         yield FieldError(path, "is not a valid JSON object")
 
 
-KIND = Kind(
+def _log_files(config: PolicyConfig) -> Iterator[str]:
+    return (each.file.path for each in config.backends or () if each.type == "File" and each.file)
+
+
+KIND = PolicyKind(
     name="MeshAccessLog",
-    scope="mesh",
     path="meshaccesslogs",
     spec_type=MeshAccessLog,
+    config_type=PolicyConfig,
     status_type=PolicyStatus,
     arg="meshaccesslog",
     singular="Mesh Access Log",
     plural="Mesh Access Logs",
     short="mal",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
-    has_from=True,
-    has_rules=True,
+    in_kumactl=True,
     from_is_rules=True,
     order=600,
+    by_caller=True,
+    has_otel_backends=True,
+    holds_credentials=True,
+    log_files=_log_files,
+    # No producer_fields: it makes proxies write files or call collectors.
+    service_owner="proxies",
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies log connections and requests.",

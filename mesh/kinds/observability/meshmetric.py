@@ -10,9 +10,14 @@ import msgspec
 from mesh.errors import FieldError
 from mesh.formats import regexes
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Duration, Int32, Kind, Model, default
+from mesh.kinds.base import Duration, Int32, Model, PolicyKind, default
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import BackendResourceRef, OpenTelemetry, PolicyStatus, TargetRef
+from mesh.kinds.policy_structs import (
+    BackendResourceRef,
+    OpenTelemetry,
+    PolicyStatus,
+    TargetRef,
+)
 from mesh.limits import REGEX_WORK_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -116,8 +121,8 @@ class MeshMetric(Model):
 _PORT_FAULT = "port must be a valid (1-65535)"
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshMetric = resource.spec
+def validate(resource: Resource[MeshMetric], reader: Reader) -> Errors:
+    spec = resource.spec
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource))
     config, path = spec.default, "spec.default"
     yield from _patterns(spec)
@@ -164,19 +169,28 @@ def _backend(backend: Backend, path: str) -> Errors:
         yield from policy_checks.otel(collector, f"{path}.openTelemetry", port_required=True)
 
 
-KIND = Kind(
+def _pattern_warnings(resource: Resource[MeshMetric]) -> Iterator[str]:
+    """Validation refuses these, but an earlier release may have stored them."""
+    for path, pattern in patterns(resource.spec):
+        if pattern:
+            yield from policy_checks.unusable_pattern(path, pattern, "so it selects no metric")
+
+
+KIND = PolicyKind(
     name="MeshMetric",
-    scope="mesh",
     path="meshmetrics",
     spec_type=MeshMetric,
+    config_type=PolicyConfig,
     status_type=PolicyStatus,
     arg="meshmetric",
     singular="Mesh Metric",
     plural="Mesh Metrics",
     short="mm",
-    kds=POLICY_KDS,
-    is_policy=True,
+    in_kumactl=True,
     order=1500,
+    has_otel_backends=True,
+    service_owner="proxies",
+    pattern_warnings=_pattern_warnings,
     validate=validate,
     warn=policy_checks.warnings,
     description="Which metrics proxies publish, of themselves and of the applications behind them.",

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, IntOrString, Kind, Model, default
+from mesh.kinds.base import IntOrString, Model, PolicyKind, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import OpenTelemetry, PolicyStatus, TargetRef
 from mesh.reader import Reader
@@ -90,8 +90,8 @@ class MeshTrace(Model):
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshTrace = resource.spec
+def validate(resource: Resource[MeshTrace], reader: Reader) -> Errors:
+    spec = resource.spec
     supported = policy_checks.top_kinds(resource)
     yield from policy_checks.top_ref(spec, supported, gateway_tags=False)
     path, config = "spec.default", spec.default
@@ -166,19 +166,21 @@ def _share(value: int | str | None, path: str) -> Errors:
         yield FieldError(path, "must be between 0 and 100")
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshTrace",
-    scope="mesh",
     path="meshtraces",
     spec_type=MeshTrace,
+    config_type=PolicyConfig,
     status_type=PolicyStatus,
     arg="meshtrace",
     singular="Mesh Trace",
     plural="Mesh Traces",
     short="mtr",
-    kds=POLICY_KDS,
-    is_policy=True,
+    in_kumactl=True,
     order=700,
+    has_otel_backends=True,
+    holds_credentials=True,
+    service_owner="proxies",
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies report the spans of requests.",

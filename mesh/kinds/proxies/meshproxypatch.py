@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Literal
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Literal
 
 import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, FreeForm, FreeText, Kind, Model, Tags
+from mesh.kinds.base import FreeForm, FreeText, Model, PolicyKind, Tags
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
@@ -142,9 +142,9 @@ _SORTS = {
 }
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
+def validate(resource: Resource[MeshProxyPatch], reader: Reader) -> Errors:
     """Check the modifications. Their values are checked where Envoy's messages are known (proxypatch_values in xds)."""
-    spec: MeshProxyPatch = resource.spec
+    spec = resource.spec
     supported = policy_checks.top_kinds(resource)
     yield from policy_checks.top_ref(spec, supported, gateway_tags=False)
     if not spec.default.append_modifications:
@@ -215,19 +215,48 @@ def _json_patches(patches: Sequence[JsonPatch], path: str) -> Errors:
             yield FieldError(f"{at}.path", "root path cannot be removed")
 
 
-KIND = Kind(
+# The names of Envoy's fields of the type RegexMatcher that patches commonly set, in both spellings.
+_MATCHERS = frozenset({"safeRegex", "safe_regex", "safeRegexMatch", "safe_regex_match", "pattern"})
+
+
+def _pattern_warnings(resource: Resource[MeshProxyPatch]) -> Iterator[str]:
+    """The types in a JSON patch are only known when it is applied, so patterns are recognized by their field names."""
+    for index, change in enumerate(resource.spec.default.append_modifications or ()):
+        for attribute, name in zip(change.__struct_fields__, change.__struct_encode_fields__, strict=True):
+            mod = getattr(change, attribute)
+            for at, patch in enumerate(mod.json_patches or () if mod is not None else ()):
+                path = f"spec.default.appendModifications[{index}].{name}.jsonPatches[{at}].value"
+                parent, field = ["", "", *patch.path.split("/")][-2:]
+                for pattern in _patterns_in(parent, field, patch.value):
+                    yield from policy_checks.unusable_pattern(
+                        path, pattern, "so the resources that it changes are not updated"
+                    )
+
+
+def _patterns_in(parent: str, field: str, value: Any) -> Iterator[str]:
+    if isinstance(value, str) and field == "regex" and parent in _MATCHERS:
+        yield value
+    elif isinstance(value, Mapping):
+        for key, inner in value.items():
+            yield from _patterns_in(field, key, inner)
+    elif isinstance(value, list | tuple):
+        for inner in value:
+            yield from _patterns_in(parent, field, inner)
+
+
+KIND = PolicyKind(
     name="MeshProxyPatch",
-    scope="mesh",
     path="meshproxypatches",
     spec_type=MeshProxyPatch,
+    config_type=PolicyConfig,
     arg="meshproxypatch",
     arg_aliases=("meshproxypatches",),
     singular="Mesh Proxy Patch",
     plural="Mesh Proxy Patches",
     short="mpp",
-    kds=POLICY_KDS,
-    is_policy=True,
+    in_kumactl=True,
     order=9999,
+    pattern_warnings=_pattern_warnings,
     validate=validate,
     warn=policy_checks.warnings,
     description="Changes of the generated Envoy configuration, applied after all policies.",

@@ -8,7 +8,7 @@ import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Kind, Model, default
+from mesh.kinds.base import Model, PolicyKind, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
@@ -70,8 +70,8 @@ _ORDER = ("TLS10", "TLS11", "TLS12", "TLS13")
 _TOP = ("Mesh", "MeshSubset", "Dataplane")
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshTLS = resource.spec
+def validate(resource: Resource[MeshTLS], reader: Reader) -> Errors:
+    spec = resource.spec
     yield from policy_checks.top_ref(spec, _TOP)
     yield from policy_checks.lists(spec, required=False)
     for index, inlet in enumerate(spec.from_):
@@ -104,22 +104,21 @@ def _config(config: PolicyConfig, path: str, top: str) -> Errors:
 
 _MESH_ONLY = "can only be specified when top-level TargetRef kind is Mesh"
 
-KIND = Kind(
+
+KIND = PolicyKind(
     name="MeshTLS",
-    scope="mesh",
     path="meshtlses",
     spec_type=MeshTLS,
+    config_type=PolicyConfig,
     arg="meshtls",
     arg_aliases=("meshtlses",),
     singular="Mesh TLS",
     plural="Mesh TLSes",
     short="mtls",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_from=True,
-    has_rules=True,
+    in_kumactl=True,
     from_is_rules=True,
     order=300,
+    # No service_owner: it can lift what the owner of the mesh requires.
     validate=validate,
     warn=policy_checks.warnings,
     description="Whether a proxy accepts plaintext traffic, and its TLS versions and ciphers.",

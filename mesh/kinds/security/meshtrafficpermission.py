@@ -9,7 +9,7 @@ import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Kind, Model
+from mesh.kinds.base import Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import Match, TargetRef
 from mesh.reader import Reader
@@ -59,8 +59,8 @@ class MeshTrafficPermission(Model):
 _FROM = ("Mesh", "MeshSubset", "MeshService", "MeshServiceSubset")
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshTrafficPermission = resource.spec
+def validate(resource: Resource[MeshTrafficPermission], reader: Reader) -> Errors:
+    spec = resource.spec
     yield from policy_checks.top_ref(spec, policy_checks.ROUTE_TOP)
     yield from policy_checks.lists(spec)
     for index, inlet in enumerate(spec.from_):
@@ -85,28 +85,34 @@ def _clients(clients: Sequence[Match], path: str) -> Errors:
         yield from policy_checks.identity(client.spiffe_id, client.sni, f"{path}[{index}]")
 
 
-def _warn(resource: Resource) -> Iterator[str]:
-    yield from policy_checks.warnings(resource)
+_OLD_FROM = (
+    "'from' field is deprecated and will be removed in 3.0, use 'rules' with MeshIdentity (spiffeId) instead"
+)
+
+
+def _warn(resource: Resource[MeshTrafficPermission]) -> Iterator[str]:
+    yield from policy_checks.warnings(
+        resource,
+        old_from=_OLD_FROM,
+    )
     if any(client.target_ref.kind == "MeshService" for client in resource.spec.from_):
         yield (
             "MeshService value for 'from[].targetRef.kind' is deprecated, use MeshSubset with 'kuma.io/service' instead"
         )
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshTrafficPermission",
-    scope="mesh",
     path="meshtrafficpermissions",
     spec_type=MeshTrafficPermission,
+    config_type=PolicyConfig,
     arg="meshtrafficpermission",
     singular="Mesh Traffic Permission",
     plural="Mesh Traffic Permissions",
     short="mtp",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_from=True,
-    has_rules=True,
+    in_kumactl=True,
     order=1100,
+    service_owner="proxies",
     validate=validate,
     warn=_warn,
     description="Which clients may send traffic to which proxies.",

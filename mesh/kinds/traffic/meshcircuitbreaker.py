@@ -6,7 +6,7 @@ import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Duration, Int32, IntOrString, Kind, Model
+from mesh.kinds.base import Duration, Int32, IntOrString, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
@@ -120,8 +120,8 @@ class MeshCircuitBreaker(Model):
     rules: tuple[Rule, ...] = ()
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshCircuitBreaker = resource.spec
+def validate(resource: Resource[MeshCircuitBreaker], reader: Reader) -> Errors:
+    spec = resource.spec
     yield from policy_checks.top_ref(spec, policy_checks.SYSTEM_TOP)
     yield from policy_checks.lists(spec)
     for index, inlet in enumerate(spec.from_):
@@ -201,22 +201,20 @@ def _factor(value: int | str | None, path: str) -> Errors:
         yield FieldError(path, "must be greater than 0")
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshCircuitBreaker",
-    scope="mesh",
     path="meshcircuitbreakers",
     spec_type=MeshCircuitBreaker,
+    config_type=PolicyConfig,
     arg="meshcircuitbreaker",
     singular="Mesh Circuit Breaker",
     plural="Mesh Circuit Breakers",
     short="mcb",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
-    has_from=True,
-    has_rules=True,
+    in_kumactl=True,
     from_is_rules=True,
     order=1300,
+    producer_fields=("connectionLimits", "outlierDetection"),
+    service_owner="callers",
     validate=validate,
     warn=policy_checks.warnings,
     description="Limits the traffic to a destination, and ejects failing endpoints.",

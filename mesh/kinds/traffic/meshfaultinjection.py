@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 
 import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Duration, Int32, IntOrString, Kind, Model
+from mesh.kinds.base import Duration, Int32, IntOrString, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import Match, TargetRef
+from mesh.kinds.policy_structs import REQUESTS, Match, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -92,8 +93,8 @@ _GATEWAY_FROM = (
 )
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshFaultInjection = resource.spec
+def validate(resource: Resource[MeshFaultInjection], reader: Reader) -> Errors:
+    spec = resource.spec
     ref = spec.target_ref
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource))
     yield from policy_checks.lists(spec, required=False, replaced=("from",))
@@ -129,22 +130,25 @@ def _faults(faults: Sequence[Fault], path: str) -> Errors:
             yield from policy_checks.percentage(bandwidth.percentage, f"{at}.percentage")
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshFaultInjection",
-    scope="mesh",
     path="meshfaultinjections",
     spec_type=MeshFaultInjection,
+    config_type=PolicyConfig,
     arg="meshfaultinjection",
     singular="Mesh Fault Injection",
     plural="Mesh Fault Injections",
     short="mfi",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
-    has_from=True,
-    has_rules=True,
+    in_kumactl=True,
     order=800,
+    to_of_gateways=True,
+    by_caller=True,
+    protocols={"default.http": REQUESTS},
+    service_owner="proxies",
     validate=validate,
-    warn=policy_checks.warnings,
+    warn=partial(
+        policy_checks.warnings,
+        old_from="'from' field is deprecated, use 'rules' with SPIFFE-based 'matches' instead",
+    ),
     description="Injects faults into requests, for testing clients.",
 )

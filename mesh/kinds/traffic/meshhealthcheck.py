@@ -10,9 +10,9 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Duration, Int32, IntOrString, Kind, Model
+from mesh.kinds.base import Duration, Int32, IntOrString, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import HeaderKeyValue, TargetRef
+from mesh.kinds.policy_structs import PLAIN_HTTP, HeaderKeyValue, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -102,8 +102,8 @@ class MeshHealthCheck(Model):
     to: tuple[To, ...] = ()
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshHealthCheck = resource.spec
+def validate(resource: Resource[MeshHealthCheck], reader: Reader) -> Errors:
+    spec = resource.spec
     yield from policy_checks.top_ref(spec, policy_checks.SYSTEM_TOP)
     for index, outlet in enumerate(spec.to):
         yield from policy_checks.target_ref(
@@ -136,7 +136,7 @@ def _config(config: PolicyConfig, path: str) -> Errors:
         yield from policy_checks.in_range(status, f"{path}.http.expectedStatuses[{index}]", 100, 599)
 
 
-def _warn(resource: Resource) -> Iterator[str]:
+def _warn(resource: Resource[MeshHealthCheck]) -> Iterator[str]:
     yield from policy_checks.warnings(resource)
     for outlet in resource.spec.to:
         if outlet.default.healthy_panic_threshold is not None:
@@ -146,19 +146,34 @@ def _warn(resource: Resource) -> Iterator[str]:
             )
 
 
-KIND = Kind(
+# All but `eventLogPath`, which makes proxies write a file.
+_OF_PRODUCERS = (
+    "interval timeout unhealthyThreshold healthyThreshold initialJitter intervalJitter intervalJitterPercent "
+    "healthyPanicThreshold failTrafficOnPanic alwaysLogHealthCheckFailures noTrafficInterval tcp http grpc "
+    "reuseConnection"
+)
+
+
+KIND = PolicyKind(
     name="MeshHealthCheck",
-    scope="mesh",
     path="meshhealthchecks",
     spec_type=MeshHealthCheck,
+    config_type=PolicyConfig,
     arg="meshhealthcheck",
     singular="Mesh Health Check",
     plural="Mesh Health Checks",
     short="mhc",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
+    in_kumactl=True,
     order=1200,
+    holds_credentials=True,
+    protocols={
+        "default.http": PLAIN_HTTP,
+        "default.grpc": frozenset({"grpc"}),
+        "default.tcp": frozenset({"tcp"}),
+    },
+    log_files=lambda config: [config.event_log_path] if config.event_log_path else [],
+    producer_fields=tuple(_OF_PRODUCERS.split()),
+    service_owner="proxies",
     validate=validate,
     warn=_warn,
     description="How the endpoints of a destination are probed.",

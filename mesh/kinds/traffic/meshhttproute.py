@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 
 from msgspec import Meta
 
 from mesh.errors import FieldError
+from mesh.formats import regexes
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Kind, Model, Port, default
+from mesh.kinds.base import Model, PolicyKind, Port, default
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import BackendRef, HeaderMatch, HeaderModifier, TargetRef
+from mesh.kinds.policy_structs import (
+    REQUESTS,
+    BackendRef,
+    HeaderMatch,
+    HeaderModifier,
+    TargetRef,
+)
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -144,8 +151,8 @@ class MeshHTTPRoute(Model):
     to: tuple[To, ...] = ()
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshHTTPRoute = resource.spec
+def validate(resource: Resource[MeshHTTPRoute], reader: Reader) -> Errors:
+    spec = resource.spec
     top = policy_checks.top_kind(spec.target_ref)
     gateway = top == "MeshGateway"
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource))
@@ -277,19 +284,55 @@ def _backend_ref(ref: BackendRef, path: str) -> Errors:
         yield FieldError(f"{path}.port", "must be defined with kind MeshMultiZoneService")
 
 
-KIND = Kind(
+def _pattern_warnings(resource: Resource[MeshHTTPRoute]) -> Iterator[str]:
+    for index, outlet in enumerate(resource.spec.to):
+        for number, rule in enumerate(outlet.rules):
+            path = f"spec.to[{index}].rules[{number}]"
+            for at, match in enumerate(rule.matches):
+                if match.path is not None and match.path.type == "RegularExpression":
+                    yield from policy_checks.unusable_pattern(
+                        f"{path}.matches[{at}].path.value", match.path.value
+                    )
+                yield from policy_checks.unusable_conditions(match.headers, f"{path}.matches[{at}].headers")
+                yield from policy_checks.unusable_conditions(
+                    match.query_params, f"{path}.matches[{at}].queryParams"
+                )
+            for at, change in enumerate(rule.default.filters or ()):
+                yield from _substitutions(change.url_rewrite, f"{path}.default.filters[{at}].urlRewrite")
+                yield from _substitutions(
+                    change.request_redirect, f"{path}.default.filters[{at}].requestRedirect"
+                )
+
+
+def _substitutions(change: URLRewrite | RequestRedirect | None, path: str) -> Iterator[str]:
+    if change is None or change.path is None:
+        return
+    texts = {
+        "replaceFullPath": change.path.replace_full_path,
+        "replacePrefixMatch": change.path.replace_prefix_match,
+    }
+    for field, text in texts.items():
+        if text and not regexes.is_substitution(text):
+            yield f"{path}.path.{field}: cannot refer to groups, so backslashes are sent literally; remove them"
+
+
+KIND = PolicyKind(
     name="MeshHTTPRoute",
-    scope="mesh",
     path="meshhttproutes",
     spec_type=MeshHTTPRoute,
+    config_type=PolicyConfig,
     arg="meshhttproute",
     singular="Mesh HTTP Route",
     plural="Mesh HTTP Routes",
     short="mhttpr",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
+    in_kumactl=True,
     order=100,
+    is_route=True,
+    holds_credentials=True,
+    protocols={"rules": REQUESTS},
+    producer_fields=("filters", "backendRefs"),
+    service_owner="callers",
+    pattern_warnings=_pattern_warnings,
     validate=validate,
     warn=policy_checks.warnings,
     description="Routes HTTP requests to destinations, and modifies them.",

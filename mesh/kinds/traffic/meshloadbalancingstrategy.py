@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Count, Duration, IntOrString, Kind, Model
+from mesh.kinds.base import Count, Duration, IntOrString, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
@@ -194,8 +194,8 @@ class MeshLoadBalancingStrategy(Model):
 _ROUTE_REASON = "field is not allowed when targetRef.kind is MeshHTTPRoute, only hashPolicies is supported"
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshLoadBalancingStrategy = resource.spec
+def validate(resource: Resource[MeshLoadBalancingStrategy], reader: Reader) -> Errors:
+    spec = resource.spec
     top = policy_checks.top_kind(spec.target_ref)
     yield from policy_checks.top_ref(spec, policy_checks.SYSTEM_TOP)
     for index, outlet in enumerate(spec.to):
@@ -318,7 +318,7 @@ def _hash_policies(policies: Sequence[HashPolicy], path: str) -> Errors:
             yield FieldError(f"{at}.path", "must be an absolute path")
 
 
-def _warn(resource: Resource) -> Iterator[str]:
+def _warn(resource: Resource[MeshLoadBalancingStrategy]) -> Iterator[str]:
     yield from policy_checks.warnings(resource)
     for index, outlet in enumerate(resource.spec.to):
         balancer, path = outlet.default.load_balancer, f"spec.to[{index}].default"
@@ -337,20 +337,20 @@ def _warn(resource: Resource) -> Iterator[str]:
                     yield f"SourceIP type for '{old}[{number}].type' is deprecated, use Connection instead"
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshLoadBalancingStrategy",
-    scope="mesh",
     path="meshloadbalancingstrategies",
     spec_type=MeshLoadBalancingStrategy,
+    config_type=PolicyConfig,
     arg="meshloadbalancingstrategy",
     arg_aliases=("meshloadbalancingstrategies",),
     singular="Mesh Load Balancing Strategy",
     plural="Mesh Load Balancing Strategies",
     short="mlbs",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
+    in_kumactl=True,
     order=400,
+    producer_fields=("localityAwareness", "loadBalancer", "hashPolicies"),
+    service_owner="callers",
     validate=validate,
     warn=_warn,
     description="Selects the endpoint of a request, and its zone.",

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Sequence
+from functools import partial
 from typing import Literal
 
 import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import checks, policy_checks
-from mesh.kinds.base import POLICY_KDS, Int32, Kind, Model, default
+from mesh.kinds.base import Int32, Model, PolicyKind, default
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_structs import TargetRef
 from mesh.reader import Reader
@@ -47,8 +48,8 @@ _TOP = ("Mesh", "MeshSubset", "Dataplane")
 _HTTP = ("http", "http2", "grpc")
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshPassthrough = resource.spec
+def validate(resource: Resource[MeshPassthrough], reader: Reader) -> Errors:
+    spec = resource.spec
     yield from policy_checks.top_ref(spec, _TOP)
     matches = spec.default.append_match or ()
     for index, match in enumerate(matches):
@@ -120,19 +121,19 @@ def _conflicts(matches: Sequence[PassthroughMatch], path: str) -> Errors:
             seen.add(key)
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshPassthrough",
-    scope="mesh",
     path="meshpassthroughs",
     spec_type=MeshPassthrough,
+    config_type=PolicyConfig,
     arg="meshpassthrough",
     singular="Mesh Passthrough",
     plural="Mesh Passthroughs",
     short="mp",
-    kds=POLICY_KDS,
-    is_policy=True,
+    in_kumactl=True,
     order=500,
+    # No service_owner: it can lift what the owner of the mesh requires.
     validate=validate,
-    warn=policy_checks.warnings,
+    warn=partial(policy_checks.warnings, old_targets=False),
     description="Which traffic to destinations outside the mesh a proxy allows.",
 )

@@ -8,10 +8,10 @@ import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Count, Duration, Kind, Model
+from mesh.kinds.base import Count, Duration, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
 from mesh.kinds.policy_limits import RATE_INTERVAL_MIN_NS
-from mesh.kinds.policy_structs import Match, TargetRef
+from mesh.kinds.policy_structs import BYTES, REQUESTS, Match, TargetRef
 from mesh.kinds.traffic.meshhealthcheck import HeadersToAdd
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -95,8 +95,8 @@ _GATEWAY_FROM = (
 )
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshRateLimit = resource.spec
+def validate(resource: Resource[MeshRateLimit], reader: Reader) -> Errors:
+    spec = resource.spec
     ref = spec.target_ref
     supported = policy_checks.top_kinds(resource, "MeshHTTPRoute")
     yield from policy_checks.top_ref(spec, supported)
@@ -157,9 +157,9 @@ def _rate(rate: Rate | None, path: str) -> Errors:
         yield FieldError(f"{path}.interval", "must be greater than: 50ms")
 
 
-def _warn(resource: Resource) -> Iterator[str]:
+def _warn(resource: Resource[MeshRateLimit]) -> Iterator[str]:
     yield from policy_checks.warnings(resource)
-    spec: MeshRateLimit = resource.spec
+    spec = resource.spec
     lists: dict[str, Sequence[From | Rule | To]] = {"from": spec.from_, "rules": spec.rules, "to": spec.to}
     for name, entries in lists.items():
         for number, entry in enumerate(entries):
@@ -170,22 +170,22 @@ def _warn(resource: Resource) -> Iterator[str]:
                 yield f"'{path}' must be 400 or higher. Please update your configuration."
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshRateLimit",
-    scope="mesh",
     path="meshratelimits",
     spec_type=MeshRateLimit,
+    config_type=PolicyConfig,
     arg="meshratelimit",
     singular="Mesh Rate Limit",
     plural="Mesh Rate Limits",
     short="mrl",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
-    has_from=True,
-    has_rules=True,
+    in_kumactl=True,
     from_is_rules=True,
     order=900,
+    to_of_gateways=True,
+    by_caller=True,
+    protocols={"default.local.http": REQUESTS, "default.local.tcp": REQUESTS | BYTES},
+    service_owner="proxies",
     validate=validate,
     warn=_warn,
     description="Limits the rate of inbound requests and connections.",

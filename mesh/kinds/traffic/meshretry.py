@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import Literal
 
@@ -10,9 +10,9 @@ import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Count, Duration, Int32, Kind, Model, Tags, default
+from mesh.kinds.base import Count, Duration, Int32, Model, PolicyKind, Tags, default
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import HeaderMatch, HeaderName, TargetRef
+from mesh.kinds.policy_structs import BYTES, PLAIN_HTTP, HeaderMatch, HeaderName, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -143,8 +143,8 @@ HTTP_RETRY_ON = frozenset(
 """Conditions for retrying an HTTP request: events, methods, and the status codes that HTTP defines."""
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshRetry = resource.spec
+def validate(resource: Resource[MeshRetry], reader: Reader) -> Errors:
+    spec = resource.spec
     top = policy_checks.top_kind(spec.target_ref)
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource, "MeshHTTPRoute"))
     if top in ("MeshGateway", "MeshHTTPRoute"):
@@ -213,20 +213,34 @@ def _hosts(selections: Sequence[HostSelection], path: str) -> Errors:
                 yield FieldError(f"{at}.predicate", "OmitPreviousPriorities must only be specified once")
 
 
-KIND = Kind(
+def _pattern_warnings(resource: Resource[MeshRetry]) -> Iterator[str]:
+    for index, outlet in enumerate(resource.spec.to):
+        if (http := outlet.default.http) is not None:
+            path = f"spec.to[{index}].default.http"
+            yield from policy_checks.unusable_conditions(
+                http.retriable_response_headers, f"{path}.retriableResponseHeaders"
+            )
+            yield from policy_checks.unusable_conditions(
+                http.retriable_request_headers, f"{path}.retriableRequestHeaders"
+            )
+
+
+KIND = PolicyKind(
     name="MeshRetry",
-    scope="mesh",
     path="meshretries",
     spec_type=MeshRetry,
+    config_type=PolicyConfig,
     arg="meshretry",
     arg_aliases=("meshretries",),
     singular="Mesh Retry",
     plural="Mesh Retries",
     short="mr",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
+    in_kumactl=True,
     order=1400,
+    protocols={"default.http": PLAIN_HTTP, "default.grpc": frozenset({"grpc"}), "default.tcp": BYTES},
+    producer_fields=("tcp", "http", "grpc"),
+    service_owner="callers",
+    pattern_warnings=_pattern_warnings,
     validate=validate,
     warn=policy_checks.warnings,
     description="Which failed requests and connections are retried, and how often.",

@@ -9,9 +9,9 @@ from msgspec import Meta
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Kind, Model
+from mesh.kinds.base import Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import BackendRef, TargetRef
+from mesh.kinds.policy_structs import BYTES, REQUESTS, BackendRef, TargetRef
 from mesh.kinds.traffic.meshhttproute import backend_refs
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -46,8 +46,8 @@ class MeshTCPRoute(Model):
     to: Annotated[tuple[To, ...], Meta(min_length=1)] | None = msgspec.field(default=None)
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshTCPRoute = resource.spec
+def validate(resource: Resource[MeshTCPRoute], reader: Reader) -> Errors:
+    spec = resource.spec
     gateway = policy_checks.top_kind(spec.target_ref) == "MeshGateway"
     yield from policy_checks.top_ref(spec, policy_checks.top_kinds(resource))
     for index, outlet in enumerate(spec.to or ()):
@@ -61,19 +61,21 @@ def validate(resource: Resource, reader: Reader) -> Errors:
             yield from backend_refs(rule.default.backend_refs, at)
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshTCPRoute",
-    scope="mesh",
     path="meshtcproutes",
     spec_type=MeshTCPRoute,
+    config_type=PolicyConfig,
     arg="meshtcproute",
     singular="Mesh TCP Route",
     plural="Mesh TCP Routes",
     short="mtcpr",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
+    in_kumactl=True,
     order=200,
+    is_route=True,
+    protocols={"rules": REQUESTS | BYTES},
+    producer_fields=("backendRefs",),
+    service_owner="callers",
     validate=validate,
     warn=policy_checks.warnings,
     description="Routes TCP connections to destinations.",

@@ -6,9 +6,9 @@ import msgspec
 
 from mesh.errors import FieldError
 from mesh.kinds import policy_checks
-from mesh.kinds.base import POLICY_KDS, Duration, Kind, Model
+from mesh.kinds.base import Duration, Model, PolicyKind
 from mesh.kinds.policy_checks import Errors
-from mesh.kinds.policy_structs import Match, TargetRef
+from mesh.kinds.policy_structs import REQUESTS, Match, TargetRef
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -79,8 +79,8 @@ _HTTP_FIELDS = {
 _ROUTE_REASON = "can't be specified when top-level TargetRef is referencing MeshHTTPRoute"
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    spec: MeshTimeout = resource.spec
+def validate(resource: Resource[MeshTimeout], reader: Reader) -> Errors:
+    spec = resource.spec
     top = policy_checks.top_kind(spec.target_ref)
     supported = policy_checks.top_kinds(resource, "MeshHTTPRoute")
     yield from policy_checks.top_ref(spec, supported)
@@ -151,22 +151,23 @@ def _identity(config: PolicyConfig, path: str) -> Errors:
         yield FieldError(f"{path}.{name}", policy_checks.NOT_BY_IDENTITY)
 
 
-KIND = Kind(
+KIND = PolicyKind(
     name="MeshTimeout",
-    scope="mesh",
     path="meshtimeouts",
     spec_type=MeshTimeout,
+    config_type=PolicyConfig,
     arg="meshtimeout",
     singular="Mesh Timeout",
     plural="Mesh Timeouts",
     short="mt",
-    kds=POLICY_KDS,
-    is_policy=True,
-    has_to=True,
-    has_from=True,
-    has_rules=True,
+    in_kumactl=True,
     from_is_rules=True,
     order=1000,
+    by_caller=True,
+    routes_inherit=True,
+    protocols={"default.http": REQUESTS},
+    producer_fields=("connectionTimeout", "idleTimeout", "http"),
+    service_owner="callers",
     validate=validate,
     warn=policy_checks.warnings,
     description="Timeouts of connections, requests and streams.",

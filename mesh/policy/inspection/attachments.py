@@ -15,11 +15,11 @@ from typing import Any
 
 from mesh.documents.codec import to_document
 from mesh.policy.inspection.documents import rules_document, selected_dataplanes
-from mesh.policy.kinds import POLICY_KINDS
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import matched
 from mesh.policy.values import Item
 from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG, Resource
 
 Json = dict[str, Any]
@@ -31,7 +31,7 @@ def attached_policies(reader: Reader, dataplane: Resource) -> Json:
     if dataplane.spec.is_builtin_gateway:
         return _gateway(reader, dataplane)
     found: dict[str, list[Json]] = {}
-    for kind in sorted(POLICY_KINDS, key=lambda kind: kind.name):
+    for kind in sorted(POLICY_KINDS.values(), key=lambda kind: kind.name):
         if policies := matched(reader, dataplane, kind.name).policies:
             found[kind.name] = [_summary(reader, policy) for policy in policies]
     items = [{"type": "dataplane", "matchedPolicies": found}] if found else []

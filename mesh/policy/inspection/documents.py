@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from mesh.naming import parse_kri
-from mesh.policy.kinds import POLICY_KINDS, ROUTE_KINDS, PolicyKind
 from mesh.policy.matching.proxy import Endpoint, Proxy, gateway_proxy, item_of, proxy_of
 from mesh.policy.matching.targetref import MatchedPolicies, consider, find_route, match_proxy
 from mesh.policy.merging.inbound import InboundRule, InboundRules, from_entries, inbound_rules
@@ -37,6 +36,7 @@ from mesh.policy.metadata import Meta, with_section
 from mesh.policy.precedence import sort_outbound
 from mesh.policy.values import Entry, Item, Source
 from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS, ROUTE_KINDS, PolicyKind
 from mesh.resource import Resource
 
 Json = dict[str, Any]
@@ -60,7 +60,7 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
     rules: list[Json] = []
     http_matches: dict[str, Any] = {}
     steps = Steps()
-    for kind in POLICY_KINDS:
+    for kind in POLICY_KINDS.values():
         matched = match_proxy(reader, proxy, kind.name, shadow=shadow)
         if not matched.policies:
             continue
@@ -280,7 +280,7 @@ def _tcp_routes(rule: ResourceRule) -> list[Json]:
 
 def _matched_kinds(reader: Reader, dataplane: Resource) -> Iterator[tuple[PolicyKind, MatchedPolicies]]:
     proxy = proxy_of(reader, item_of(dataplane))
-    for kind in POLICY_KINDS:
+    for kind in POLICY_KINDS.values():
         matched = match_proxy(reader, proxy, kind.name)
         if matched.policies:
             yield kind, matched

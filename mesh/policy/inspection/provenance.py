@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from mesh.policy.inspection.documents import meshservices_exclusive, too_many
-from mesh.policy.kinds import POLICY_KINDS
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import MatchedPolicies, match_proxy
 from mesh.policy.merging.inbound import FROM_AS_RULES, from_entries, inbound_rules
@@ -28,6 +27,7 @@ from mesh.policy.merging.subset import (
 )
 from mesh.policy.values import Item
 from mesh.reader import Reader
+from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG, Resource
 
 Json = dict[str, Any]
@@ -52,7 +52,7 @@ def sections_of(reader: Reader, dataplane: Resource, callee: Callee | None = Non
     proxy = proxy_of(reader, item_of(dataplane))
     sections = []
     steps = Steps()
-    for kind in POLICY_KINDS:
+    for kind in POLICY_KINDS.values():
         matched = match_proxy(reader, proxy, kind.name)
         arguments = reader, kind.name, dataplane.mesh, matched.policies
         if callee is not None:

@@ -10,13 +10,15 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from mesh.kinds.common import Condition
+from mesh.kinds.policy_checks import defaults_of
 from mesh.kinds.policy_structs import OtelCondition, PolicyStatus
 from mesh.kinds.services.others import MeshOpenTelemetryBackendStatus
 from mesh.reader import Reader
+from mesh.registry import policies_with
 from mesh.resource import Resource
 
 BACKEND = "MeshOpenTelemetryBackend"
-POLICIES = ("MeshAccessLog", "MeshMetric", "MeshTrace")
+POLICIES = policies_with(lambda kind: kind.has_otel_backends)
 KINDS = frozenset({BACKEND, *POLICIES})
 """The kinds whose status is computed."""
 
@@ -62,10 +64,7 @@ def _text(labels: Labels) -> str:
 
 def references(policy: Resource) -> Iterator[Labels]:
     """The labels by which a policy refers to backends, one set for each reference."""
-    spec = policy.spec
-    entries = [entry for name in ("to", "from_", "rules") for entry in getattr(spec, name, None) or ()]
-    configs = [getattr(spec, "default", None), *(getattr(entry, "default", None) for entry in entries)]
-    for config in configs:
+    for config in defaults_of(policy.spec):
         for backend in getattr(config, "backends", None) or ():
             ref = backend.open_telemetry.backend_ref if backend.open_telemetry is not None else None
             if ref is not None and ref.labels:

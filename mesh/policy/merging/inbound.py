@@ -18,8 +18,9 @@ from mesh.policy.merging.merge import merge_configs
 from mesh.policy.merging.outbound import Rule, element_config, merge_entries
 from mesh.policy.precedence import sort_inbound
 from mesh.policy.values import MESH, Entry, Item, PolicyConfig, Source, elements, target_of
+from mesh.registry import policies_with
 
-FROM_AS_RULES = frozenset({"MeshAccessLog", "MeshCircuitBreaker", "MeshRateLimit", "MeshTLS", "MeshTimeout"})
+FROM_AS_RULES = frozenset(policies_with(lambda kind: kind.from_is_rules))
 """Kinds for which `from` is another form of `rules`."""
 
 Match = Mapping[str, Any]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import quote
 
-from mesh.admission import patterns
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
-from mesh.registry import KINDS
+from mesh.kinds.base import no_warnings
+from mesh.registry import POLICY_KINDS
 from raftmesh.cli.client import Client
 from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.doctor.findings import Finding
@@ -20,7 +20,7 @@ def of_policies(client: Client, mesh: str) -> Iterator[Finding]:
 
     mesh: "" for all. Raises CommandError.
     """
-    for kind in (KINDS[name] for name in patterns.KINDS):
+    for kind in (each for each in POLICY_KINDS.values() if each.pattern_warnings is not no_warnings):
         try:
             documents = all_items(client, path_of(kind, quote(mesh, safe="")) if mesh else f"/{kind.path}")
         except CommandError as error:
@@ -32,6 +32,6 @@ def of_policies(client: Client, mesh: str) -> Iterator[Finding]:
                 policy = decode(document)
             except (Invalid, BadRequest):  # from a newer release
                 continue
-            for warning in patterns.warnings(policy):
+            for warning in kind.pattern_warnings(policy):
                 where = f"{policy.mesh}/{policy.name}"
                 yield Finding(where, "invalid-regex", "warning", f"{kind.name} {policy.name}: {warning}")

@@ -22,13 +22,14 @@ from mesh.kinds.security.transition import Transition
 from mesh.naming import service_id
 from mesh.proxies.coverage import allows_plain_text, gap_of, has_mesh_ca, intended_identity, needs_identity
 from mesh.proxies.identity import services_of, valid_id
+from mesh.registry import policies_with
 from mesh.resource import Resource
 from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
 from raftmesh.cli.identity.steps import MeshState, document_of
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 PERMISSION = "MeshTrafficPermission"
-KINDS_BY_CLIENT = (PERMISSION, "MeshAccessLog", "MeshFaultInjection", "MeshRateLimit", "MeshTimeout")
+KINDS_BY_CLIENT = (PERMISSION, *policies_with(lambda kind: kind.by_caller))
 """Policies whose rules may name clients by their SPIFFE IDs."""
 
 

@@ -12,7 +12,7 @@ from raftmesh.demo.scenario import until
 from tests.support.identity.documents import MTLS, of_mesh
 from tests.support.identity.harness import apply, carry_out
 from tests.support.identity.traffic import OLD_ID, Migrating
-from tests.support.xds.envoy.identity.permissions import KIND, MESH, by_id, by_tags, subset
+from tests.support.xds.model.identity.permissions import KIND, MESH, by_id, by_tags, subset
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy]
 

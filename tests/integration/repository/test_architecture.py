@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from mesh.registry import POLICY_KINDS
 from tests.support.paths import ROOT
 
 PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos")
@@ -75,6 +76,23 @@ def test_only_one_module_waits_for_the_first_of_several_jobs() -> None:
     assert [name for name in names if not name.startswith(("raftstore/", "chaos/"))] == [
         "mesh/concurrency.py"
     ]
+
+
+def test_no_module_keeps_its_own_list_of_policies() -> None:
+    """Declare the fact in `PolicyKind`, and use `policies_with`. (The migration of older kinds names its results.)"""
+
+    def names_in(node: ast.AST) -> set[object]:
+        items = node.keys if isinstance(node, ast.Dict) else getattr(node, "elts", ())
+        return {item.value for item in items if isinstance(item, ast.Constant)} & POLICY_KINDS.keys()
+
+    offenders = [
+        f"{path.relative_to(ROOT)}: {sorted(map(str, names))}"
+        for path in modules()
+        if not path.is_relative_to(ROOT / "chaos") and "migration" not in path.parts
+        for node in ast.walk(ast.parse(path.read_text()))
+        if len(names := names_in(node)) > 2
+    ]
+    assert offenders == []
 
 
 def test_yaml_is_read_in_one_place() -> None:

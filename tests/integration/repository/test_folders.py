@@ -17,6 +17,8 @@ PACKAGES = ("mesh", "raftstore", "xds", "kds", "dp", "cp", "raftmesh", "chaos", 
 MODULES_MAX = 15
 FUNCTION_LINES_MAX = 65
 
+# These grow by one module for each policy.
+REGISTRIES = {"xds/envoy/policies"}
 FULL_FOLDERS: set[str] = set()
 LONG_FUNCTIONS: set[str] = set()
 # Modules with circular imports, including those for type annotations.
@@ -30,7 +32,9 @@ def sources() -> list[Path]:
 def full_folders() -> set[str]:
     """Folders with more than MODULES_MAX modules."""
     counts = Counter(path.parent for path in sources() if path.name != "__init__.py")
-    return {str(folder.relative_to(ROOT)) for folder, count in counts.items() if count > MODULES_MAX}
+    return {
+        str(folder.relative_to(ROOT)) for folder, count in counts.items() if count > MODULES_MAX
+    } - REGISTRIES
 
 
 def long_functions() -> set[str]:

@@ -14,7 +14,7 @@ _MEMBERS = "tests/unit/mesh/kinds/proxies/test_dataplane_membership.py::"
 _CHECKS = "tests/unit/xds/envoy/observability/test_health_checks.py::test_a_probe_sets_how_it_is_checked"
 _STATUS = "tests/unit/cp/pki/controllers/test_identity_status.py::"
 _BUNDLED = "tests/unit/cp/pki/certificates/test_bundled.py::"
-_SPIFFE = "tests/unit/xds/envoy/identity/test_spiffe.py::"
+_SPIFFE = "tests/unit/xds/model/identity/test_spiffe.py::"
 _TARGETS = f"{_ROLES}test_the_target_of_a_policy"
 
 # Kind -> test -> fields.

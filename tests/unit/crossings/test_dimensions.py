@@ -8,9 +8,8 @@ from itertools import combinations, product
 import pytest
 
 from chaos.trials import apply
-from mesh.policy.kinds import POLICY_KINDS
 from mesh.policy.matching.destination import REAL_KINDS
-from mesh.registry import KINDS
+from mesh.registry import KINDS, POLICY_KINDS
 from tests.crossings import covering
 from tests.crossings.behaviours import BEHAVIOURS
 from tests.crossings.builds import BROKEN
@@ -29,7 +28,7 @@ def pairs_in(cases: Iterable[Case]) -> set[Pair]:
 def test_each_kind_of_policy_has_a_row_for_each_of_its_fields() -> None:
     expected = {
         Policy(kind.name, field)
-        for kind in POLICY_KINDS
+        for kind in POLICY_KINDS.values()
         for field in ("to", "from", "rules", "default")
         if (kind.single if field == "default" else getattr(kind, f"has_{field}"))
     }

@@ -20,8 +20,7 @@ from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.kinds.policy_structs import RefKind, TargetRef
 from mesh.kinds.without_effect import FIELDS
-from mesh.policy.kinds import POLICY_KINDS
-from mesh.registry import KINDS
+from mesh.registry import KINDS, POLICY_KINDS
 from tests.support.effects.changes import Path, leaves, variants
 from tests.support.effects.elsewhere import CHOICES, REFERENCES, TESTED
 from tests.support.effects.observed import ZONE, observed
@@ -30,7 +29,7 @@ from tests.support.paths import ROOT
 from tests.support.xds.envoy.worlds import policy
 
 HEAD = frozenset({"type", "mesh", "name", "labels", "status"})
-POLICIES = {kind.name for kind in POLICY_KINDS}
+POLICIES = {kind.name for kind in POLICY_KINDS.values()}
 OTHERS = [
     kind.name for kind in KINDS.values() if kind.name not in POLICIES and kind.path and not kind.read_only
 ]

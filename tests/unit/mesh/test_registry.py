@@ -5,14 +5,18 @@ from __future__ import annotations
 import pytest
 
 from mesh.kinds.base import Kds
-from mesh.registry import KINDS, kind_by_arg, kind_by_path
+from mesh.registry import KINDS, POLICY_KINDS, kind_by_arg, kind_by_path
 
 
-def test_all_kinds_are_there() -> None:
-    policies = {name for name, kind in KINDS.items() if kind.is_policy}
-    assert len(policies) == 16
-    assert len(KINDS) == 43
+def test_all_kinds_of_kuma_are_found() -> None:
+    assert sum(kind.in_kumactl for kind in POLICY_KINDS.values()) == 16
+    assert sum(kind.in_kumactl for kind in KINDS.values()) == 40
     assert list(KINDS) == sorted(KINDS)
+
+
+def test_policies_are_listed_in_a_strict_order() -> None:
+    orders = [kind.order for kind in POLICY_KINDS.values()]
+    assert orders == sorted(set(orders))
 
 
 def test_names_do_not_collide() -> None:

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mesh.policy.kinds import BY_NAME
 from mesh.policy.matching.proxy import Proxy
 from mesh.policy.values import Item
+from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from xds.envoy.explain.causes import Needed, Part, Probe, needed, ordered_parts
@@ -95,7 +95,10 @@ def _policy_causes(view: View, probe: Probe, selected: Sequence[Item]) -> Needed
     mine = {policy.meta.key for policy in selected}
     mesh = str(probe.plan.args[0])
     parts = [
-        Part(policy.key) for kind in BY_NAME for policy in view.list(kind, mesh) if policy.key not in mine
+        Part(policy.key)
+        for kind in POLICY_KINDS
+        for policy in view.list(kind, mesh)
+        if policy.key not in mine
     ]
     return needed(probe.without, probe.value, parts + ordered_parts(view, selected), probe.causes_max)
 
@@ -106,7 +109,7 @@ def _others(view: View, keys: Iterable[tuple[str, str, str]], index_keys: Iterab
     for index, *rest in index_keys:
         if index == "kind":
             found.update(dict.fromkeys(each.key for each in view.list(*rest)))
-    present = [key for key in found if key.kind not in BY_NAME and view.get(*key) is not None]
+    present = [key for key in found if key.kind not in POLICY_KINDS and view.get(*key) is not None]
     return [Part(key) for key in present[:CANDIDATES_MAX]]
 
 

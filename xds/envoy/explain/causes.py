@@ -18,10 +18,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.policy.kinds import BY_NAME
 from mesh.policy.merging.outbound import outbound_entries
 from mesh.policy.precedence import sort_outbound
 from mesh.policy.values import Item
+from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
 from xds.engine import DerivationFailed, Engine, Query
@@ -51,7 +51,7 @@ class Part:
 
 def parts_of(resource: Resource) -> list[Part]:
     """The elements of a policy in order. A resource without lists has one part."""
-    if resource.kind not in BY_NAME:
+    if resource.kind not in POLICY_KINDS:
         return [Part(resource.key)]
     parts = [
         Part(resource.key, field, index)

@@ -13,9 +13,8 @@ from typing import Any, NamedTuple
 from xds import proto
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
-from xds.envoy import policies
 from xds.envoy.plans.patched import patched_resource
-from xds.envoy.policies import permission
+from xds.envoy.policies import meshtls, permission
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.gateway.destinations import ORIGIN
 from xds.model.identity import permissions
@@ -109,7 +108,7 @@ class Paths:
         if inbound.security is None:
             return True
         if not caller.uris:
-            return policies.permissive(inbound)
+            return meshtls.permissive(inbound)
         text = dict(inbound.rules).get(permissions.KIND, "")
         return self._allows(text, inbound.mesh, inbound.security, caller.uris, upstream.sni)
 

@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from mesh.policy.kinds import BY_NAME, POLICY_KINDS
 from mesh.policy.matching.destination import REAL_KINDS, resolve
 from mesh.policy.matching.proxy import Endpoint, Proxy, item_of
 from mesh.policy.matching.targetref import Selection, consider, ordered_policies
 from mesh.policy.merging.inbound import FROM_AS_RULES
 from mesh.policy.metadata import with_section
 from mesh.policy.values import Item, elements, target_of
+from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import View
 from xds.envoy.explain.causes import Part, Probe, ordered_parts, parts_of
@@ -88,7 +88,7 @@ def verdicts(view: View, proxy: Proxy, *, shadow: bool = False) -> Verdicts:
     """The policies that select a proxy, and the reasons why the others do not."""
     chosen: list[tuple[Item, Selection]] = []
     passed: list[PassedOver] = []
-    for kind in POLICY_KINDS:
+    for kind in POLICY_KINDS.values():
         for policy in ordered_policies(view, kind.name, proxy.meta.mesh):
             verdict = consider(view, policy, proxy, shadow=shadow)
             if verdict.selected:
@@ -101,7 +101,7 @@ def verdicts(view: View, proxy: Proxy, *, shadow: bool = False) -> Verdicts:
 
 def _elsewhere(view: View, proxy: Proxy) -> Iterator[PassedOver]:
     """Policies of other meshes whose targetRef matches this proxy by more than its mesh."""
-    for kind in POLICY_KINDS:
+    for kind in POLICY_KINDS.values():
         for stored in view.list(kind.name):
             if stored.mesh == proxy.meta.mesh:
                 continue
@@ -136,7 +136,7 @@ def unused(
             continue
         for part in parts:
             reason = _of_part(view, policy, part, place)
-            if part.field == "to" and not BY_NAME[policy.meta.kind].has_to_for(proxy.gateway):
+            if part.field == "to" and not POLICY_KINDS[policy.meta.kind].has_to_for(proxy.gateway):
                 reason = "only applies to builtin gateways"
             if reason:
                 found.append(PassedOver(stored, part.rule, reason))
@@ -149,7 +149,7 @@ def unused(
 
 def _whole(policy: Item, verdict: Selection, place: ServedTraffic) -> str:
     """The reason why a whole policy does not apply to the traffic; "" if it does."""
-    kind = BY_NAME[policy.meta.kind]
+    kind = POLICY_KINDS[policy.meta.kind]
     inward = any(elements(policy, field) for field in ("from", "rules"))
     outward = bool(elements(policy, "to"))
     if kind.single:

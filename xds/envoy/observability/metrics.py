@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
+from mesh.kinds.base import required
+from mesh.kinds.observability.meshmetric import KIND, Prometheus
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, named, serialized, socket_address, wrapped
@@ -24,7 +25,6 @@ from xds.model.inputs.dataplanes import DataplaneFacts
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.types import CLUSTER, LISTENER, Encoded
 
-KIND = "MeshMetric"
 RUNNER_PATH = "/meshmetric"
 SOURCE = "_kuma:metrics:hijacker"
 DEFAULT_BACKEND = "default-backend"
@@ -97,10 +97,10 @@ def metric_items(
     config = config_of(KIND, proxy)
     for backend in (config.backends or ()) if config is not None else ():
         if backend.type == "OpenTelemetry":
-            if backend.open_telemetry.endpoint not in pipes:
-                yield from _pushed(backend.open_telemetry.endpoint, client)
+            if (endpoint := required(backend.open_telemetry).endpoint) not in pipes:
+                yield from _pushed(endpoint, client)
         else:
-            yield from _scraped(backend.prometheus, facts, client, security)
+            yield from _scraped(required(backend.prometheus), facts, client, security)
 
 
 def _pushed(endpoint: str, client: Client) -> Iterator[Item]:
@@ -115,7 +115,7 @@ def _pushed(endpoint: str, client: Client) -> Iterator[Item]:
 
 
 def _scraped(
-    backend: Any, facts: DataplaneFacts, client: Client, security: tls.Security | None
+    backend: Prometheus, facts: DataplaneFacts, client: Client, security: tls.Security | None
 ) -> Iterator[Item]:
     start = "system_meshmetric_prometheus_" if client.unified else "_kuma:metrics:prometheus:"
     name = f"{start}{backend.client_id or DEFAULT_BACKEND}"

@@ -10,10 +10,12 @@ Collectors with OTLP over HTTP are always reached directly, because the runner o
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from mesh.formats.durations import canonical
+from mesh.kinds.base import required
+from mesh.kinds.observability import meshmetric, meshtrace
 from mesh.kinds.services.others import OtelEnv
 from xds.engine import Context, derivation
 from xds.model.inputs.client import Client, OtelSettings
@@ -62,7 +64,7 @@ def _known(ctx: Context, mesh: str) -> tuple[Any, ...]:
 def otel_document(client: Client, pipes: Pipes, proxy: KindConfigs, log_clusters: Pairs) -> str:
     """The document `/otel`; "" if nothing goes through the runner. log_clusters: (endpoint, cluster) of access logs."""
     used: dict[str, dict[str, str]] = {
-        "traces": dict.fromkeys(_endpoints("MeshTrace", proxy), ""),
+        "traces": dict.fromkeys(_trace_endpoints(proxy), ""),
         "logs": dict.fromkeys((endpoint for endpoint, _ in log_clusters), ""),
         "metrics": dict(_intervals(proxy)),
     }
@@ -79,21 +81,19 @@ def otel_document(client: Client, pipes: Pipes, proxy: KindConfigs, log_clusters
     return json.dumps({"backends": backends}, separators=(",", ":")) if backends else ""
 
 
-def _endpoints(kind: str, proxy: KindConfigs) -> Iterator[str]:
-    for backend in _otel_backends(kind, proxy):
-        yield backend.endpoint
+def _trace_endpoints(proxy: KindConfigs) -> Iterator[str]:
+    config = config_of(meshtrace.KIND, proxy)
+    for backend in (config.backends or ()) if config is not None else ():
+        if backend.type == "OpenTelemetry":
+            yield required(backend.open_telemetry).endpoint
 
 
 def _intervals(proxy: KindConfigs) -> Iterator[tuple[str, str]]:
-    for backend in _otel_backends("MeshMetric", proxy):
-        interval = backend.refresh_interval
-        yield backend.endpoint, "" if interval is None else canonical(interval)
-
-
-def _otel_backends(kind: str, proxy: KindConfigs) -> Iterable[Any]:
-    config = config_of(kind, proxy)
-    backends = (config.backends or ()) if config is not None else ()
-    return [backend.open_telemetry for backend in backends if backend.type == "OpenTelemetry"]
+    config = config_of(meshmetric.KIND, proxy)
+    for backend in (config.backends or ()) if config is not None else ():
+        if backend.type == "OpenTelemetry":
+            otel = required(backend.open_telemetry)
+            yield otel.endpoint, "" if otel.refresh_interval is None else canonical(otel.refresh_interval)
 
 
 def _backend(pipe: Pipe) -> dict[str, Any]:

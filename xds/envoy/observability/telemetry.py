@@ -6,6 +6,8 @@ import ipaddress
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from mesh.kinds.base import required
+from mesh.kinds.observability import meshaccesslog, meshtrace
 from xds.encode import encode
 from xds.engine import Context, derivation
 from xds.envoy.draft import Draft, Fields, named, serialized
@@ -13,10 +15,10 @@ from xds.envoy.messages import cluster
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.messages.sockets import SOCKET, TLS
 from xds.envoy.observability.otel_pipes import Pipes
-from xds.envoy.policies import accesslog, trace
+from xds.envoy.policies import trace
 from xds.envoy.resources.backends import Item
 from xds.model.inputs.facts import Pairs
-from xds.model.inputs.policy_config import KindConfigs, config_of
+from xds.model.inputs.policy_config import KindConfigs, config_of, decode_config
 from xds.types import CLUSTER, Encoded
 
 
@@ -89,13 +91,13 @@ def collector_item(collector: CollectorCluster) -> Item:
 
 def trace_items(proxy: KindConfigs, pipes: Pipes, *, ipv6: bool, unified: bool) -> Iterator[Item]:
     """The clusters of the collectors that receive spans."""
-    config = config_of(trace.KIND, proxy)
+    config = config_of(meshtrace.KIND, proxy)
     for backend in (config.backends or ()) if config is not None else ():
         name, found = trace.collector_of(backend, unified=unified)
         http2 = backend.type == "OpenTelemetry" and not found.over_http
         tls = found.tls and backend.type == "Zipkin"
         collector = CollectorCluster(name, found.host, found.port, http2, ipv6=ipv6, tls=tls)
-        if backend.type == "OpenTelemetry" and (pipe := pipes.get(backend.open_telemetry.endpoint)):
+        if backend.type == "OpenTelemetry" and (pipe := pipes.get(required(backend.open_telemetry).endpoint)):
             collector = replace(collector, host=pipe.socket, port=0)
         yield Item(CLUSTER, name, trace_cluster.query(collector))
 
@@ -104,9 +106,11 @@ def log_clusters(all_configs: Iterable[KindConfigs], *, unified: bool) -> Pairs:
     """(endpoint, name of its cluster) of each collector of log records. unified: named by address, not by number."""
     found: dict[str, None] = {}
     for configs in all_configs:
-        for _, text in (pair for pair in configs if pair[0] == accesslog.KIND):
-            backends = config_of(accesslog.KIND, ((accesslog.KIND, text),)).backends or ()
-            found.update({b.open_telemetry.endpoint: None for b in backends if b.type == "OpenTelemetry"})
+        for _, text in (pair for pair in configs if pair[0] == meshaccesslog.KIND.name):
+            backends = decode_config(meshaccesslog.KIND, text).backends or ()
+            found.update(
+                {required(b.open_telemetry).endpoint: None for b in backends if b.type == "OpenTelemetry"}
+            )
     if unified:
         return tuple((each, f"system_meshaccesslog_otel_{otel_collector(each).name}") for each in found)
     return tuple((endpoint, f"meshaccesslog:opentelemetry:{n}") for n, endpoint in enumerate(found))

@@ -8,8 +8,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from mesh.kinds.observability import meshaccesslog
 from xds.engine import Context, derivation
-from xds.envoy.policies import INBOUND_CLUSTER_KINDS, accesslog
+from xds.envoy.policies import hooks
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.inbound import inbound_cluster, inbound_listener
 from xds.model.identity import permissions
@@ -37,8 +38,8 @@ def _configs(ctx: Context, policies: PolicySet, zone: str) -> _Configs:
     rules = policy_config.inbound_rules_by_client(ctx, policies.mesh, names)
     if permitting := dict(names).get(permissions.KIND):
         rules += ((permissions.KIND, permissions.permission_rules(ctx, policies.mesh, permitting, zone)),)
-    logs = [text for kind, text in (*configs, *rules) if kind == accesslog.KIND]
-    of_cluster = policy_config.only(configs, INBOUND_CLUSTER_KINDS)
+    logs = [text for kind, text in (*configs, *rules) if kind == meshaccesslog.KIND.name]
+    of_cluster = policy_config.only(configs, hooks.INBOUND_CLUSTER.kinds)
     return _Configs(configs, rules, of_cluster, bool(logs), any('"type":"Tcp"' in text for text in logs))
 
 

@@ -47,7 +47,7 @@ def profile_of(
     """What the outbounds of a proxy depend on, and nothing else. Its first inbound determines its MeshTLS."""
     uses, zone = policies.outbounds, facts.zone or client.zone
     logged = None
-    if uses.logs or policies.of_listeners:
+    if uses.logs or policies.of_outbound_listeners:
         logged = replace(
             source,
             address=source.address if uses.log_address else "",
@@ -61,7 +61,7 @@ def profile_of(
         bind=facts.transparent is None,
         unified=client.unified,
         dynamic_routes=client.dynamic_routes,
-        proxy=policies.of_listeners,
+        proxy=policies.of_outbound_listeners,
         source=logged,
         tags=facts.tags if uses.tags else (),
         zone_first=settings.locality_aware,

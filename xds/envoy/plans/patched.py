@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.policy.merging.typed import CONFIG_TYPES
+from mesh.kinds.proxies import meshproxypatch
 from mesh.work import spend
 from xds import proto
 from xds.constraints import regex_matchers, violations
@@ -61,7 +61,7 @@ _REGEX_FIELD = re.compile(rb'"regex":("(?:[^"\\]|\\.)*+")')
 
 def patch_of(proxy: KindConfigs) -> str:
     """The MeshProxyPatch of a proxy as JSON; "" if there is none."""
-    config = raw_config(proxypatch.KIND, proxy)
+    config = raw_config(meshproxypatch.KIND.name, proxy)
     return text_of(config) if config else ""
 
 
@@ -76,7 +76,7 @@ def patched_items(items: Iterable[Item], patch: str) -> Iterator[Item]:
 
 def _added(patch: str) -> Iterator[Item]:
     """The resources that a patch adds; its later modifications also apply to them."""
-    config = msgspec.json.decode(patch, type=CONFIG_TYPES[proxypatch.KIND])
+    config = msgspec.json.decode(patch, type=meshproxypatch.PolicyConfig)
     changes = msgspec.json.decode(patch).get("appendModifications") or ()
     for at, type_url, name, resource in proxypatch.additions(config):
         rest = text_of({"appendModifications": changes[at + 1 :]})
@@ -100,7 +100,7 @@ def patched_item(item: Item, patch: str) -> Item:
 def _relevant(patch: str, type_url: str, origin: str) -> str:
     """The part of a patch that may change such a resource; "" if there is none. The others change nothing there, so the
     resource need not be derived again when they do."""
-    config: Any = msgspec.json.decode(patch, type=CONFIG_TYPES[proxypatch.KIND])
+    config = msgspec.json.decode(patch, type=meshproxypatch.PolicyConfig)
     texts = msgspec.json.decode(patch).get("appendModifications") or ()
     changes = zip(config.append_modifications or (), texts, strict=True)
     found = [text for change, text in changes if proxypatch.concerns(change, type_url, origin)]
@@ -141,7 +141,7 @@ def added_resource(ctx: Context, type_url: str, name: str, text: str, patch: str
 
 
 def _patched(type_url: str, name: str, origin: str, resource: dict[str, Any], patch: str) -> Encoded | None:
-    config = msgspec.json.decode(patch, type=CONFIG_TYPES[proxypatch.KIND])
+    config = msgspec.json.decode(patch, type=meshproxypatch.PolicyConfig)
     before = _regexes_in(resource)
     found = proxypatch.patched(type_url, origin, resource, config)
     if found is None:

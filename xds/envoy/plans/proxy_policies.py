@@ -8,10 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from mesh.kinds.observability import meshaccesslog
+from mesh.kinds.security.meshtls import KIND as MESH_TLS
+from mesh.kinds.traffic import (
+    meshhealthcheck,
+    meshloadbalancingstrategy,
+)
 from mesh.policy.values import PolicyConfig, elements, target_of
 from xds.engine import Context, derivation
 from xds.envoy.observability import telemetry
-from xds.envoy.policies import PASSTHROUGH_KINDS, accesslog, healthcheck, loadbalancing, meshtls
+from xds.envoy.policies import accesslog, hooks
 from xds.model.inputs import policy_config
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs, only
@@ -43,9 +49,14 @@ class ProxyPolicies(NamedTuple):
     outbounds: OfOutbounds
 
     @property
-    def of_listeners(self) -> KindConfigs:
-        """The configs for the proxy as a whole that affect its listeners."""
-        return only(self.proxy, ("MeshTrace",))
+    def of_inbound_listeners(self) -> KindConfigs:
+        """The configs for the proxy as a whole that affect the listeners of its inbounds."""
+        return only(self.proxy, hooks.INBOUND_LISTENER.single_kinds)
+
+    @property
+    def of_outbound_listeners(self) -> KindConfigs:
+        """The configs for the proxy as a whole that affect the listeners of its destinations."""
+        return only(self.proxy, hooks.OUTBOUND_LISTENER.single_kinds)
 
 
 @derivation
@@ -54,9 +65,11 @@ def proxy_policies(ctx: Context, sets: ProxySets, unified: bool) -> ProxyPolicie
     mesh = sets.proxy.mesh
     return ProxyPolicies(
         proxy=policy_config.single_configs(ctx, mesh, members(ctx, sets.proxy)),
-        passthrough=policy_config.mesh_configs(ctx, mesh, _of(ctx, sets.outbound, *PASSTHROUGH_KINDS)),
+        passthrough=policy_config.mesh_configs(
+            ctx, mesh, _of(ctx, sets.outbound, *hooks.PASSTHROUGH.sidecar_kinds)
+        ),
         tls=tuple(
-            policy_config.inbound_configs(ctx, mesh, _of(ctx, each, meshtls.KIND)) for each in sets.endpoints
+            policy_config.inbound_configs(ctx, mesh, _of(ctx, each, MESH_TLS.name)) for each in sets.endpoints
         ),
         proxy_tls=_proxy_tls(ctx, sets),
         log_clusters=telemetry.log_clusters(_logging(ctx, sets), unified=unified),
@@ -70,7 +83,7 @@ def _of(ctx: Context, policies: PolicySet, *kinds: str) -> list[tuple[str, polic
 
 def _proxy_tls(ctx: Context, sets: ProxySets) -> KindConfigs:
     """The merged MeshTLS policies that select all endpoints of a proxy, and name no section."""
-    mesh, kind = sets.proxy.mesh, meshtls.KIND
+    mesh, kind = sets.proxy.mesh, MESH_TLS.name
     first, *others = [members_of_kind(ctx, each, kind) for each in sets.endpoints] or [()]
     names = tuple(
         name
@@ -85,10 +98,12 @@ def _logging(ctx: Context, sets: ProxySets) -> Iterator[KindConfigs]:
     """All configs that can contain collectors of log records."""
     mesh = sets.proxy.mesh
     for policies in sets.endpoints:
-        for kind, names in _of(ctx, policies, accesslog.KIND):
+        for kind, names in _of(ctx, policies, meshaccesslog.KIND.name):
             yield policy_config.inbound_configs(ctx, mesh, [(kind, names)])
             yield policy_config.configs_by_caller(ctx, kind, mesh, names)
-    yield policy_config.all_to_configs(ctx, mesh, _of(ctx, sets.outbound, accesslog.KIND), accesslog.KIND)
+    yield policy_config.all_to_configs(
+        ctx, mesh, _of(ctx, sets.outbound, meshaccesslog.KIND.name), meshaccesslog.KIND.name
+    )
 
 
 @derivation
@@ -101,10 +116,10 @@ def _of_outbounds(ctx: Context, policies: PolicySet) -> OfOutbounds:
             for element in elements(policy, "to") if policy is not None else ():
                 yield element.get("default") or {}
 
-    backends = [each for config in configs(accesslog.KIND) for each in config.get("backends") or ()]
+    backends = [each for config in configs(meshaccesslog.KIND.name) for each in config.get("backends") or ()]
     return OfOutbounds(
-        tags=any("http" in config for config in configs(healthcheck.KIND))
-        or any("localityAwareness" in config for config in configs(loadbalancing.KIND)),
+        tags=any("http" in config for config in configs(meshhealthcheck.KIND.name))
+        or any("localityAwareness" in config for config in configs(meshloadbalancingstrategy.KIND.name)),
         logs=bool(backends),
         log_address=any(map(accesslog.has_source_address, backends)),
         log_socket=any(backend.get("type") == "Tcp" for backend in backends),

@@ -94,7 +94,7 @@ def _outline(ctx: Context, mesh: str, name: str, client: Client) -> _Outline | N
     security = security_of(ctx, mesh, spiffe, client.unified)
     policies = proxy_policies(ctx, sets, client.unified)
     source = source_of(facts, client, policies.log_clusters)
-    inbounds = tuple(_inbounds(facts, client, security, policies.of_listeners, source))
+    inbounds = tuple(_inbounds(facts, client, security, policies.of_inbound_listeners, source))
     items = [
         *_probes(facts, client, inbounds),
         *_transparent(
@@ -247,10 +247,10 @@ def _plain_ports(
     if security is None or security.accepts_plain:
         return _PlainPorts(None)
     modes = zip(facts.inbounds, policies.tls, strict=False)
-    strict = [found for found, configs in modes if not meshtls.permissive(configs, security.permissive)]
+    strict = [found for found, configs in modes if not meshtls.is_permissive(configs, security.permissive)]
     declared = {found.port for found in facts.inbounds}
     closed = {port for found in strict for port in (found.port, found.service_port)}
-    is_permissive = len(strict) < len(facts.inbounds) and meshtls.permissive(
+    is_permissive = len(strict) < len(facts.inbounds) and meshtls.is_permissive(
         policies.proxy_tls, security.permissive
     )
     if not client.strict_inbound_ports or is_permissive:

@@ -21,7 +21,7 @@ from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.messages.secrets import trust_bundle
 from xds.envoy.plans.sidecar import ProxyPlan
 from xds.envoy.plans.zone_ingress import asked_tags, own_items
-from xds.envoy.policies import BACKEND_KINDS
+from xds.envoy.policies import hooks
 from xds.envoy.resources import external_service
 from xds.envoy.resources.backends import Item, external_items, shared_cluster_name
 from xds.envoy.resources.zone_proxy import passed_items
@@ -178,7 +178,8 @@ def _external(
                 system_ca=client.system_ca_path,
                 log_dirs=client.log_dirs,
                 configs=policy_config.only(
-                    policy_config.to_configs(ctx, mesh, matched, facts.kri, port.section), BACKEND_KINDS
+                    policy_config.to_configs(ctx, mesh, matched, facts.kri, port.section),
+                    hooks.CLUSTER.sidecar_kinds,
                 ),
             )
             yield (

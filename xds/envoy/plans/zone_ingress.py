@@ -14,6 +14,7 @@ from mesh import naming
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
+from mesh.registry import ROUTE_KINDS
 from mesh.resource import ORIGIN, SERVICE_TAG, Resource
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
@@ -129,7 +130,7 @@ def asked_tags(ctx: Context, mesh: str, services: Collection[str]) -> tuple[Pair
 def route_subsets(ctx: Context, mesh: str) -> tuple[Pairs, ...]:
     """The sets of tags, each with its service, by which routes of the mesh split traffic."""
     found: dict[Pairs, None] = {}
-    for kind in ("MeshHTTPRoute", "MeshTCPRoute"):
+    for kind in sorted(ROUTE_KINDS):
         for resource in ctx.list(kind, mesh):
             for ref in _refs(item_of(resource).spec):
                 if ref.get("kind") == "MeshServiceSubset" and ref.get("name"):

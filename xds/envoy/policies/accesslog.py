@@ -11,10 +11,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from mesh.formats.log_formats import READS_HOST, may_write_log
+from mesh.kinds.base import required
+from mesh.kinds.observability.meshaccesslog import KIND, Backend, Format, OpenTelemetryBackend
 from xds.envoy.draft import Draft, Fields, named
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import any_value, http_service, otel_collector
-from xds.envoy.policies import callers
+from xds.envoy.policies import callers, hooks
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of, text_of
@@ -22,9 +24,8 @@ from xds.model.outbound import Outbound
 from xds.model.routes import Route
 from xds.model.telemetry import TelemetrySource
 from xds.model.transparent_proxy import Passthrough
-from xds.model.zone_proxy import Chain
+from xds.model.zone_proxy import Chain, ZoneListener
 
-KIND = "MeshAccessLog"
 FILE = "envoy.extensions.access_loggers.file.v3.FileAccessLog"
 OTEL = "envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig"
 ROUTES_NAMESPACE = "kuma.routes"
@@ -58,27 +59,34 @@ ANY_DESTINATION = "*"
 Values = Mapping[str, str]
 
 
+callers.note(KIND)
+
+
 # --- drafts --------------------------------------------------------------------------------------
 
 
+@hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Add logs for incoming traffic."""
     if inbound.source is not None:
         values = _inbound_values(inbound.source, inbound.facts.service)
-        rules = callers.rules_of(KIND, inbound.rules)
+        rules = callers.rules_of(KIND.name, inbound.rules)
         if rules:
             _add_by_caller(draft, rules, values, inbound.source)
         else:
             _add(draft, _backends(inbound.configs), values, inbound.source)
 
 
-def edit_zone_chain(draft: Draft, chain: Chain, source: TelemetrySource | None) -> None:
+@hooks.INGRESS_CHAIN.register(KIND)
+@hooks.EGRESS_CHAIN.register(KIND)
+def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
     """Add logs for one server name: of traffic that leaves through an egress, or enters through an ingress."""
+    source = listener.source
     if source is not None:
         values = dict(_inbound_values(source, chain.service))
         if chain.security is not None:
             values["%KUMA_TRAFFIC_DIRECTION%"] = "OUTBOUND"
-        _add_by_caller({"filter_chains": [draft]}, callers.rules_of(KIND, chain.rules), values, source)
+        _add_by_caller({"filter_chains": [draft]}, callers.rules_of(KIND.name, chain.rules), values, source)
 
 
 def _add_by_caller(
@@ -94,12 +102,13 @@ def _add_by_caller(
             only = callers.connections_of(rule) if known else None
             for backend in backends:
                 for config in hcm.managers(part):
-                    requests = callers.requests_of(KIND, rule)
+                    requests = callers.requests_of(KIND.name, rule)
                     _append(config, backend, HTTP_FORMAT, values, source, requests)
                 for config in hcm.tcp_proxies(part) if known or rule.match is None else ():
                     _append(config, backend, TCP_FORMAT, values, source, only)
 
 
+@hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Add logs for traffic through a gateway, both as outbound and as inbound traffic."""
     source = listener.source
@@ -114,6 +123,7 @@ def edit_direct(draft: Draft, name: str, configs: KindConfigs, source: Telemetry
         _add(draft, _backends(configs), _outbound_values(source, name), source)
 
 
+@hooks.OUTBOUND_LISTENER.register(KIND)
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     """Add logs for traffic to a destination, except for requests of routes with their own log."""
     source = outbound.source
@@ -134,12 +144,14 @@ def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
             hcm.prepend_http_filter(manager, named(callers.LUA_FILTER, callers.LUA, code))
 
 
+@hooks.ROUTE.register(KIND)
 def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
     """Add the identifier to the metadata of a route with its own log, for the Lua filter."""
     if route.kri and outbound.source is not None and _backends(route.configs):
         draft["metadata"] = {"filter_metadata": {callers.LUA_FILTER: Fields({ROUTE_KEY: route.kri})}}
 
 
+@hooks.PASSTHROUGH.register(KIND)
 def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
     """Add logs for traffic that leaves the mesh."""
     if passthrough.source is not None and passthrough.direction == "outbound":
@@ -188,13 +200,17 @@ def route_filter(kri: str) -> Draft:
     return {"metadata_filter": {"matcher": matcher, "match_if_key_not_found": {"value": not kri}}}
 
 
-def _backends(configs: KindConfigs) -> list[Any]:
+def _backends(configs: KindConfigs) -> list[Backend]:
     config = config_of(KIND, configs)
     return [] if config is None else list(config.backends or ())
 
 
 def _add(
-    draft: Draft, backends: Iterable[Any], values: Values, source: TelemetrySource, only: Draft | None = None
+    draft: Draft,
+    backends: Iterable[Backend],
+    values: Values,
+    source: TelemetrySource,
+    only: Draft | None = None,
 ) -> None:
     for backend in backends:
         for config in hcm.managers(draft):
@@ -205,7 +221,7 @@ def _add(
 
 def _append(
     config: Draft,
-    backend: Any,
+    backend: Backend,
     default_format: str,
     values: Values,
     source: TelemetrySource,
@@ -213,7 +229,7 @@ def _append(
 ) -> None:
     if backend.type == "Tcp" and not source.log_socket:
         return
-    if backend.type == "File" and not may_write_log(backend.file.path, source.log_dirs):
+    if backend.type == "File" and not may_write_log(required(backend.file).path, source.log_dirs):
         return  # mesh/health/log_files.py reports it
     log = logger(backend, default_format, values, source)
     config.setdefault("access_log", []).append(log | {"filter": only} if only is not None else log)
@@ -222,18 +238,19 @@ def _append(
 # --- loggers -------------------------------------------------------------------------------------
 
 
-def logger(backend: Any, default_format: str, values: Values, source: TelemetrySource) -> Draft:
+def logger(backend: Backend, default_format: str, values: Values, source: TelemetrySource) -> Draft:
     """One AccessLog of Envoy."""
     match backend.type:
         case "File":
-            return file_logger(backend.file.path, log_format(backend.file.format, default_format, values))
+            file = required(backend.file)
+            return file_logger(file.path, log_format(file.format, default_format, values))
         case "Tcp":
-            found = backend.tcp
+            found = required(backend.tcp)
             return file_logger(
                 source.log_socket, wrapped_format(found.address, found.format, default_format, values)
             )
         case _:
-            return _otel_logger(backend.open_telemetry, default_format, values, source)
+            return _otel_logger(required(backend.open_telemetry), default_format, values, source)
 
 
 def file_logger(path: str, fields: Draft) -> Draft:
@@ -241,7 +258,7 @@ def file_logger(path: str, fields: Draft) -> Draft:
     return named("envoy.access_loggers.file", FILE, {"path": path, "log_format": fields})
 
 
-def log_format(found: Any, default_format: str, values: Values) -> Draft:
+def log_format(found: Format | None, default_format: str, values: Values) -> Draft:
     """A SubstitutionFormatString."""
     if found is not None and found.type == "Json":
         draft: Draft = {"json_format": Fields(_json(found, values))}
@@ -251,22 +268,25 @@ def log_format(found: Any, default_format: str, values: Values) -> Draft:
     return draft | _omission(found)
 
 
-def wrapped_format(address: str, found: Any, default_format: str, values: Values) -> Draft:
+def wrapped_format(address: str, found: Format | None, default_format: str, values: Values) -> Draft:
     """A SubstitutionFormatString that also contains the collector, for the runner."""
-    is_json = found is not None and found.type == "Json"
-    message = _json(found, values) if is_json else plain_text(found, default_format, values)
+    message = (
+        _json(found, values)
+        if found is not None and found.type == "Json"
+        else plain_text(found, default_format, values)
+    )
     return {"json_format": Fields({"address": address, "message": message})} | _omission(found)
 
 
-def _omission(found: Any) -> Draft:
+def _omission(found: Format | None) -> Draft:
     return {"omit_empty_values": True} if found is not None and found.omit_empty_values else {}
 
 
-def _json(found: Any, values: Values) -> dict[str, str]:
+def _json(found: Format, values: Values) -> dict[str, str]:
     return {item.key: filled(item.value, values) for item in found.json or ()}
 
 
-def plain_text(found: Any, default_format: str, values: Values) -> str:
+def plain_text(found: Format | None, default_format: str, values: Values) -> str:
     """A format as one line."""
     text = default_format if found is None or not found.plain else found.plain
     return filled(text, values) + "\n"
@@ -289,7 +309,9 @@ def source_attributes(source: TelemetrySource) -> list[Draft]:
     return [{"key": key, "value": {"string_value": value}} for key, value in own.items() if value]
 
 
-def _otel_logger(found: Any, default_format: str, values: Values, source: TelemetrySource) -> Draft:
+def _otel_logger(
+    found: OpenTelemetryBackend, default_format: str, values: Values, source: TelemetrySource
+) -> Draft:
     cluster, collector = source.log_cluster(found.endpoint), otel_collector(found.endpoint)
     attributes = [
         {"key": attribute.key, "value": {"string_value": filled(attribute.value, values)}}
@@ -305,8 +327,12 @@ def _otel_logger(found: Any, default_format: str, values: Values, source: Teleme
         "resource_attributes": {"values": source_attributes(source)},
     }
     if collector.over_http:
-        fields |= {"log_name": KIND, "http_service": http_service(collector, cluster, "logs")}
+        fields |= {"log_name": KIND.name, "http_service": http_service(collector, cluster, "logs")}
     else:
         service = {"envoy_grpc": {"cluster_name": cluster}}
-        fields["common_config"] = {"log_name": KIND, "grpc_service": service, "transport_api_version": "V3"}
+        fields["common_config"] = {
+            "log_name": KIND.name,
+            "grpc_service": service,
+            "transport_api_version": "V3",
+        }
     return named("envoy.access_loggers.open_telemetry", OTEL, fields)

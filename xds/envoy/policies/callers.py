@@ -19,7 +19,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.policy.merging.typed import CONFIG_TYPES
+from mesh.registry import PolicyKind
+from mesh.resource import ConfigT
 from mesh.work import spend
 from xds.envoy.draft import Draft, named
 from xds.envoy.limits import CONDITIONS_PER_EXPRESSION
@@ -52,9 +53,10 @@ class Rule(NamedTuple):
     earlier: tuple[Json, ...]
     config: Json
 
-    def typed(self, kind: str) -> Any:
+    def typed(self, kind: PolicyKind[Any, ConfigT]) -> ConfigT:
         """The config as the type of the kind."""
-        return msgspec.convert(self.config, CONFIG_TYPES[kind])
+        config: ConfigT = msgspec.convert(self.config, kind.config_type)
+        return config
 
 
 def rules_of(kind: str, texts: KindConfigs) -> list[Rule]:
@@ -140,9 +142,18 @@ end
 """
 
 
-def note_callers(managers: Iterable[Draft], texts: KindConfigs, kinds: Sequence[str]) -> None:
+_noted: list[PolicyKind] = []
+
+
+def note(kind: PolicyKind) -> None:
+    """Register a kind that reads from the metadata of a request which of its rules applies (`noted`)."""
+    insort(_noted, kind, key=lambda each: each.order)
+
+
+def note_callers(managers: Iterable[Draft], texts: KindConfigs) -> None:
     """Add a script to HTTP connection managers that writes the rule of each kind that applies to a request to its
     metadata, before all other filters."""
+    kinds = (kind.name for kind in _noted)
     rules = {kind: [rule for rule in rules_of(kind, texts) if rule.match is not None] for kind in kinds}
     table = ", ".join(f"{kind} = {{{_matches(found)}}}" for kind, found in rules.items() if found)
     if not table:

@@ -6,26 +6,35 @@ enforced.
 
 from __future__ import annotations
 
-from typing import Any
-
 from mesh.formats.decimals import number
+from mesh.kinds.traffic.meshcircuitbreaker import (
+    KIND,
+    Consecutive,
+    Detectors,
+    FailurePercentage,
+    OutlierDetection,
+    PolicyConfig,
+    SuccessRate,
+)
 from xds.envoy.draft import Draft, duration, wrapped
 from xds.envoy.messages import cluster
+from xds.envoy.policies import hooks
 from xds.model.external_service import External
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.outbound import Backend
 
-KIND = "MeshCircuitBreaker"
 _LIMITS = ("max_connections", "max_connection_pools", "max_pending_requests", "max_retries", "max_requests")
 _ENFORCED = 100
 
 
+@hooks.CLUSTER.register(KIND)
 def edit_backend(draft: Draft, backend: Backend | External) -> None:
     """Set the limits and outlier detection of a destination."""
     _edit(draft, config_of(KIND, backend.configs))
 
 
+@hooks.INBOUND_CLUSTER.register(KIND)
 def edit_inbound_cluster(draft: Draft, inbound: Inbound) -> None:
     """Set the limits and outlier detection of the application."""
     _edit(draft, config_of(KIND, inbound.configs))
@@ -39,7 +48,7 @@ def detects_outliers(configs: KindConfigs) -> bool:
     )
 
 
-def _edit(draft: Draft, config: Any) -> None:
+def _edit(draft: Draft, config: PolicyConfig | None) -> None:
     if config is None:
         return
     if config.connection_limits is not None:
@@ -53,7 +62,7 @@ def _edit(draft: Draft, config: Any) -> None:
         cluster.set_panic_threshold(draft, number(found.healthy_panic_threshold))
 
 
-def _outlier_detection(found: Any) -> Draft:
+def _outlier_detection(found: OutlierDetection) -> Draft:
     draft: Draft = {}
     if found.interval is not None:
         draft["interval"] = duration(found.interval)
@@ -62,23 +71,23 @@ def _outlier_detection(found: Any) -> Draft:
     cluster.set_wrapped(draft, "max_ejection_percent", found.max_ejection_percent)
     if found.split_external_and_local_errors is not None:
         draft["split_external_local_origin_errors"] = found.split_external_and_local_errors
-    detectors = found.detectors
-    _consecutive(draft, getattr(detectors, "total_failures", None), "consecutive_5xx")
-    _consecutive(draft, getattr(detectors, "gateway_failures", None), "consecutive_gateway_failure")
-    _consecutive(draft, getattr(detectors, "local_origin_failures", None), "consecutive_local_origin_failure")
-    if detectors is not None:
+    detectors = found.detectors or Detectors()
+    _consecutive(draft, detectors.total_failures, "consecutive_5xx")
+    _consecutive(draft, detectors.gateway_failures, "consecutive_gateway_failure")
+    _consecutive(draft, detectors.local_origin_failures, "consecutive_local_origin_failure")
+    if found.detectors is not None:
         _success_rate(draft, detectors.success_rate)
         _failure_percentage(draft, detectors.failure_percentage)
     return draft
 
 
-def _consecutive(draft: Draft, detector: Any, name: str) -> None:
+def _consecutive(draft: Draft, detector: Consecutive | None, name: str) -> None:
     consecutive = detector.consecutive if detector is not None else None
     draft[f"enforcing_{name}"] = wrapped(0 if consecutive is None else _ENFORCED)
     cluster.set_wrapped(draft, name, consecutive)
 
 
-def _success_rate(draft: Draft, detector: Any) -> None:
+def _success_rate(draft: Draft, detector: SuccessRate | None) -> None:
     enforced = wrapped(0 if detector is None else _ENFORCED)
     draft["enforcing_success_rate"] = draft["enforcing_local_origin_success_rate"] = enforced
     if detector is None:
@@ -90,7 +99,7 @@ def _success_rate(draft: Draft, detector: Any) -> None:
         draft["success_rate_stdev_factor"] = wrapped(factor)
 
 
-def _failure_percentage(draft: Draft, detector: Any) -> None:
+def _failure_percentage(draft: Draft, detector: FailurePercentage | None) -> None:
     enforced = wrapped(0 if detector is None else _ENFORCED)
     draft["enforcing_failure_percentage"] = enforced
     draft["enforcing_failure_percentage_local_origin"] = enforced

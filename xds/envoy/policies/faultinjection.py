@@ -14,19 +14,19 @@ from typing import Any
 import msgspec
 
 from mesh.formats import regexes
+from mesh.kinds.traffic.meshfaultinjection import KIND
 from mesh.limits import REGEX_LITERAL_CHARS_MAX
 from mesh.policy.merging.subset import Subset
 from xds.envoy.draft import Draft, duration, fraction, named
 from xds.envoy.messages import hcm
-from xds.envoy.policies import callers
+from xds.envoy.policies import callers, hooks
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import raw_config
 from xds.model.outbound import Outbound
-from xds.model.zone_proxy import Chain
+from xds.model.zone_proxy import Chain, ZoneListener
 
-KIND = "MeshFaultInjection"
 FAULT = "envoy.extensions.filters.http.fault.v3.HTTPFault"
 FAULT_FILTER = "envoy.filters.http.fault"
 COMPOSITE = "envoy.extensions.filters.http.composite.v3.Composite"
@@ -49,11 +49,12 @@ class _ByTags(msgspec.Struct):
     ordered: Sequence[tuple[Subset, list[Json] | None]] = ()
 
 
+@hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Add the faults of an inbound to its HTTP connection managers."""
-    text = dict(inbound.rules).get(KIND, "")
+    text = dict(inbound.rules).get(KIND.name, "")
     found = msgspec.json.decode(text, type=_ByTags) if text else _ByTags()
-    rules = callers.rules_of(KIND, inbound.rules)
+    rules = callers.rules_of(KIND.name, inbound.rules)
     for manager in hcm.managers(draft):
         _insert(manager, rules, inbound.callers_mesh)
         for tags, faults in found.disjoint:
@@ -63,17 +64,19 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
             hcm.insert_http_filter(manager, each)
 
 
+@hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Add the faults for traffic from a gateway into the mesh to its HTTP connection managers."""
-    config = raw_config(KIND, listener.to_configs)
+    config = raw_config(KIND.name, listener.to_configs)
     for manager in hcm.managers(draft):
         for fault in (config or {}).get("http") or ():
             hcm.insert_http_filter(manager, named(FAULT_FILTER, FAULT, _fault(fault)))
 
 
-def edit_zone_chain(draft: Draft, chain: Chain) -> None:
+@hooks.EGRESS_CHAIN.register(KIND)
+def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
     """Add the faults for traffic through an egress with one server name to its connection manager."""
-    rules = callers.rules_of(KIND, chain.rules)
+    rules = callers.rules_of(KIND.name, chain.rules)
     for manager in hcm.managers({"filter_chains": [draft]}):
         _insert(manager, rules, "")
 
@@ -165,6 +168,7 @@ def _value_pattern(value: str) -> str:
     return "" if value == "*" else f"[^&]*{regexes.literal(value)}[,&]"
 
 
+@hooks.OUTBOUND_LISTENER.register(KIND)
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     """Send the client's tags with requests, if any server injects faults by tags."""
     if not outbound.client_tags:

@@ -7,20 +7,20 @@ so that servers that treat clients differently by tags treat checks in the same 
 
 from __future__ import annotations
 
-from typing import Any
-
 from mesh.formats.decimals import number
 from mesh.formats.log_formats import may_write_log
+from mesh.kinds.policy_structs import HeaderKeyValue
+from mesh.kinds.traffic.meshhealthcheck import KIND, Grpc, Http, PolicyConfig, Tcp
 from xds.envoy.draft import Draft, duration, named, seconds, wrapped
 from xds.envoy.messages import cluster
 from xds.envoy.messages.routes import HOST, header_option
+from xds.envoy.policies import hooks
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.model.external_service import External
 from xds.model.inputs.facts import Pairs
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.outbound import Backend
 
-KIND = "MeshHealthCheck"
 INTERVAL_S = 60
 TIMEOUT_S = 15
 EVENT_FILE = "envoy.extensions.health_check.event_sinks.file.v3.HealthCheckEventFileSink"
@@ -28,6 +28,7 @@ UNHEALTHY_THRESHOLD = 5
 HEALTHY_THRESHOLD = 1
 
 
+@hooks.CLUSTER.register(KIND)
 def edit_backend(draft: Draft, backend: Backend | External) -> None:
     """Set the health checks of a destination."""
     config = config_of(KIND, backend.configs)
@@ -46,7 +47,7 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
             draft["ignore_health_on_host_removal"] = True
 
 
-def _common(config: Any, log_dirs: tuple[str, ...]) -> Draft:
+def _common(config: PolicyConfig, log_dirs: tuple[str, ...]) -> Draft:
     draft: Draft = {
         "interval": _duration_or(config.interval, INTERVAL_S),
         "timeout": _duration_or(config.timeout, TIMEOUT_S),
@@ -85,10 +86,10 @@ def sends_requests(configs: KindConfigs, protocol: str) -> bool:
     )
 
 
-def _probe(config: Any, protocol: str, tags: Pairs) -> Draft | None:
+def _probe(config: PolicyConfig, protocol: str, tags: Pairs) -> Draft | None:
     fitting = config.http if protocol in ("http", "http2") else config.grpc if protocol == "grpc" else None
     if fitting is not None and not fitting.disabled:
-        if protocol == "grpc":
+        if isinstance(fitting, Grpc):
             return {"grpc_health_check": _grpc(fitting)}
         return {"http_health_check": _http(fitting, protocol, tags)}
     if (fitting is not None or protocol == "tcp") and config.tcp is not None and not config.tcp.disabled:
@@ -96,7 +97,7 @@ def _probe(config: Any, protocol: str, tags: Pairs) -> Draft | None:
     return None
 
 
-def _http(config: Any, protocol: str, tags: Pairs) -> Draft:
+def _http(config: Http, protocol: str, tags: Pairs) -> Draft:
     draft: Draft = {"path": config.path or "/"}
     if protocol == "http2":
         draft["codec_client_type"] = "HTTP2"
@@ -116,17 +117,17 @@ def _http(config: Any, protocol: str, tags: Pairs) -> Draft:
     return draft
 
 
-def _headers(header: Any, *, append: bool) -> list[Draft]:
+def _headers(header: HeaderKeyValue, *, append: bool) -> list[Draft]:
     """One header for each of its comma-separated values."""
     return [header_option(header.name, value, append=append) for value in header.value.split(",")]
 
 
-def _grpc(config: Any) -> Draft:
+def _grpc(config: Grpc) -> Draft:
     found = {"service_name": config.service_name, "authority": config.authority}
     return {name: value for name, value in found.items() if value}
 
 
-def _tcp(config: Any) -> Draft:
+def _tcp(config: Tcp) -> Draft:
     draft: Draft = {}
     if config.send is not None:
         draft["send"] = {"text": _hex(config.send)}

@@ -6,21 +6,23 @@ Preferences by locality (zones, affinity tags) are part of the assignment: local
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from mesh.formats.decimals import number
+from mesh.kinds.base import required
+from mesh.kinds.traffic.meshloadbalancingstrategy import KIND, Cookie, HashPolicy, LeastRequest, RingHash
 from xds.envoy.draft import Draft, duration, wrapped
 from xds.envoy.messages import cluster, hcm
+from xds.envoy.policies import hooks
 from xds.model.external_service import External
 from xds.model.gateway import GatewayListener
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.outbound import Backend, Outbound
 from xds.model.routes import Route
 
-KIND = "MeshLoadBalancingStrategy"
 _HASH_FUNCTIONS = {"XXHash": "XX_HASH", "MurmurHash2": "MURMUR_HASH_2"}
 
 
+@hooks.CLUSTER.register(KIND)
 def edit_backend(draft: Draft, backend: Backend | External) -> None:
     """Set the load-balancing algorithm of a destination."""
     config = config_of(KIND, backend.configs)
@@ -48,7 +50,7 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
                 draft["maglev_lb_config"] = {"table_size": wrapped(balancer.maglev.table_size)}
 
 
-def _least_request(draft: Draft, config: Any) -> None:
+def _least_request(draft: Draft, config: LeastRequest | None) -> None:
     draft["lb_policy"] = "LEAST_REQUEST"
     if config is None:
         return
@@ -61,7 +63,7 @@ def _least_request(draft: Draft, config: Any) -> None:
         draft["least_request_lb_config"] = found
 
 
-def _ring_hash(draft: Draft, config: Any) -> None:
+def _ring_hash(draft: Draft, config: RingHash | None) -> None:
     draft["lb_policy"] = "RING_HASH"
     if config is None:
         return
@@ -77,6 +79,7 @@ def _ring_hash(draft: Draft, config: Any) -> None:
     draft["ring_hash_lb_config"] = found
 
 
+@hooks.ROUTE.register(KIND)
 def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
     """Set the hash policies of one route; its own config takes precedence over the destination's."""
     action = draft.get("route")
@@ -85,11 +88,13 @@ def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
         action["hash_policy"] = [_hash_policy(policy) for policy in policies]
 
 
+@hooks.OUTBOUND_LISTENER.register(KIND)
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     """Set the hash policy of connections, which can only use the source address."""
     _edit_proxies(draft, outbound.configs)
 
 
+@hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Set the hash policy of the connections to a port of a gateway."""
     _edit_proxies(draft, listener.to_configs)
@@ -101,7 +106,7 @@ def _edit_proxies(draft: Draft, configs: KindConfigs) -> None:
             proxy["hash_policy"] = [{"source_ip": {}}]
 
 
-def _hash_policies(configs: KindConfigs) -> list[Any]:
+def _hash_policies(configs: KindConfigs) -> list[HashPolicy]:
     """The hash policies of a config; those inside the algorithm are the older form."""
     config = config_of(KIND, configs)
     if config is None:
@@ -109,7 +114,7 @@ def _hash_policies(configs: KindConfigs) -> list[Any]:
     if config.hash_policies is not None:
         return list(config.hash_policies)
     balancer = config.load_balancer
-    found: Iterable[Any] = ()
+    found: Iterable[HashPolicy] = ()
     if balancer is not None and balancer.type == "RingHash" and balancer.ring_hash is not None:
         found = balancer.ring_hash.hash_policies or ()
     elif balancer is not None and balancer.type == "Maglev" and balancer.maglev is not None:
@@ -117,24 +122,24 @@ def _hash_policies(configs: KindConfigs) -> list[Any]:
     return list(found)
 
 
-def _hash_policy(policy: Any) -> Draft:
+def _hash_policy(policy: HashPolicy) -> Draft:
     draft: Draft = {"terminal": True} if policy.terminal else {}
     match policy.type:
         case "Header":
-            draft["header"] = {"header_name": policy.header.name}
+            draft["header"] = {"header_name": required(policy.header).name}
         case "Cookie":
-            draft["cookie"] = _cookie(policy.cookie)
+            draft["cookie"] = _cookie(required(policy.cookie))
         case "QueryParameter":
-            draft["query_parameter"] = {"name": policy.query_parameter.name}
+            draft["query_parameter"] = {"name": required(policy.query_parameter).name}
         case "FilterState":
-            draft["filter_state"] = {"key": policy.filter_state.key}
+            draft["filter_state"] = {"key": required(policy.filter_state).key}
         case _:
             by_address = policy.connection is None or policy.connection.source_ip is not False
             draft["connection_properties"] = {"source_ip": by_address}
     return draft
 
 
-def _cookie(cookie: Any) -> Draft:
+def _cookie(cookie: Cookie) -> Draft:
     draft: Draft = {"name": cookie.name}
     if cookie.path is not None:
         draft["path"] = cookie.path

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from mesh.kinds.security.meshtls import KIND, PolicyConfig
 from xds.envoy.draft import Draft
 from xds.envoy.messages.sockets import common_context
+from xds.envoy.policies import hooks
+from xds.model.external_service import External
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.outbound import Backend
 
-KIND = "MeshTLS"
 _VERSIONS = {
     "TLSAuto": "TLS_AUTO",
     "TLS10": "TLSv1_0",
@@ -20,14 +20,21 @@ _VERSIONS = {
 }
 
 
-def permissive(configs: KindConfigs, by_default: bool) -> bool:
-    """Whether an inbound with these configs also accepts unencrypted traffic."""
+def permissive(inbound: Inbound) -> bool:
+    """Return whether an inbound accepts unencrypted traffic in addition to mTLS."""
+    security = inbound.security
+    return security is not None and (
+        security.accepts_plain or is_permissive(inbound.configs, security.permissive)
+    )
+
+
+def is_permissive(configs: KindConfigs, by_default: bool) -> bool:
+    """Return whether the mode in these configs is Permissive."""
     config = config_of(KIND, configs)
-    if config is None or config.mode is None:
-        return by_default
-    return bool(config.mode == "Permissive")
+    return by_default if config is None or config.mode is None else config.mode == "Permissive"
 
 
+@hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Set the TLS versions and ciphers for incoming traffic."""
     parameters = _parameters(config_of(KIND, inbound.configs))
@@ -37,14 +44,17 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
                 common_context(chain["transport_socket"])["tls_params"] = parameters
 
 
-def edit_backend(draft: Draft, backend: Backend) -> None:
+@hooks.CLUSTER.register(KIND)
+def edit_backend(draft: Draft, backend: Backend | External) -> None:
     """Set the TLS versions and ciphers for outgoing traffic: a proxy uses the same ones in both directions."""
+    if isinstance(backend, External):
+        return
     parameters = _parameters(config_of(KIND, backend.tls_config))
     if parameters and "transport_socket" in draft:
         common_context(draft["transport_socket"])["tls_params"] = parameters
 
 
-def _parameters(config: Any) -> Draft:
+def _parameters(config: PolicyConfig | None) -> Draft:
     draft: Draft = {}
     if config is None:
         return draft

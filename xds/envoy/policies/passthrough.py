@@ -12,12 +12,13 @@ import ipaddress
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
+from mesh.kinds.traffic.meshpassthrough import KIND
 from xds.envoy.draft import Draft, named, wrapped
 from xds.envoy.messages import hcm
+from xds.envoy.policies import hooks
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.transparent_proxy import HTTP_PROTOCOLS, SPEAKS_FIRST, Match, Passthrough
 
-KIND = "MeshPassthrough"
 HTTP_INSPECTOR = "envoy.extensions.filters.listener.http_inspector.v3.HttpInspector"
 HTTP_INSPECTOR_FILTER = "envoy.filters.listener.http_inspector"
 ORIGINAL_DST = "envoy.extensions.filters.listener.original_dst.v3.OriginalDst"
@@ -88,6 +89,7 @@ def _precision(match: Match) -> tuple[Any, ...]:
     return (_PROTOCOLS[match.protocol], -match.port, kind, detail, match)
 
 
+@hooks.PASSTHROUGH.register(KIND)
 def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
     """Replace the filter chain of the outbound listener by those of the allowed destinations of its IP version."""
     matches = tuple(match for match in passthrough.matches if _fits(match, passthrough.ip_version))

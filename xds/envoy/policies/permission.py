@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.kinds.security.meshtrafficpermission import KIND
 from mesh.limits import REGEX_LITERAL_CHARS_MAX
 from mesh.naming import domain_prefix, service_id
 from mesh.policy.merging.last_match import Clients
@@ -22,7 +23,8 @@ from mesh.resource import SERVICE_TAG
 from xds.envoy.draft import Draft, message, named, stat_name
 from xds.envoy.limits import PERMISSIONS_KEPT
 from xds.envoy.messages import hcm
-from xds.model.identity.permissions import KIND, ByTags, Permissions, matches_id
+from xds.envoy.policies import hooks
+from xds.model.identity.permissions import ByTags, Permissions, matches_id
 from xds.model.identity.tls import Security
 from xds.model.inbound import Inbound
 from xds.model.zone_proxy import Chain, ZoneListener
@@ -41,11 +43,12 @@ TAG_SCHEME = "kuma://"
 Json = Mapping[str, Any]
 
 
+@hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Restrict the access in all filter chains that verify clients."""
     if inbound.security is None:
         return
-    filters = guards(dict(inbound.rules).get(KIND, ""), inbound.mesh, inbound.security)
+    filters = guards(dict(inbound.rules).get(KIND.name, ""), inbound.mesh, inbound.security)
     for chain in draft["filter_chains"]:
         if "transport_socket" in chain:
             _guard_chain(chain, filters, inbound.listener_name)
@@ -61,10 +64,11 @@ def _guard_chain(chain: Draft, filters: Sequence[Draft], listener: str) -> None:
             chain["filters"].insert(0, named(NETWORK_FILTER, NETWORK_RBAC, fields | prefix))
 
 
-def edit_zone_chain(draft: Draft, chain: Chain, value: ZoneListener) -> None:
+@hooks.EGRESS_CHAIN.register(KIND)
+def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
     """Restrict the access to an external service through an egress."""
     assert chain.security is not None, "only chains that terminate TLS are edited"
-    _guard_chain(draft, guards(chain.permissions, value.mesh, chain.security), value.name)
+    _guard_chain(draft, guards(chain.permissions, listener.mesh, chain.security), listener.name)
 
 
 def guards(text: str, mesh: str, security: Security) -> Sequence[Draft]:
@@ -142,7 +146,7 @@ def _policies(conditions: Sequence[Clients], mesh: str, needs_tags: bool) -> Dra
     principals = [_principal(clients, mesh, needs_tags) for clients in conditions]
     if not principals:
         return {}
-    return {"policies": {KIND: {"permissions": [{"any": True}], "principals": principals}}}
+    return {"policies": {KIND.name: {"permissions": [{"any": True}], "principals": principals}}}
 
 
 def _principal(clients: Clients, mesh: str, needs_tags: bool) -> Draft:

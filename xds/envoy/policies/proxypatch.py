@@ -9,13 +9,25 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from mesh.kinds.base import required
+from mesh.kinds.proxies.meshproxypatch import (
+    AnyMod,
+    ClusterMatch,
+    ClusterMod,
+    FilterMod,
+    JsonPatch,
+    ListenerMatch,
+    ListenerMod,
+    Modification,
+    PolicyConfig,
+    VirtualHostMod,
+)
 from mesh.work import spend
 from xds import proto
 from xds.envoy.messages.json_patch import apply, merged
 from xds.envoy.messages.native import read
 from xds.types import CLUSTER, LISTENER, ROUTE
 
-KIND = "MeshProxyPatch"
 HCM_FILTER = "envoy.filters.network.http_connection_manager"
 FILTER = "envoy.config.listener.v3.Filter"
 HTTP_FILTER = "envoy.extensions.filters.network.http_connection_manager.v3.HttpFilter"
@@ -27,7 +39,7 @@ TAGS = "io.kuma.tags"
 Json = dict[str, Any]
 
 
-def patched(type_url: str, origin: str, resource: Json, config: Any) -> Json | None:
+def patched(type_url: str, origin: str, resource: Json, config: PolicyConfig) -> Json | None:
     """A resource after all modifications of a config; None if one removes it. Raises PatchError, ValueError."""
     for change in config.append_modifications or ():
         found = _patched(type_url, origin, resource, change)
@@ -37,7 +49,7 @@ def patched(type_url: str, origin: str, resource: Json, config: Any) -> Json | N
     return resource
 
 
-def _patched(type_url: str, origin: str, resource: Json, change: Any) -> Json | None:
+def _patched(type_url: str, origin: str, resource: Json, change: Modification) -> Json | None:
     if type_url == CLUSTER and change.cluster is not None:
         return _whole(resource, change.cluster, origin, CLUSTER_MESSAGE)
     if type_url == LISTENER:
@@ -55,16 +67,16 @@ def _patched(type_url: str, origin: str, resource: Json, change: Any) -> Json | 
     return resource
 
 
-def concerns(change: Any, type_url: str, origin: str) -> bool:
+def concerns(change: Modification, type_url: str, origin: str) -> bool:
     """Whether a modification may change resources of this type and origin. What one adds is a resource of its own."""
-    whole = {CLUSTER: change.cluster, LISTENER: change.listener}.get(type_url)
+    whole = change.cluster if type_url == CLUSTER else change.listener if type_url == LISTENER else None
     parts = (change.network_filter, change.http_filter) if type_url == LISTENER else ()
     hosts = change.virtual_host if type_url in (LISTENER, ROUTE) else None
     found = (None if whole is not None and whole.operation == "Add" else whole, *parts, hosts)
     return any(mod is not None and (mod.match is None or mod.match.origin in (None, origin)) for mod in found)
 
 
-def additions(config: Any) -> Iterator[tuple[int, str, str, Json]]:
+def additions(config: PolicyConfig) -> Iterator[tuple[int, str, str, Json]]:
     """(position of the modification, type URL, name, resource) of the clusters and listeners that a config adds."""
     for at, change in enumerate(config.append_modifications or ()):
         for mod, type_url, message in (
@@ -72,7 +84,7 @@ def additions(config: Any) -> Iterator[tuple[int, str, str, Json]]:
             (change.listener, LISTENER, LISTENER_MESSAGE),
         ):
             if mod is not None and mod.operation == "Add":
-                resource = value_of(message, mod.value)
+                resource = value_of(message, required(mod.value))
                 yield at, type_url, str(resource.get("name", "")), resource
 
 
@@ -85,7 +97,7 @@ def value_of(message: str, text: str) -> Json:
 # --- matching ------------------------------------------------------------------------------------
 
 
-def _matches(match: Any, origin: str, name: str) -> bool:
+def _matches(match: ClusterMatch | ListenerMatch | None, origin: str, name: str) -> bool:
     if match is None:
         return True
     return match.origin in (None, origin) and match.name in (None, name)
@@ -99,7 +111,7 @@ def _has_tags(resource: Json, tags: Mapping[str, str] | None) -> bool:
 # --- whole resources -----------------------------------------------------------------------------
 
 
-def _whole(resource: Json, mod: Any, origin: str, message: str) -> Json | None:
+def _whole(resource: Json, mod: ClusterMod | ListenerMod, origin: str, message: str) -> Json | None:
     match = mod.match
     if mod.operation == "Add" or not _matches(match, origin, resource.get("name", "")):
         return resource
@@ -110,7 +122,7 @@ def _whole(resource: Json, mod: Any, origin: str, message: str) -> Json | None:
     return _changed(resource, mod, message)
 
 
-def _changed(resource: Json, mod: Any, message: str) -> Json:
+def _changed(resource: Json, mod: AnyMod, message: str) -> Json:
     if mod.json_patches is not None:
         found: Json = apply(resource, [_operation(patch) for patch in mod.json_patches])
         return found
@@ -118,7 +130,7 @@ def _changed(resource: Json, mod: Any, message: str) -> Json:
     return result
 
 
-def _operation(patch: Any) -> Json:
+def _operation(patch: JsonPatch) -> Json:
     return {"op": patch.op, "path": patch.path, "from": patch.from_, "value": patch.value}
 
 
@@ -150,7 +162,7 @@ def _inline_routes(listener: Json) -> Iterator[Json]:
             yield manager["routeConfig"]
 
 
-def _in_listener(listener: Json, mod: Any, origin: str, lists: Lists, message: str) -> Json:
+def _in_listener(listener: Json, mod: FilterMod, origin: str, lists: Lists, message: str) -> Json:
     match = mod.match
     if match is not None:
         if match.origin not in (None, origin) or match.listener_name not in (None, listener.get("name")):
@@ -162,27 +174,27 @@ def _in_listener(listener: Json, mod: Any, origin: str, lists: Lists, message: s
     return listener
 
 
-def _edit_filters(filters: list[Any], mod: Any, message: str) -> None:
+def _edit_filters(filters: list[Any], mod: FilterMod, message: str) -> None:
     name = mod.match.name if mod.match is not None else None
     at = next((i for i, found in enumerate(filters) if name in (None, found.get("name"))), None)
     match mod.operation:
         case "Remove":
             filters[:] = [found for found in filters if name is not None and found.get("name") != name]
         case "AddFirst":
-            filters.insert(0, value_of(message, mod.value))
+            filters.insert(0, value_of(message, required(mod.value)))
         case "AddLast":
-            filters.append(value_of(message, mod.value))
+            filters.append(value_of(message, required(mod.value)))
         case "AddBefore" if at is not None:
-            filters.insert(at, value_of(message, mod.value))
+            filters.insert(at, value_of(message, required(mod.value)))
         case "AddAfter" if at is not None:
-            filters.insert(at + 1, value_of(message, mod.value))
+            filters.insert(at + 1, value_of(message, required(mod.value)))
         case "Patch":
             for index, found in enumerate(filters):
                 if name in (None, found.get("name")):
                     filters[index] = _patch_filter(found, mod, message)
 
 
-def _patch_filter(found: Json, mod: Any, message: str) -> Json:
+def _patch_filter(found: Json, mod: FilterMod, message: str) -> Json:
     """Modify a filter: JSON patches apply to its configuration, values to the filter itself."""
     if mod.json_patches is not None:
         config = apply(found.get("typedConfig", {}), [_operation(patch) for patch in mod.json_patches])
@@ -193,18 +205,15 @@ def _patch_filter(found: Json, mod: Any, message: str) -> Json:
 # --- virtual hosts -------------------------------------------------------------------------------
 
 
-def _virtual_hosts(config: Json, mod: Any, origin: str) -> None:
+def _virtual_hosts(config: Json, mod: VirtualHostMod, origin: str) -> None:
     match = mod.match
-    asked = match.route_configuration_name if match is not None else None
-    if match is not None and match.origin not in (None, origin):
-        return
-    if asked not in (None, config.get("name")):
+    if match.origin not in (None, origin) or match.route_configuration_name not in (None, config.get("name")):
         return
     hosts: list[Any] = config.setdefault("virtualHosts", [])
-    wanted = match.name if match is not None else None
+    wanted = match.name
     match mod.operation:
         case "Add":
-            hosts.append(value_of(VIRTUAL_HOST, mod.value))
+            hosts.append(value_of(VIRTUAL_HOST, required(mod.value)))
         case "Remove":
             hosts[:] = [host for host in hosts if wanted is not None and host.get("name") != wanted]
         case _:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
 from mesh.errors import FieldError
+from mesh.kinds.base import required
+from mesh.kinds.proxies.meshproxypatch import AnyMod, MeshProxyPatch
 from xds.constraints import violations
 from xds.envoy.messages.native import Native, read
 from xds.envoy.policies.proxypatch import (
@@ -38,7 +39,7 @@ class Budget:
     left: int = PATCH_VALUES_WRITTEN_MAX
 
 
-def faults(patch: Any, budget: Budget | None = None) -> Iterator[FieldError]:
+def faults(patch: MeshProxyPatch, budget: Budget | None = None) -> Iterator[FieldError]:
     """Values of a MeshProxyPatch that are no Envoy resources, or that Envoy would refuse."""
     budget = budget or Budget()
     if budget.left <= 0:
@@ -48,7 +49,7 @@ def faults(patch: Any, budget: Budget | None = None) -> Iterator[FieldError]:
     for path, mod, value in _values(patch):
         if isinstance(value, str):
             found = [value]
-            budget.left -= len(mod.value) // 4
+            budget.left -= len(required(mod.value)) // 4
         else:
             found = list(violations(value.message, partial=mod.operation == "Patch"))
             budget.left -= value.size
@@ -56,7 +57,7 @@ def faults(patch: Any, budget: Budget | None = None) -> Iterator[FieldError]:
             yield FieldError(path, f"native Envoy resource is not valid: {'; '.join(found)}")
 
 
-def warnings(patch: Any) -> Iterator[str]:
+def warnings(patch: MeshProxyPatch) -> Iterator[str]:
     """Fields in the values that Envoy's resources do not have."""
     for path, _, value in _values(patch):
         if not isinstance(value, str):
@@ -64,7 +65,7 @@ def warnings(patch: Any) -> Iterator[str]:
                 yield f"{path}: unknown field {field}: it has no effect; check its name and its indentation"
 
 
-def _values(patch: Any) -> Iterator[tuple[str, Any, Native | str]]:
+def _values(patch: MeshProxyPatch) -> Iterator[tuple[str, AnyMod, Native | str]]:
     """(path, modification, decoded value, or why it cannot be decoded) of each value."""
     left = PATCH_VALUES_MAX
     for index, change in enumerate(patch.default.append_modifications or ()):

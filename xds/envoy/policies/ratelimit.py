@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
 
+from mesh.kinds.base import required
+from mesh.kinds.traffic.meshratelimit import KIND, Http, PolicyConfig, Rate
 from xds.envoy.draft import Draft, Typed, duration, named, wrapped
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_option
-from xds.envoy.policies import callers
+from xds.envoy.policies import callers, hooks
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
-from xds.model.zone_proxy import Chain
+from xds.model.zone_proxy import Chain, ZoneListener
 from xds.proto import msg
 
-KIND = "MeshRateLimit"
 HTTP_LIMIT = "envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit"
 HTTP_FILTER = "envoy.filters.http.local_ratelimit"
 NETWORK_LIMIT = "envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit"
@@ -27,59 +27,69 @@ _STATUSES = frozenset(
 ) - {0}
 
 
+@hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Limit the requests and connections of an inbound."""
     _edit(
-        draft, config_of(KIND, inbound.configs), callers.rules_of(KIND, inbound.rules), inbound.callers_mesh
+        draft,
+        config_of(KIND, inbound.configs),
+        callers.rules_of(KIND.name, inbound.rules),
+        inbound.callers_mesh,
     )
 
 
-def edit_zone_chain(draft: Draft, chain: Chain) -> None:
+@hooks.INGRESS_CHAIN.register(KIND)
+@hooks.EGRESS_CHAIN.register(KIND)
+def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
     """Limit the requests and connections through an egress with one server name."""
-    _edit({"filter_chains": [draft]}, config_of(KIND, chain.configs), callers.rules_of(KIND, chain.rules), "")
+    _edit(
+        {"filter_chains": [draft]},
+        config_of(KIND, chain.configs),
+        callers.rules_of(KIND.name, chain.rules),
+        "",
+    )
 
 
-def _edit(draft: Draft, config: Any, rules: Sequence[callers.Rule], mesh: str) -> None:
+def _edit(draft: Draft, config: PolicyConfig | None, rules: Sequence[callers.Rule], mesh: str) -> None:
     for manager in hcm.managers(draft):
         if any(rule.match is not None for rule in rules):
             _limit_callers(manager, rules, mesh)
-        elif config is not None and _limits_requests(config):
+        elif (http := _request_limit(config)) is not None:
             hcm.insert_http_filter(manager, named(HTTP_FILTER, HTTP_LIMIT, {"stat_prefix": "rate_limit"}))
             for route in hcm.routes_of(manager):
-                _limit_route(route, config.local.http)
-    if config is not None and config.local is not None:
-        _limit_connections(draft, config.local.tcp)
+                _limit_route(route, http)
+    _limit_connections(draft, config)
 
 
 def _limit_callers(manager: Draft, rules: Iterable[callers.Rule], mesh: str) -> None:
     """One filter for each rule that limits requests, with its own token bucket."""
     for rule in rules:
-        config = rule.typed(KIND)
-        if _limits_requests(config):
-            fields = _limit(config.local.http)
+        if (http := _request_limit(rule.typed(KIND))) is not None:
+            fields = _limit(http)
             hcm.insert_http_filter(manager, callers.only_for(rule, HTTP_FILTER, HTTP_LIMIT, fields, mesh))
 
 
+@hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Limit the connections to a port of a gateway; its requests are limited per route."""
-    config = config_of(KIND, listener.to_configs)
-    if config is not None and config.local is not None:
-        _limit_connections(draft, config.local.tcp)
+    _limit_connections(draft, config_of(KIND, listener.to_configs))
 
 
+@hooks.GATEWAY_ROUTE.register(KIND)
 def edit_gateway_route(draft: Draft, configs: KindConfigs) -> None:
     """Limit the requests of a gateway's route; the filter is already in the listener."""
-    config = config_of(KIND, configs)
-    if config is not None and _limits_requests(config):
-        _limit_route(draft, config.local.http)
+    if (http := _request_limit(config_of(KIND, configs))) is not None:
+        _limit_route(draft, http)
 
 
-def _limits_requests(config: Any) -> bool:
-    http = config.local.http if config.local is not None else None
-    return http is not None and not http.disabled and http.request_rate is not None
+def _request_limit(config: PolicyConfig | None) -> Http | None:
+    """The limit of requests; None if there is none, or it is disabled."""
+    http = config.local.http if config is not None and config.local is not None else None
+    return http if http is not None and not http.disabled and http.request_rate is not None else None
 
 
-def _limit_connections(draft: Draft, tcp: Any) -> None:
+def _limit_connections(draft: Draft, config: PolicyConfig | None) -> None:
+    tcp = config.local.tcp if config is not None and config.local is not None else None
     if tcp is None or tcp.disabled or tcp.connection_rate is None:
         return
     fields = {"stat_prefix": "tcp_rate_limit", "token_bucket": _bucket(tcp.connection_rate)}
@@ -87,33 +97,33 @@ def _limit_connections(draft: Draft, tcp: Any) -> None:
         chain["filters"].insert(0, named(NETWORK_FILTER, NETWORK_LIMIT, fields))
 
 
-def _limit_route(route: Draft, http: Any) -> None:
+def _limit_route(route: Draft, http: Http) -> None:
     route.setdefault("typed_per_filter_config", {})[HTTP_FILTER] = Typed(HTTP_LIMIT, _limit(http))
 
 
-def _limit(http: Any) -> Draft:
+def _limit(http: Http) -> Draft:
     fields: Draft = {
         "stat_prefix": "rate_limit",
-        "token_bucket": _bucket(http.request_rate),
+        "token_bucket": _bucket(required(http.request_rate)),
         "filter_enabled": {"default_value": _ALL, "runtime_key": "local_rate_limit_enabled"},
         "filter_enforced": {"default_value": _ALL, "runtime_key": "local_rate_limit_enforced"},
     }
-    answer = http.on_rate_limit
-    if answer is not None and answer.status in _STATUSES:
-        fields["status"] = {"code": answer.status}
-    if answer is not None and answer.headers is not None:
+    response = http.on_rate_limit
+    if response is not None and response.status in _STATUSES:
+        fields["status"] = {"code": response.status}
+    if response is not None and response.headers is not None:
         fields["response_headers_to_add"] = [
-            *(header_option(h.name, h.value, append=True) for h in answer.headers.add or ()),
+            *(header_option(h.name, h.value, append=True) for h in response.headers.add or ()),
             *(
                 header_option(h.name, value, append=False)
-                for h in answer.headers.set or ()
+                for h in response.headers.set or ()
                 for value in h.value.split(",")
             ),
         ]
     return fields
 
 
-def _bucket(rate: Any) -> Draft:
+def _bucket(rate: Rate) -> Draft:
     return {
         "max_tokens": rate.num,
         "tokens_per_fill": wrapped(rate.num),

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from mesh.formats.durations import parse_ns
+from mesh.kinds.policy_structs import HeaderMatch
+from mesh.kinds.traffic.meshretry import KIND, BackOff, Grpc, Http, PolicyConfig, RateLimitedBackOff
 from xds.envoy.draft import Draft, Fields, duration, duration_ns, named, seconds, wrapped
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_matcher
+from xds.envoy.policies import hooks
 from xds.model.gateway import GatewayListener
 from xds.model.inputs.policy_config import config_of
 from xds.model.outbound import Outbound
 from xds.model.routes import Route
 
-KIND = "MeshRetry"
 PREVIOUS_HOSTS = "envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate"
 OMIT_METADATA = "envoy.extensions.retry.host.omit_host_metadata.v3.OmitHostMetadataConfig"
 PREVIOUS_PRIORITIES = "envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig"
@@ -39,23 +40,26 @@ _CONDITIONS = {
 _METHOD = "HttpMethod"
 
 
+@hooks.OUTBOUND_LISTENER.register(KIND)
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     """Set the connection attempts for TCP traffic."""
     _edit_proxies(draft, config_of(KIND, outbound.configs))
 
 
+@hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Set the connection attempts for the TCP traffic of a gateway."""
     _edit_proxies(draft, config_of(KIND, listener.to_configs))
 
 
-def _edit_proxies(draft: Draft, config: Any) -> None:
+def _edit_proxies(draft: Draft, config: PolicyConfig | None) -> None:
     if config is None or config.tcp is None or config.tcp.max_connect_attempt is None:
         return
     for proxy in hcm.tcp_proxies(draft):
         proxy["max_connect_attempts"] = wrapped(config.tcp.max_connect_attempt)
 
 
+@hooks.ROUTE.register(KIND)
 def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
     """Set the retries of one route; its own config takes precedence over the destination's."""
     config = config_of(KIND, route.configs) or config_of(KIND, outbound.configs)
@@ -64,10 +68,10 @@ def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
         return
     found = config.grpc if outbound.protocol == "grpc" else config.http
     if found is not None and found.num_retries != 0:
-        action["retry_policy"] = _grpc(found) if outbound.protocol == "grpc" else _http(found)
+        action["retry_policy"] = _grpc(found) if isinstance(found, Grpc) else _http(found)
 
 
-def _common(config: Any) -> Draft:
+def _common(config: Http | Grpc) -> Draft:
     draft: Draft = {}
     if config.num_retries is not None:
         draft["num_retries"] = wrapped(config.num_retries)
@@ -80,7 +84,7 @@ def _common(config: Any) -> Draft:
     return draft
 
 
-def _back_off(config: Any) -> Draft:
+def _back_off(config: BackOff) -> Draft:
     """The back-off between attempts. Its parts may come from two policies, and Envoy refuses a maximum below the
     base."""
     base_ns = parse_ns(config.base_interval or "25ms")
@@ -90,14 +94,14 @@ def _back_off(config: Any) -> Draft:
     return {"base_interval": duration_ns(min(base_ns, max_ns)), "max_interval": duration_ns(max_ns)}
 
 
-def _rate_limited(config: Any) -> Draft:
+def _rate_limited(config: RateLimitedBackOff) -> Draft:
     formats = {"Seconds": "SECONDS", "UnixTimestamp": "UNIX_TIMESTAMP"}
     headers = [{"name": h.name, "format": formats[h.format]} for h in config.reset_headers or ()]
     longest = seconds(RATE_LIMITED_MAX_S) if config.max_interval is None else duration(config.max_interval)
     return {"reset_headers": headers, "max_interval": longest}
 
 
-def _grpc(config: Any) -> Draft:
+def _grpc(config: Grpc) -> Draft:
     conditions = ",".join(_condition(text) for text in config.retry_on or ())
     return _common(config) | {"retry_on": conditions or DEFAULT_GRPC}
 
@@ -106,7 +110,7 @@ def _condition(text: str) -> str:
     return _CONDITIONS.get(text, text)
 
 
-def _http(config: Any) -> Draft:
+def _http(config: Http) -> Draft:
     draft = _common(config)
     conditions, codes, methods = _sorted_out(config.retry_on or ())
     conditions = conditions or DEFAULT_HTTP.split(",")
@@ -140,18 +144,18 @@ def _sorted_out(retry_on: Iterable[str]) -> tuple[list[str], list[int], list[str
     return conditions, codes, methods
 
 
-def _header(header: Any) -> Draft:
+def _header(header: HeaderMatch) -> Draft:
     return header_matcher({"name": header.name, "type": header.type, "value": header.value or ""})
 
 
-def _host_selection(draft: Draft, config: Any) -> None:
+def _host_selection(draft: Draft, config: Http) -> None:
     predicates = []
     for selection in config.host_selection or ():
         if selection.predicate == "OmitPreviousHosts":
             predicates.append(named("envoy.retry_host_predicates.previous_hosts", PREVIOUS_HOSTS))
         elif selection.predicate == "OmitHostsWithTags":
             match = {"filter_metadata": {"envoy.lb": Fields(selection.tags or {})}}
-            fields = {"metadata_match": match}
+            fields: Draft = {"metadata_match": match}
             predicates.append(named("envoy.retry_host_predicates.omit_host_metadata", OMIT_METADATA, fields))
         else:
             fields = {"update_frequency": selection.update_frequency}

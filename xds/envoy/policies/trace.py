@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from mesh.formats.decimals import number
+from mesh.kinds.base import required
+from mesh.kinds.observability.meshtrace import KIND, Backend, PolicyConfig, Sampling
 from xds.envoy.draft import Draft, named
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import (
@@ -15,14 +15,14 @@ from xds.envoy.messages.collectors import (
     http_service,
     otel_collector,
 )
+from xds.envoy.policies import hooks
 from xds.model.gateway import GatewayListener
 from xds.model.inbound import Inbound
 from xds.model.inputs.policy_config import KindConfigs, config_of
 from xds.model.outbound import Outbound
 from xds.model.telemetry import TelemetrySource
-from xds.model.zone_proxy import ZoneListener
+from xds.model.zone_proxy import Chain, ZoneListener
 
-KIND = "MeshTrace"
 ZIPKIN_TRACER = "envoy.tracers.zipkin"
 ZIPKIN = "envoy.config.trace.v3.ZipkinConfig"
 DATADOG = "envoy.config.trace.v3.DatadogConfig"
@@ -30,18 +30,21 @@ OTEL = "envoy.config.trace.v3.OpenTelemetryConfig"
 _VERSIONS = {"httpJson": "HTTP_JSON", "httpProto": "HTTP_PROTO"}
 
 
+@hooks.INBOUND_LISTENER.register(KIND)
 def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
     """Add tracing of incoming requests."""
     if inbound.source is not None:
         _edit(draft, inbound.proxy, inbound.source, "INBOUND")
 
 
+@hooks.OUTBOUND_LISTENER.register(KIND)
 def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     """Add tracing of requests to a destination."""
     if outbound.source is not None:
         _edit(draft, outbound.proxy, outbound.source, f"OUTBOUND_{outbound.service}")
 
 
+@hooks.GATEWAY_LISTENER.register(KIND)
 def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     """Add tracing of requests from outside the mesh, with a span of its own for the request into the mesh."""
     if listener.source is None:
@@ -54,10 +57,11 @@ def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
                 tracing["provider"]["typed_config"]["split_spans_for_request"] = True
 
 
-def edit_zone_chain(draft: Draft, value: ZoneListener) -> None:
+@hooks.EGRESS_CHAIN.register(KIND)
+def edit_zone_chain(draft: Draft, chain: Chain, listener: ZoneListener) -> None:
     """Add tracing of requests that leave through an egress."""
-    if value.source is not None:
-        _edit({"filter_chains": [draft]}, value.proxy, value.source, "")
+    if listener.source is not None:
+        _edit({"filter_chains": [draft]}, listener.proxy, listener.source, "")
 
 
 def _edit(draft: Draft, configs: KindConfigs, source: TelemetrySource, place: str) -> None:
@@ -71,7 +75,7 @@ def _edit(draft: Draft, configs: KindConfigs, source: TelemetrySource, place: st
         manager["tracing"] = tracing
 
 
-def _sampling(sampling: Any) -> Draft:
+def _sampling(sampling: Sampling | None) -> Draft:
     draft: Draft = {}
     for name in ("overall", "client", "random"):
         value = getattr(sampling, name, None)
@@ -80,7 +84,7 @@ def _sampling(sampling: Any) -> Draft:
     return draft
 
 
-def _tags(config: Any, source: TelemetrySource) -> list[Draft]:
+def _tags(config: PolicyConfig, source: TelemetrySource) -> list[Draft]:
     own = {"kuma.mesh": source.mesh, "kuma.zone": source.zone, "kuma.workload": source.workload}
     found: list[Draft] = [{"tag": name, "literal": {"value": value}} for name, value in own.items() if value]
     for tag in config.tags or ():
@@ -92,10 +96,10 @@ def _tags(config: Any, source: TelemetrySource) -> list[Draft]:
     return found
 
 
-def _provider(backend: Any, source: TelemetrySource, place: str) -> Draft:
+def _provider(backend: Backend, source: TelemetrySource, place: str) -> Draft:
     name, collector = collector_of(backend, unified=source.unified)
     if backend.type == "Zipkin":
-        found = backend.zipkin
+        found = required(backend.zipkin)
         fields: Draft = {
             "collector_cluster": name,
             "collector_endpoint": collector.path or "/",
@@ -107,7 +111,7 @@ def _provider(backend: Any, source: TelemetrySource, place: str) -> Draft:
         return named(ZIPKIN_TRACER, ZIPKIN, fields)
     service = source.service
     if backend.type == "Datadog":
-        if backend.datadog.split_service and place:
+        if required(backend.datadog).split_service and place:
             service = f"{service}_{place}"
         fields = {"collector_cluster": name, "service_name": service}
         return named("envoy.tracers.datadog", DATADOG, fields)
@@ -118,12 +122,12 @@ def _provider(backend: Any, source: TelemetrySource, place: str) -> Draft:
     return named("envoy.tracers.opentelemetry", OTEL, fields | {"service_name": service})
 
 
-def collector_of(backend: Any, *, unified: bool) -> tuple[str, Collector]:
+def collector_of(backend: Backend, *, unified: bool) -> tuple[str, Collector]:
     """The name of a backend's cluster, and the address of the collector."""
     start = "system_meshtrace_" if unified else "meshtrace:"
     if backend.type == "Zipkin":
-        return f"{start}zipkin", http_collector(backend.zipkin.url, ZIPKIN_PORT)
+        return f"{start}zipkin", http_collector(required(backend.zipkin).url, ZIPKIN_PORT)
     if backend.type == "Datadog":
-        return f"{start}datadog", http_collector(backend.datadog.url, DATADOG_PORT)
-    found = otel_collector(backend.open_telemetry.endpoint)
+        return f"{start}datadog", http_collector(required(backend.datadog).url, DATADOG_PORT)
+    found = otel_collector(required(backend.open_telemetry).endpoint)
     return f"{start}otel_{found.name}" if unified else f"{start}opentelemetry", found

@@ -11,8 +11,8 @@ from typing import Any
 
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.edges import Edges, with_edge, without_edge
-from xds.envoy import policies
 from xds.envoy.plans.patched import patched_resource
+from xds.envoy.policies import meshtls
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
 from xds.envoy.proxies.resource_layers import Change, Layer, Name
 from xds.model.identity import permissions
@@ -29,7 +29,7 @@ def _access(query: Query) -> object:
     inner: Any = query.args[0] if query.derivation is patched_resource else query
     match inner.args[0] if inner.args else None:
         case Inbound() as inbound:
-            return inbound.security, dict(inbound.rules).get(permissions.KIND), policies.permissive(inbound)
+            return inbound.security, dict(inbound.rules).get(permissions.KIND), meshtls.permissive(inbound)
         case Passthrough() as passthrough:
             return passthrough.ports, passthrough.closed
         case ZoneListener() as listener:

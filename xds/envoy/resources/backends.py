@@ -18,10 +18,11 @@ from mesh.policy.matching.destination import resolve_backend
 from mesh.policy.metadata import Meta, with_section
 from mesh.proxies.coverage import has_issuing_identity
 from mesh.proxies.external_access import is_open_to_all
+from mesh.registry import ROUTE_KINDS
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, Query, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
-from xds.envoy.policies import BACKEND_KINDS
+from xds.envoy.policies import hooks
 from xds.envoy.policies.circuitbreaker import detects_outliers
 from xds.envoy.policies.healthcheck import sends_requests
 from xds.envoy.resources import assignments
@@ -192,7 +193,7 @@ def _route_meta(ctx: Context, mesh: str, kri: str) -> Meta:
     """The route with a KRI, on whose origin its references depend: names refer to resources of the same origin."""
     # Not parse_kri: names of meshes and display names may contain underscores.
     parts = kri.removesuffix("_").split("_")
-    for kind in sorted(policy_config.ROUTE_POLICIES):
+    for kind in sorted(ROUTE_KINDS):
         for start in range(5, len(parts)):
             for key in ctx.lookup("by_display_name", kind, mesh, "_".join(parts[start:])):
                 route = policy_config.policy_of(ctx, *key)
@@ -222,7 +223,7 @@ def backend_items(ctx: Context, profile: Profile, kind: str, name: str, port_num
         tls=_upstream_tls(ctx, profile, facts, port, ids or ()),
         http2=_http2(profile, port.protocol, external=external),
         buffer_limit_bytes=_buffer_bytes(profile),
-        configs=policy_config.only(policies, BACKEND_KINDS),
+        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, port.protocol),
@@ -326,7 +327,7 @@ def _direct_items(
         ipv6=profile.ipv6,
         system_ca=profile.system_ca,
         latency=profile.latency and is_http(port.protocol),
-        configs=policy_config.only(policies, BACKEND_KINDS),
+        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         client_tags=_client_tags(profile, policies, port.protocol),
     )
@@ -366,7 +367,7 @@ def service_backend_items(ctx: Context, profile: Profile, name: str, tags: Pairs
         tls=upstream,
         http2=_http2(profile, protocol),
         buffer_limit_bytes=_buffer_bytes(profile),
-        configs=policy_config.only(policies, BACKEND_KINDS),
+        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
         client_tags=_client_tags(profile, policies, protocol),

@@ -11,7 +11,7 @@ from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
 from xds.envoy.messages.load_assignment import locality_assignment
 from xds.envoy.messages.secrets import authorities
-from xds.envoy.policies import BACKEND_KINDS, LISTENER_KINDS
+from xds.envoy.policies import hooks
 from xds.envoy.resources.backends import Backends, Item, Profile, eds_items
 from xds.envoy.resources.destinations import routes_to
 from xds.envoy.resources.outbound import outbound_listener, outbound_routes
@@ -81,7 +81,7 @@ def _items(
             (naming.service_id(target.mesh, target.service),),
             naming.sni_of_tags({SERVICE_TAG: target.service}, target.mesh),
         ),
-        configs=policy_config.only(policies, BACKEND_KINDS),
+        configs=policy_config.only(policies, hooks.CLUSTER.sidecar_kinds),
         log_dirs=profile.log_dirs,
         tls_config=profile.tls_config,
         latency=profile.latency,
@@ -104,7 +104,7 @@ def _items(
         dynamic_routes=profile.dynamic_routes,
         routes=found,
         splits=splits,
-        configs=policy_config.only(policies, LISTENER_KINDS),
+        configs=policy_config.only(policies, hooks.outbound_kinds()),
         proxy=profile.proxy,
         source=profile.source,
         latency=profile.latency,

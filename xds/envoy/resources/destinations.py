@@ -12,13 +12,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from mesh import naming
+from mesh.kinds.observability import meshaccesslog, meshtrace
 from mesh.policy.merging.merge import hash_matches
 from mesh.policy.metadata import with_section
 from mesh.proxies.external_access import stand_in
+from mesh.registry import POLICY_KINDS
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
 from xds.envoy.messages.cluster_names import tagged_cluster_name
-from xds.envoy.policies import LISTENER_KINDS, ROUTE_KINDS, accesslog
+from xds.envoy.policies import hooks
 from xds.envoy.resources.backends import (
     Backends,
     Item,
@@ -121,8 +123,10 @@ def outbound_items(
         dynamic_routes=profile.dynamic_routes,
         routes=found,
         splits=splits,
-        configs=policy_config.only(policies, LISTENER_KINDS),
-        proxy=() if profile.proxy and is_traced_by_egress(ctx, profile, facts) else profile.proxy,
+        configs=policy_config.only(policies, hooks.outbound_kinds()),
+        proxy=_without_trace(profile.proxy)
+        if profile.proxy and is_traced_by_egress(ctx, profile, facts)
+        else profile.proxy,
         source=_source(profile, policies, found),
         client_tags=profile.client_tags,
         kafka=profile.kafka and port.protocol == "kafka",
@@ -162,7 +166,7 @@ def service_items(
         dynamic_routes=profile.dynamic_routes,
         routes=found,
         splits=splits,
-        configs=policy_config.only(policies, LISTENER_KINDS),
+        configs=policy_config.only(policies, hooks.outbound_kinds()),
         proxy=profile.proxy,
         source=_source(profile, policies, found),
         client_tags=profile.client_tags,
@@ -177,7 +181,7 @@ def _source(profile: Profile, policies: KindConfigs, found: Iterable[routes.Rout
     if profile.source is None or profile.proxy:
         return profile.source
     configs = (policies, *(route.configs for route in found))
-    return profile.source if any(accesslog.KIND in dict(each) for each in configs) else None
+    return profile.source if any(meshaccesslog.KIND.name in dict(each) for each in configs) else None
 
 
 def _listener_items(outbound: Outbound) -> Iterator[Item]:
@@ -246,8 +250,8 @@ def _rules(
 
 def _route_configs(ctx: Context, profile: Profile, base: KindConfigs, kri: str) -> Iterator[tuple[str, str]]:
     """The configs for one MeshHTTPRoute. base: those for its destination."""
-    for kind in policy_config.KINDS:
-        if kind in ROUTE_KINDS and (names := policy_sets.members_of_kind(ctx, profile.policies, kind)):
+    for kind in POLICY_KINDS:
+        if kind in hooks.ROUTE.kinds and (names := policy_sets.members_of_kind(ctx, profile.policies, kind)):
             text = policy_config.config_of_route(
                 ctx, kind, profile.mesh, names, kri, dict(base).get(kind, "")
             )
@@ -278,3 +282,7 @@ def mirrors_of(
         if mirror and cluster:
             percentage = mirror.get("percentage")
             yield cluster, "" if percentage is None else str(percentage)
+
+
+def _without_trace(configs: KindConfigs) -> KindConfigs:
+    return tuple(pair for pair in configs if pair[0] != meshtrace.KIND.name)

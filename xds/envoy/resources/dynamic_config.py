@@ -15,6 +15,7 @@ from typing import Any
 
 from mesh.formats import regexes
 from mesh.formats.durations import canonical
+from mesh.kinds.observability import meshmetric
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
 from xds.encode import encode
 from xds.engine import Context, derivation
@@ -127,7 +128,7 @@ def metric_document(
 ) -> str:
     """The metrics of Envoy and of applications that the runner exposes, and their recipients; "" without a
     MeshMetric. piped: endpoints in the document `/otel`."""
-    config = config_of("MeshMetric", proxy)
+    config = config_of(meshmetric.KIND, proxy)
     if config is None or not config.backends:
         return ""
     # A zone proxy has no application beside it.

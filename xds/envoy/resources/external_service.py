@@ -18,11 +18,11 @@ from mesh.naming import service_id
 from mesh.resource import ORIGIN, ZONE_TAG
 from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
-from xds.envoy import policies
 from xds.envoy.draft import Draft, Fields, named, serialized, socket_address, wrapped
 from xds.envoy.messages import cluster, latency
 from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.messages.sockets import SOCKET, TLS, sds
+from xds.envoy.policies import hooks
 from xds.model.external_service import External
 from xds.model.identity.spiffe import spiffe_ids_of
 from xds.model.inputs.dataplanes import dataplane_facts
@@ -152,7 +152,7 @@ def external_cluster(ctx: Context, external: External) -> Encoded | None:
         draft["transport_socket"] = _socket(ctx, external, resource.spec.tls, first)
     if external.latency:
         latency.measure(draft)
-    policies.edit_external(draft, external)
+    hooks.CLUSTER.apply(draft, external)
     return encode(CLUSTER, external.name, serialized(cluster.CLUSTER, draft))
 
 

@@ -8,10 +8,10 @@ from mesh.naming import contextual
 from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy import policies
 from xds.envoy.draft import Draft, copied, seconds, serialized, wrapped
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.sockets import downstream_socket
+from xds.envoy.policies import callers, hooks, meshtls
 from xds.model.inbound import Inbound
 from xds.model.inputs.dataplanes import InboundFacts
 from xds.model.inputs.facts import Pairs, is_http
@@ -50,7 +50,7 @@ def _cluster_body(ctx: Context, inbound: Inbound) -> Encoded:
         facts.protocol,
         transparent=inbound.transparent,
     )
-    policies.edit_inbound_cluster(draft, inbound)
+    hooks.INBOUND_CLUSTER.apply(draft, inbound)
     return encode(CLUSTER, inbound.cluster_name, serialized(cluster.CLUSTER, draft))
 
 
@@ -86,7 +86,8 @@ def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
     draft["filter_chains"] = _secured(draft, chain, inbound)
     if inbound.asks_server_names:
         hcm.add_tls_inspector(draft)
-    policies.edit_inbound_listener(draft, inbound)
+    hooks.INBOUND_LISTENER.apply(draft, inbound)
+    callers.note_callers(hcm.managers(draft), inbound.rules)
     return serialized(hcm.LISTENER, draft)
 
 
@@ -96,7 +97,7 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     if security is None:
         return [chain]
     secured = chain | {"transport_socket": downstream_socket(security)}
-    if not policies.permissive(inbound):
+    if not meshtls.permissive(inbound):
         return [secured]
     hcm.add_tls_inspector(draft)
     if inbound.facts.protocol == "tcp":

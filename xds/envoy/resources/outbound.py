@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy import policies
 from xds.envoy.draft import Draft, seconds, serialized, wrapped
 from xds.envoy.messages import cluster, hcm, latency
 from xds.envoy.messages.routes import route_drafts
+from xds.envoy.policies import hooks
 from xds.model.outbound import Backend, Outbound
 from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 
@@ -35,7 +35,7 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
             cluster.http_options(draft)["explicit_http_config"]["http2_protocol_options"] |= HTTP2_WINDOWS
     if backend.latency:
         latency.measure(draft)
-    policies.edit_backend(draft, backend)
+    hooks.CLUSTER.apply(draft, backend)
     if backend.tls is not None and backend.tls.sni_by_zone:
         cluster.set_sni_by_zone(draft, backend.tls.sni_by_zone)
     plain = encode(CLUSTER, backend.name, serialized(cluster.CLUSTER, draft))
@@ -68,7 +68,7 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     if outbound.tags:
         hcm.set_tags(draft, outbound.tags)
     draft["filter_chains"] = [{"filters": _filters(outbound)}]
-    policies.edit_outbound_listener(draft, outbound)
+    hooks.OUTBOUND_LISTENER.apply(draft, outbound)
     routes = None
     if outbound.dynamic_routes and outbound.http:
         taken = hcm.take_routes(draft, outbound.name)
@@ -95,7 +95,7 @@ def _filter(outbound: Outbound) -> Draft:
         if not outbound.resource and "route" in draft:
             draft["route"]["timeout"] = seconds(0)
             del draft["route"]["idle_timeout"]
-        policies.edit_route(draft, route, outbound)
+        hooks.ROUTE.apply(draft, route, outbound)
         drafts.append(draft)
     routes = hcm.route_config(outbound.route_config, outbound.virtual_host, drafts)
     if outbound.latency:

@@ -10,9 +10,9 @@ from __future__ import annotations
 from mesh import naming
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy import policies
 from xds.envoy.draft import Draft, serialized, wrapped
 from xds.envoy.messages import cluster, hcm
+from xds.envoy.policies import hooks
 from xds.model.transparent_proxy import Passthrough
 from xds.types import CLUSTER, LISTENER, Encoded
 
@@ -29,7 +29,7 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     if inbound:
         draft["enable_reuse_port"] = wrapped(passthrough.reuse_port)
     draft["filter_chains"] = _chains(passthrough)
-    policies.edit_passthrough(draft, passthrough)
+    hooks.PASSTHROUGH.apply(draft, passthrough)
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
 
 

@@ -16,11 +16,10 @@ from mesh.policy.metadata import with_section
 from mesh.work import spend
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
-from xds.envoy import policies
 from xds.envoy.draft import ADS, Draft, named, seconds, serialized, wrapped
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.sockets import downstream_socket
-from xds.envoy.policies import BACKEND_KINDS
+from xds.envoy.policies import callers, hooks
 from xds.envoy.resources import assignments
 from xds.envoy.resources.backends import Item, external_items
 from xds.model.external_service import External
@@ -65,14 +64,15 @@ def _chain(value: ZoneListener, chain: Chain) -> Draft:
     draft: Draft = {"filter_chain_match": match}
     if chain.security is None:
         draft["filters"] = [hcm.tcp_proxy(chain.cluster, chain.cluster)]
-        policies.edit_passed_chain(draft, chain, value)
+        hooks.INGRESS_CHAIN.apply(draft, chain, value)
         return draft
     draft |= {
         "name": chain.cluster,
         "filters": [_filter(chain)],
         "transport_socket": downstream_socket(chain.security),
     }
-    policies.edit_zone_chain(draft, chain, value)
+    hooks.EGRESS_CHAIN.apply(draft, chain, value)
+    callers.note_callers(hcm.managers({"filter_chains": [draft]}), chain.rules)
     return draft
 
 
@@ -205,7 +205,7 @@ def _egress(
             log_dirs=client.log_dirs,
             configs=policy_config.only(
                 policy_config.to_configs(ctx, facts.mesh, matched.to, target.kri, port.section),
-                BACKEND_KINDS,
+                hooks.CLUSTER.sidecar_kinds,
             ),
         )
         items += external_items(ctx, value)

@@ -11,14 +11,13 @@ from dataclasses import replace
 from typing import Any
 
 from mesh.policy.values import Item
+from mesh.registry import POLICY_KINDS
 from xds.engine import Context, derivation
 
 DEFAULT_PORT = 4317
 OVER_HTTP = "otlp+http"
 """The scheme of endpoints that use OTLP over HTTP; others use gRPC."""
 BACKEND = "MeshOpenTelemetryBackend"
-KINDS = frozenset({"MeshAccessLog", "MeshMetric", "MeshTrace"})
-"""The kinds whose backends can be references."""
 
 Json = Mapping[str, Any]
 Labels = tuple[tuple[str, str], ...]
@@ -26,7 +25,9 @@ Labels = tuple[tuple[str, str], ...]
 
 def resolved(ctx: Context, policy: Item) -> Item:
     """The policy with addresses instead of references."""
-    if policy.meta.kind not in KINDS or '"backendRef"' not in str(policy.spec).replace("'", '"'):
+    if not POLICY_KINDS[policy.meta.kind].has_otel_backends or '"backendRef"' not in str(policy.spec).replace(
+        "'", '"'
+    ):
         return policy
     return replace(policy, spec=_resolved(ctx, policy.meta.mesh, policy.spec))
 

@@ -15,7 +15,6 @@ from typing import Any
 
 import msgspec
 
-from mesh.policy.kinds import POLICY_KINDS
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import find_route, match_policies, ordered_policies
@@ -25,24 +24,14 @@ from mesh.policy.merging.merge import hash_matches, merge_configs
 from mesh.policy.merging.outbound import OutboundRules, Rule, lookup_keys, outbound_entries, outbound_rules
 from mesh.policy.merging.single import single_rule
 from mesh.policy.merging.subset import Subset, SubsetRule, Tag, expand_routes, selector_rules, subset_of
-from mesh.policy.merging.typed import CONFIG_TYPES
 from mesh.policy.metadata import kri, with_section
 from mesh.policy.precedence import sort_outbound
 from mesh.policy.values import Entry, Item, target_of
 from mesh.proxies.host_addresses import at_ips
-from mesh.resource import SERVICE_TAG
+from mesh.registry import POLICY_KINDS, ROUTE_KINDS, PolicyKind
+from mesh.resource import SERVICE_TAG, ConfigT
 from xds.engine import Context, derivation
 from xds.model.inputs.otel_backends import resolved
-
-KINDS = tuple(kind.name for kind in POLICY_KINDS)
-
-BY_CALLER = frozenset({"MeshAccessLog", "MeshRateLimit", "MeshTimeout"})
-"""Kinds, apart from permissions and faults, whose `rules` may apply to certain clients only."""
-
-ROUTE_POLICIES = frozenset({"MeshHTTPRoute", "MeshTCPRoute"})
-
-INHERITED = frozenset({"MeshTimeout"})
-"""Kinds whose config for a route inherits unset fields from the config for the destination."""
 
 Names = tuple[str, ...]
 KindConfigs = tuple[tuple[str, str], ...]
@@ -68,17 +57,27 @@ def text_of(config: Any) -> str:
     return _encode(config).decode()
 
 
-def config_of(kind: str, configs: KindConfigs) -> Any:
-    """The typed config of a kind among `configs`, or None."""
+def config_of(kind: PolicyKind[Any, ConfigT], configs: KindConfigs) -> ConfigT | None:
+    """Return the config of a kind among `configs`, or None."""
     for name, text in configs:
-        if name == kind:
-            return _typed(kind, text)
+        if name == kind.name:
+            return decode_config(kind, text)
     return None
 
 
+def decode_config(kind: PolicyKind[Any, ConfigT], text: str) -> ConfigT:
+    """Return a config of a kind from its JSON. Equal texts share one value.
+
+    Raises:
+        msgspec.ValidationError: Merging has combined valid configs into an invalid one.
+    """
+    config: ConfigT = _decode(kind, text)
+    return config
+
+
 @lru_cache(maxsize=256)
-def _typed(kind: str, text: str) -> Any:
-    return msgspec.json.decode(text, type=CONFIG_TYPES[kind])
+def _decode(kind: PolicyKind, text: str) -> Any:
+    return msgspec.json.decode(text, type=kind.config_type)
 
 
 def raw_config(kind: str, configs: KindConfigs) -> Any:
@@ -129,7 +128,7 @@ def match_all(ctx: Context, proxy: Proxy, shadow: bool) -> Matched:
     """The policies of all kinds that select a proxy and its endpoints."""
     to: list[tuple[str, Names]] = []
     inbound: dict[str, list[tuple[str, Names]]] = {}
-    for kind in KINDS:
+    for kind in POLICY_KINDS:
         found = match_policies(ctx, proxy, kind, selectors_of(ctx, kind, proxy.meta.mesh), shadow=shadow)
         if found.key:
             to.append((kind, found.key))
@@ -197,7 +196,7 @@ def route_config(ctx: Context, kind: str, mesh: str, names: Names, route: str) -
 def config_of_route(ctx: Context, kind: str, mesh: str, names: Names, route: str, base: str) -> str:
     """The config of a kind for one MeshHTTPRoute (its KRI), based on `base`, the config for the destination (JSON, ""
     for none); "" if no policy is for the route itself."""
-    if kind in INHERITED:
+    if POLICY_KINDS[kind].routes_inherit:
         return by_route_config(ctx, kind, mesh, names, route, base)
     own = route_config(ctx, kind, mesh, names, route)
     return by_route_config(ctx, kind, mesh, names, route, own or base) or own
@@ -205,8 +204,8 @@ def config_of_route(ctx: Context, kind: str, mesh: str, names: Names, route: str
 
 @derivation
 def by_route_config(ctx: Context, kind: str, mesh: str, names: Names, route: str, base: str) -> str:
-    """The config of a kind for one MeshHTTPRoute (its KRI) from policies that select this route at the top, and for
-    INHERITED kinds from `to` elements for it, merged over `base` (JSON, "" for none); "" if there are none."""
+    """The config of a kind for one MeshHTTPRoute (its KRI) from policies that select this route at the top, and with
+    `routes_inherit` from `to` elements for it, merged over `base` (JSON, "" for none); "" if there are none."""
     found = _entries_for_routes(ctx, kind, mesh, names)
     entries = [entry for entry in found if _is_for_route(ctx, kind, entry, with_section(route, ""))]
     if not entries:
@@ -229,7 +228,7 @@ def _is_for_route(ctx: Context, kind: str, entry: Entry, route: str) -> bool:
     if top["kind"] == "MeshHTTPRoute":
         found = find_route(ctx, meta, top.get("name") or "")
         return found is not None and found.meta.kri == route
-    if kind not in INHERITED or entry.target["kind"] != "MeshHTTPRoute":
+    if not POLICY_KINDS[kind].routes_inherit or entry.target["kind"] != "MeshHTTPRoute":
         return False
     return any(each.kri == route for each in resolve(ctx, meta, entry.target))
 
@@ -322,7 +321,7 @@ def listener_configs(ctx: Context, mesh: str, matched: Iterable[tuple[str, Names
     found = tuple(matched)
     of_mesh = dict(mesh_configs(ctx, mesh, found))
     by_tags = dict(service_configs(ctx, mesh, found, ""))
-    configs = {kind: (of_mesh if kind in ROUTE_POLICIES else by_tags).get(kind, "") for kind, _ in found}
+    configs = {kind: (of_mesh if kind in ROUTE_KINDS else by_tags).get(kind, "") for kind, _ in found}
     return tuple((kind, text) for kind, text in configs.items() if text)
 
 
@@ -407,7 +406,7 @@ def inbound_rules_by_client(ctx: Context, mesh: str, matched: Iterable[tuple[str
     for kind, names in matched:
         if kind == "MeshFaultInjection":
             found.append((kind, fault_rules(ctx, mesh, names)))
-        elif kind in BY_CALLER and (text := caller_rules(ctx, kind, mesh, names)):
+        elif POLICY_KINDS[kind].by_caller and (text := caller_rules(ctx, kind, mesh, names)):
             found.append((kind, text))
     return tuple(found)
 
@@ -447,8 +446,11 @@ def sni_rules_by_client(
     ctx: Context, mesh: str, matched: Iterable[tuple[str, Names]], sni: str
 ) -> KindConfigs:
     """As `inbound_rules_by_client`, for traffic into a listener with a certain server name (SNI)."""
-    kinds = BY_CALLER | {"MeshFaultInjection"}
-    found = ((kind, sni_rules(ctx, kind, mesh, names, sni)) for kind, names in matched if kind in kinds)
+    found = (
+        (kind, sni_rules(ctx, kind, mesh, names, sni))
+        for kind, names in matched
+        if POLICY_KINDS[kind].by_caller
+    )
     return tuple((kind, text) for kind, text in found if text)
 
 

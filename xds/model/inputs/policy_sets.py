@@ -14,18 +14,18 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from mesh.indexes import ANY_PROXY, target_term
-from mesh.policy.kinds import BY_NAME
 from mesh.policy.matching.proxy import Proxy, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
 from mesh.policy.precedence import sort_policies
 from mesh.policy.values import elements, target_of
+from mesh.registry import POLICY_KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ZONE
 from mesh.work import spend
 from xds.engine import Context, derivation
 from xds.model.inputs import policy_config
 from xds.model.inputs.other_zones import other_zones
-from xds.model.inputs.policy_config import KINDS, KindConfigs, Names, Selector
+from xds.model.inputs.policy_config import KindConfigs, Names, Selector
 
 Direction = Literal["outbound", "inbound", "proxy"]
 """What a policy configures: with `to`, with `from` or `rules`, or with a single `default`."""
@@ -108,7 +108,7 @@ def selector_of(ctx: Context, kind: str, mesh: str, name: str) -> Selector | Non
     policy = policy_config.policy_of(ctx, kind, mesh, name)
     if policy is None:
         return None
-    single, outbound = BY_NAME[kind].single, bool(elements(policy, "to"))
+    single, outbound = POLICY_KINDS[kind].single, bool(elements(policy, "to"))
     inbound = bool(elements(policy, "from") or elements(policy, "rules")) or not (single or outbound)
     spec = {"targetRef": target_of(policy), "outbound": outbound, "inbound": inbound, "proxy": single}
     return Selector(policy.meta, spec)
@@ -136,7 +136,7 @@ def members(ctx: Context, policies: PolicySet) -> ByKind:
     names: dict[str, list[str]] = {}
     for policy in sort_policies(sorted((*general, *named), key=lambda each: each.meta.name)):
         names.setdefault(policy.meta.kind, []).append(policy.meta.name)
-    return tuple((kind, tuple(names[kind])) for kind in KINDS if kind in names)
+    return tuple((kind, tuple(names[kind])) for kind in POLICY_KINDS if kind in names)
 
 
 @derivation

@@ -10,9 +10,7 @@ from msgspec import inspect as mi
 
 from kds.rules.zone_fields import FIELDS, LABELS, Rule
 from mesh.kinds.base import Kds
-from mesh.policy.merging.typed import CONFIG_TYPES
-from mesh.policy.producers import SETTINGS
-from mesh.registry import KINDS
+from mesh.registry import KINDS, POLICY_KINDS, policies_with
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "docs" / "zones.md"
@@ -57,13 +55,13 @@ def test_rows_and_declared_fields_agree(kind: str) -> None:
 
 def test_every_setting_of_a_producer_policy_is_decided() -> None:
     refused = {"MeshHealthCheck": {"eventLogPath"}}
-    for kind, allowed in SETTINGS.items():
+    for kind in policies_with(lambda kind: kind.producer_fields):
         if kind.endswith("Route"):
             paths = leaves(mi.type_info(KINDS[kind].spec_type))
             declared = {leaf.split(".default.")[1].split("[]")[0] for leaf in paths if ".default." in leaf}
         else:
-            declared = {field.encode_name for field in msgspec.structs.fields(CONFIG_TYPES[kind])}
-        assert declared == {*allowed, *refused.get(kind, ())}, kind
+            declared = {field.encode_name for field in msgspec.structs.fields(POLICY_KINDS[kind].config_type)}
+        assert declared == {*POLICY_KINDS[kind].producer_fields, *refused.get(kind, ())}, kind
 
 
 def table() -> Iterator[str]:
@@ -75,9 +73,10 @@ def table() -> Iterator[str]:
     yield from lines("labels", LABELS)
     kinds: dict[tuple[tuple[str, Rule], ...], list[str]] = {}
     for kind, rows in FIELDS.items():
-        kinds.setdefault(tuple(rows.items()), []).append(kind)
+        is_other = kind in POLICY_KINDS and not POLICY_KINDS[kind].producer_fields
+        kinds.setdefault(tuple(rows.items()), []).append("all other policies" if is_other else kind)
     for shared, names in kinds.items():
-        yield from lines(", ".join(names), dict(shared))
+        yield from lines(", ".join(sorted(set(names))), dict(shared))
 
 
 def test_the_documentation_shows_the_table() -> None:

@@ -161,7 +161,7 @@ def test_a_stored_patch_withholds_only_the_listener_that_it_changes(change: Json
 
 
 def test_each_choice_of_a_regular_expression_in_a_kind_is_known() -> None:
-    """A new one needs a check in mesh/admission/patterns.py or in its kind, and a case above."""
+    """A new one needs a check in its kind (`validate` or `pattern_warnings`), and a case above."""
     found, seen = set(), set()
     pending: list[Any] = [kind.spec_type for kind in KINDS.values()]
     while pending:

@@ -20,7 +20,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 import xds
-from mesh.policy.kinds import POLICY_KINDS
+from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource
 from mesh.view import View
 from tests.support.xds import second_opinion
@@ -270,7 +270,7 @@ def walk() -> Walk:
 
 
 def test_the_walk_puts_every_kind_that_proxies_depend_on(walk: Walk) -> None:
-    assert walk.kinds >= {kind.name for kind in POLICY_KINDS}
+    assert walk.kinds >= {kind.name for kind in POLICY_KINDS.values()}
     assert walk.kinds >= {"MeshService", "MeshExternalService", "MeshMultiZoneService", "MeshGateway"}
     assert walk.kinds >= {"Dataplane", "ZoneIngress", "ZoneEgress", "MeshIdentity", "MeshTrust", "Secret"}
 

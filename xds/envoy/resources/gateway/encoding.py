@@ -10,10 +10,10 @@ import msgspec
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy import policies
 from xds.envoy.draft import ADS, Draft, Fields, duration_ns, named, seconds, serialized, wrapped
 from xds.envoy.messages import hcm, latency, routes
 from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
+from xds.envoy.policies import hooks
 from xds.envoy.policies.faultinjection import TAGS_HEADER, tags_header
 from xds.envoy.resources.backends import GATEWAY_BUFFER_BYTES
 from xds.envoy.resources.gateway.hostnames import ANY_HOST
@@ -128,8 +128,8 @@ def _route(route: Route, draft: Draft, value: Routes, host: Host) -> Draft:
     ]
     action["weighted_clusters"] = {"clusters": clusters}
     outbound = Outbound(value.name, "", 0, "http", "", "", "", value.name, (), True, configs=host.configs)
-    policies.edit_route(draft, route, outbound)
-    policies.edit_gateway_route(draft, (*route.configs, *host.configs))
+    hooks.ROUTE.apply(draft, route, outbound)
+    hooks.GATEWAY_ROUTE.apply(draft, (*route.configs, *host.configs))
     return draft
 
 
@@ -142,7 +142,7 @@ def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     if value.protocol != "TCP":  # the inspector would wait for a client that waits for the server
         hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
-    policies.edit_gateway_listener(draft, value)
+    hooks.GATEWAY_LISTENER.apply(draft, value)
     return encode(LISTENER, value.name, serialized(hcm.LISTENER, draft))
 
 

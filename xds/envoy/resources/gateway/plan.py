@@ -12,7 +12,7 @@ import msgspec
 from mesh.policy.merging.merge import hash_matches
 from mesh.work import spend
 from xds.engine import Context
-from xds.envoy.policies import GATEWAY_KINDS, GATEWAY_ROUTE_KINDS, LISTENER_KINDS, ROUTE_KINDS
+from xds.envoy.policies import hooks
 from xds.envoy.resources import cross_mesh as crossmesh
 from xds.envoy.resources.backends import Backends, Item, Profile
 from xds.envoy.resources.destinations import mirrors_of
@@ -136,7 +136,7 @@ class _Planner:
             reuse_port=self.client.reuse_port,
             configs=policy_config.inbound_configs(self.ctx, self.facts.mesh, names),
             to_configs=policy_config.only(
-                policy_config.listener_configs(self.ctx, self.facts.mesh, names), GATEWAY_KINDS
+                policy_config.listener_configs(self.ctx, self.facts.mesh, names), hooks.GATEWAY_LISTENER.kinds
             ),
             proxy=proxy,
             source=source,
@@ -193,7 +193,7 @@ class _Planner:
                 rules = self._rules(served, served.route_configs[position])
                 served.routes[position] = routes.sorted_routes(rules)
         groups = tuple(served.routes[position] for position in found.routes)
-        configs = policy_config.only(served.policies, LISTENER_KINDS | GATEWAY_ROUTE_KINDS)
+        configs = policy_config.only(served.policies, hooks.outbound_kinds() | hooks.GATEWAY_ROUTE.kinds)
         return Host(found.hostname, groups, configs)
 
     def _rules(self, served: _Served, config: Mapping[str, Any]) -> Iterator[routes.Rule]:
@@ -217,7 +217,7 @@ class _Planner:
                 ),
             )
             for kind, names in served.names
-            if kri and kind in ROUTE_KINDS | GATEWAY_ROUTE_KINDS
+            if kri and kind in hooks.ROUTE.kinds | hooks.GATEWAY_ROUTE.kinds
         )
         return tuple((kind, text) for kind, text in found if text)
 

@@ -16,8 +16,7 @@ import pytest
 from mesh.admission.admit import admit_document
 from mesh.admission.labels import ControlPlane
 from mesh.kinds.security.meshtrafficpermission import RuleConfig
-from mesh.policy.kinds import POLICY_KINDS
-from mesh.policy.merging.typed import CONFIG_TYPES
+from mesh.registry import POLICY_KINDS
 from tests.support.effects.changes import Path, leaves, variants
 from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.policies.samples import SAMPLES, WORLD
@@ -27,14 +26,14 @@ from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 def test_samples() -> None:
     """Each kind has samples, with each of its fields."""
-    assert set(SAMPLES) == {kind.name for kind in POLICY_KINDS}
+    assert set(SAMPLES) == {kind.name for kind in POLICY_KINDS.values()}
     missing = {kind: sorted(_fields_of(kind) - _mentioned(kind)) for kind in SAMPLES}
     assert not {kind: names for kind, names in missing.items() if names}
 
 
 def _fields_of(kind: str) -> set[str]:
     """The fields of a kind's confs as `type.field`, at any depth."""
-    types = [CONFIG_TYPES[kind], *([RuleConfig] if kind == "MeshTrafficPermission" else [])]
+    types = [POLICY_KINDS[kind].config_type, *([RuleConfig] if kind == "MeshTrafficPermission" else [])]
     return {f"{model.__name__}.{field.encode_name}" for model in _models(*types) for field in _fields(model)}
 
 
@@ -65,7 +64,7 @@ _ELSEWHERE = {
 def _mentioned(kind: str) -> set[str]:
     """The fields that the samples of a kind set, or that have no meaning where they could be set."""
     found: set[str] = set()
-    types = [CONFIG_TYPES[kind], *([RuleConfig] if kind == "MeshTrafficPermission" else [])]
+    types = [POLICY_KINDS[kind].config_type, *([RuleConfig] if kind == "MeshTrafficPermission" else [])]
     keys = {
         part for sample in SAMPLES[kind] for path in leaves(sample) for part in path if isinstance(part, str)
     }

@@ -9,7 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from chaos.stored_resources import unvalidated
-from tests.support.xds.envoy.identity.permissions import (
+from tests.support.xds.envoy.policies.sidecar import Sidecar, identified
+from tests.support.xds.envoy.worlds import dataplane, mesh_service, policy
+from tests.support.xds.model.identity.permissions import (
     KIND,
     MESH,
     NEW_GUEST,
@@ -22,8 +24,6 @@ from tests.support.xds.envoy.identity.permissions import (
     old,
     subset,
 )
-from tests.support.xds.envoy.policies.sidecar import Sidecar, identified
-from tests.support.xds.envoy.worlds import dataplane, mesh_service, policy
 
 GUEST = dataplane("guest", address="192.168.0.9")
 

@@ -16,7 +16,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesh.policy.merging import last_match
-from tests.support.xds.envoy.identity.permissions import (
+from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, identified, to
+from tests.support.xds.envoy.worlds import dataplane, policy, view_of
+from tests.support.xds.model.identity.permissions import (
     KIND,
     MESH,
     NEW_OTHER,
@@ -27,8 +29,6 @@ from tests.support.xds.envoy.identity.permissions import (
     old,
     subset,
 )
-from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, identified, to
-from tests.support.xds.envoy.worlds import dataplane, policy, view_of
 from xds.engine import Engine
 from xds.model.identity.permissions import Permissions, permissions_by_sni
 from xds.model.inputs.policy_config import service_config

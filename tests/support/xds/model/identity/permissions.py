@@ -7,9 +7,9 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from tests.support.xds.envoy.identity.rbac import passes
 from tests.support.xds.envoy.policies.sidecar import HTTP_IN, Sidecar, rules
 from tests.support.xds.envoy.worlds import policy
+from tests.support.xds.model.identity.rbac import passes
 
 Json = dict[str, Any]
 KIND, SERVICE = "MeshTrafficPermission", "kuma.io/service"

@@ -1,0 +1,100 @@
+"""The places at which policies edit drafts.
+
+    @hooks.INBOUND_LISTENER.register(KIND)
+    def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
+        config = config_of(KIND, inbound.configs)
+
+The derivation of a resource calls `apply`, which calls the registered functions in the order of their kinds. Each reads
+its config from the value from which the draft is built, so the configs are part of the identity of the resource. That
+value only has the configs of the kinds that are registered for it: a change of another kind does not derive it again.
+"""
+
+from __future__ import annotations
+
+from bisect import insort
+from collections.abc import Callable
+from typing import Generic, ParamSpec
+
+from mesh.registry import PolicyKind
+from xds.envoy.draft import Draft
+from xds.model.external_service import External
+from xds.model.gateway import GatewayListener
+from xds.model.inbound import Inbound
+from xds.model.inputs.policy_config import KindConfigs
+from xds.model.outbound import Backend, Outbound
+from xds.model.routes import Route
+from xds.model.transparent_proxy import Passthrough
+from xds.model.zone_proxy import Chain, ZoneListener
+
+P = ParamSpec("P")
+
+
+class Hook(Generic[P]):
+    """A place at which policies edit a draft.
+
+    Attributes:
+        kinds: The names of the registered kinds.
+        sidecar_kinds: Those of them whose `to` applies to sidecars.
+        single_kinds: Those of them that configure the proxy as a whole.
+    """
+
+    def __init__(self) -> None:
+        self._edits: list[tuple[int, Callable[P, None]]] = []
+        self.kinds: set[str] = set()
+        self.sidecar_kinds: set[str] = set()
+        self.single_kinds: set[str] = set()
+
+    def register(self, kind: PolicyKind) -> Callable[[Callable[P, None]], Callable[P, None]]:
+        """Return a decorator that registers a function of a kind."""
+
+        def decorate(edit: Callable[P, None]) -> Callable[P, None]:
+            insort(self._edits, (kind.order, edit), key=lambda pair: pair[0])
+            self.kinds.add(kind.name)
+            if kind.has_to_for(""):
+                self.sidecar_kinds.add(kind.name)
+            if kind.single:
+                self.single_kinds.add(kind.name)
+            return edit
+
+        return decorate
+
+    def apply(self, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Call the registered functions in the order of their kinds."""
+        for _, edit in self._edits:
+            edit(*args, **kwargs)
+
+
+INBOUND_LISTENER: Hook[Draft, Inbound] = Hook()
+"""The listener of an inbound."""
+
+INBOUND_CLUSTER: Hook[Draft, Inbound] = Hook()
+"""The cluster of the application."""
+
+OUTBOUND_LISTENER: Hook[Draft, Outbound] = Hook()
+"""The listener of a destination."""
+
+ROUTE: Hook[Draft, Route, Outbound] = Hook()
+"""One route to a destination, also of a gateway. `route.configs` are those for its MeshHTTPRoute."""
+
+CLUSTER: Hook[Draft, Backend | External] = Hook()
+"""The cluster of a destination, inside or outside the mesh."""
+
+PASSTHROUGH: Hook[Draft, Passthrough] = Hook()
+"""The listener of redirected traffic. It has the configs for the whole mesh."""
+
+GATEWAY_LISTENER: Hook[Draft, GatewayListener] = Hook()
+"""The listener of one port of a builtin gateway."""
+
+GATEWAY_ROUTE: Hook[Draft, KindConfigs] = Hook()
+"""One route of a builtin gateway, after ROUTE."""
+
+EGRESS_CHAIN: Hook[Draft, Chain, ZoneListener] = Hook()
+"""The filter chain of an egress for one server name, which terminates TLS."""
+
+INGRESS_CHAIN: Hook[Draft, Chain, ZoneListener] = Hook()
+"""The filter chain of an ingress for one server name. It forwards encrypted bytes, so it only knows connections."""
+
+
+def outbound_kinds() -> set[str]:
+    """Return the kinds whose `to` configures the listener of a destination, or its routes."""
+    return OUTBOUND_LISTENER.sidecar_kinds | ROUTE.sidecar_kinds
