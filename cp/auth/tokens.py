@@ -290,10 +290,12 @@ def verify(
         if configured is None and use_secrets:
             pems = keys.verifying(reader, kid)
         if not pems:
-            raise InvalidToken(f"there is no signing key with the key id {kid[:40]!r}")
+            raise InvalidToken(
+                f"there is no signing key with the key id {kid[:40]!r}{_other_type(token, keys)}"
+            )
         claims = _signed_claims(token, pems)
     except (jwt.PyJWTError, ValueError) as error:
-        raise InvalidToken(f"the token is not valid: {error}") from error
+        raise InvalidToken(f"the token is not valid: {error}{_other_type(token, keys)}") from error
     if "Join" in claims and "Join" not in keys.claims:
         raise InvalidToken("this is a join token; give it to the proxy with --join-token-file")
     if foreign := claims.keys() & (_OF_USERS | _OF_ZONES | _OF_DATAPLANES) - keys.claims:
@@ -303,6 +305,18 @@ def verify(
     if revoked(reader, keys).covers(claims):
         raise InvalidToken("the token is revoked")
     return dict(claims)
+
+
+def _other_type(token: str, keys: Keys) -> str:
+    """Return the end of an error message if a token claims to be of another type than these keys sign, else ""."""
+    claims = unverified_claims(token).keys()
+    types = {"user": _OF_USERS, "zone": _OF_ZONES, "dataplane": _OF_DATAPLANES}
+    given = next((name for name, own in types.items() if own & claims), "")
+    required = next((name for name, own in types.items() if own & keys.claims), "")
+    if not given or not required or given == required or "Join" in claims:
+        return ""
+    remedy = f"create one with `raftmesh generate {required}-token`"
+    return f"; this is a {given} token, but a {required} token is required; {remedy}"
 
 
 def _signed_claims(token: str, pems: Sequence[bytes]) -> dict[str, Any]:

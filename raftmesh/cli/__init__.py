@@ -1,98 +1,143 @@
-"""`raftmesh`: one command, each subcommand in a file of its own.
+"""`raftmesh`: the command line, built on click (ADR 82).
 
-A command module has `register(commands)`, which adds its parser and sets `handler`, a
-function of the parsed arguments that returns the exit status. Only the module that is
-asked for is imported, so `raftmesh version` does not wait for gRPC.
+A command is a typed function with click's decorators. It returns its exit status, or None for 0, and raises
+CommandError to fail. Only the module of the command that runs is imported, so `raftmesh version` does not load gRPC.
 """
 
 from __future__ import annotations
 
-import argparse
-import gc
-import importlib
 import os
 import sys
 from collections.abc import Sequence
 
-from cp.version import version as own_version
+import click
+
+from cp.version import version as installed_version
+from dp.errors import RunnerError
+from raftmesh.cli.command import Group, LazyCommands, report_usage_error
+from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kuma.arguments import Refused, translate
-from raftmesh.cli.parsing import Parser, fail, unknown
-from raftmesh.cli.terminal import filtered_output
+from raftmesh.cli.output import filtered_output
 
-# name on the command line -> module; a new command also needs a group and an example in raftmesh/cli/manual/
-COMMANDS: tuple[tuple[str, str], ...] = (
-    ("cp", "raftmesh.cli.processes.run"),
-    ("dp", "raftmesh.cli.processes.dp"),
-    ("install", "raftmesh.cli.processes.transparent_proxy"),
-    ("uninstall", "raftmesh.cli.processes.transparent_proxy"),
-    ("cert", "raftmesh.cli.operations.cert"),
-    ("cluster", "raftmesh.cli.operations.cluster"),
-    ("mesh", "raftmesh.cli.identity.commands"),
-    ("zone", "raftmesh.cli.operations.zone"),
-    ("doctor", "raftmesh.cli.doctor.command"),
-    ("log", "raftmesh.cli.operations.log"),
-    ("backup", "raftmesh.cli.operations.backup"),
-    ("restore", "raftmesh.cli.operations.backup"),
-    ("encryption", "raftmesh.cli.operations.encryption"),
-    ("up", "raftmesh.cli.processes.up"),
-    ("apply", "raftmesh.cli.resources.apply"),
-    ("delete", "raftmesh.cli.resources.apply"),
-    ("get", "raftmesh.cli.resources.get"),
-    ("export", "raftmesh.cli.resources.export"),
-    ("migrate", "raftmesh.cli.migration.migrate"),
-    ("history", "raftmesh.cli.resources.history"),
-    ("diff", "raftmesh.cli.resources.history"),
-    ("watch", "raftmesh.cli.resources.watch"),
-    ("rollback", "raftmesh.cli.resources.rollback"),
-    ("plan", "raftmesh.cli.resources.plan"),
-    ("lint", "raftmesh.cli.resources.lint"),
-    ("inspect", "raftmesh.cli.inspection.inspect"),
-    ("explain", "raftmesh.cli.inspection.explain"),
-    ("top", "raftmesh.cli.inspection.top"),
-    ("suggest", "raftmesh.cli.inspection.suggest"),
-    ("generate", "raftmesh.cli.operations.generate"),
-    ("gui", "raftmesh.cli.access.gui"),
-    ("login", "raftmesh.cli.access.login"),
-    ("logout", "raftmesh.cli.access.login"),
-    ("revoke", "raftmesh.cli.access.revoke"),
-    ("config", "raftmesh.cli.config"),
-    ("completion", "raftmesh.cli.completion"),
-    ("version", "raftmesh.cli.version"),
+PROGRAM = "raftmesh"
+COMPLETION_VARIABLE = "_RAFTMESH_COMPLETE"
+
+# Heading in the help -> command -> "module:function" below raftmesh.cli. Each needs an example in manual/examples.py.
+SECTIONS = {
+    "Run": {
+        "up": "processes.up:up",
+        "cp": "processes.run:cp",
+        "dp": "processes.dp:dp",
+        "install": "processes.transparent_proxy:install_group",
+        "uninstall": "processes.transparent_proxy:uninstall_group",
+    },
+    "Read and change resources": {
+        "get": "resources.get:get",
+        "plan": "resources.plan:plan",
+        "apply": "resources.apply:apply",
+        "delete": "resources.apply:delete",
+        "lint": "resources.lint:lint",
+        "export": "resources.export:export",
+    },
+    "Observe and troubleshoot": {
+        "doctor": "doctor.command:doctor",
+        "top": "inspection.top:top",
+        "inspect": "inspection.inspect:inspect",
+        "explain": "inspection.explain:explain",
+        "suggest": "inspection.suggest:suggest",
+    },
+    "History": {
+        "history": "resources.history:history",
+        "diff": "resources.history:diff",
+        "watch": "resources.watch:watch",
+        "rollback": "resources.rollback:rollback",
+    },
+    "Security": {
+        "gui": "access.gui:gui",
+        "login": "access.login:login",
+        "logout": "access.login:logout",
+        "generate": "operations.generate:generate",
+        "revoke": "access.revoke:revoke",
+        "mesh": "identity.commands:mesh_group",
+        "encryption": "operations.encryption:encryption",
+    },
+    "Cluster and zones": {
+        "cluster": "operations.cluster:cluster",
+        "cert": "operations.cert:cert",
+        "backup": "operations.backup:backup",
+        "restore": "operations.backup:restore",
+        "log": "operations.log:log_group",
+        "zone": "operations.zone:zone_group",
+        "migrate": "migration.migrate:migrate",
+    },
+    "Settings": {
+        "config": "config:config",
+        "completion": "manual.commands:completion",
+        "version": "version:print_version",
+    },
+}
+COMMANDS = {name: place for section in SECTIONS.values() for name, place in section.items()}
+
+
+class _Root(Group):
+    """`raftmesh` itself, whose help lists the commands in sections."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        for title, names in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(f"{name:<10}", self.commands[name].short_help or "") for name in names])
+
+
+def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:
+    if is_given and not ctx.resilient_parsing:
+        print(f"{PROGRAM} {installed_version()}")
+        ctx.exit()
+
+
+@click.group(
+    PROGRAM,
+    cls=_Root,
+    commands=LazyCommands(COMMANDS),
+    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
+    epilog="\b\nFlags and examples of a command: raftmesh COMMAND --help\n"
+    "Step by step: docs/howto/README.md. Man pages: raftmesh install man",
 )
-
-
-def build_parser(only: str | None = None) -> argparse.ArgumentParser:
-    """The parser of all commands, or of the one named `only`."""
-    parser = Parser(prog="raftmesh", description="A service mesh that needs no database.")
-    if only is None:
-        parser.add_argument("--version", action="version", version=f"raftmesh {own_version()}")
-    commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
-    gc.disable()  # what is imported stays
-    for module in dict.fromkeys(m for name, m in COMMANDS if only in (None, name)):
-        importlib.import_module(module).register(commands)
-    gc.freeze()
-    gc.enable()
-    return parser
+@click.option(
+    "--version", is_flag=True, expose_value=False, callback=_print_version, help="print the version"
+)
+def root() -> None:
+    """A service mesh that needs no database."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; returns its exit status. Invalid arguments are reported on stderr, with status 2."""
+    """Run one command and return its exit status: 1 for a failure, 2 for invalid arguments."""
+    if instruction := os.environ.get(COMPLETION_VARIABLE):
+        from click.shell_completion import shell_complete
+
+        return shell_complete(root, {}, PROGRAM, COMPLETION_VARIABLE, instruction)
+    with filtered_output():
+        try:
+            return _run(sys.argv[1:] if argv is None else argv)
+        except click.exceptions.Exit as done:
+            return done.exit_code
+        except click.UsageError as error:
+            return report_usage_error(error)
+        except (CommandError, RunnerError) as error:
+            print(f"Error: {error}", file=sys.stderr)
+            return error.exit_code if isinstance(error, RunnerError) else 1
+        except KeyboardInterrupt:
+            return 130
+        except BrokenPipeError:  # `raftmesh get … | head`: the reader closed the pipe
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            return 0
+
+
+def _run(argv: Sequence[str]) -> int:
     try:
-        arguments, warnings = translate(sys.argv[1:] if argv is None else argv, os.environ)
+        arguments, warnings = translate(argv, os.environ)
     except Refused as refused:
-        fail(str(refused), "raftmesh")
-    known = {name for name, _ in COMMANDS}
-    first = arguments[0] if arguments and arguments[0] in known else None
-    parsed, left = build_parser(first).parse_known_args(arguments)
-    if left:
-        fail(unknown(left), f"raftmesh {parsed.command}")
+        raise click.UsageError(str(refused)) from None
     for warning in warnings:
         print(f"Warning: {warning}", file=sys.stderr)
-    try:
-        with filtered_output():
-            return int(parsed.handler(parsed) or 0)
-    except KeyboardInterrupt:
-        return 130
-    except BrokenPipeError:  # `raftmesh get … | head`: the reader closed the pipe
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return 0
+    with root.make_context(PROGRAM, arguments) as context:
+        return int(root.invoke(context) or 0)

@@ -1,97 +1,126 @@
-"""What the commands that talk to the API share: connection flags, the kind argument, printing."""
+"""What the commands that talk to the API share: connection flags, the kind argument, lists."""
 
 from __future__ import annotations
 
-import argparse
 import logging
 import os
 import sys
-from collections.abc import Callable, Mapping
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs, urlsplit
 
-import orjson
+import click
 
-from mesh.formats.durations import parse_s
 from raftmesh.cli.client import Client
 from raftmesh.cli.contexts import ContextFile, ControlPlane, address_of, default_path
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.parameters import DURATION, FILE, flag, pass_flags
 
 if TYPE_CHECKING:
     from mesh.registry import Kind
 
 PAGE_SIZE = 1_000  # the largest that the API gives
 ITEMS_MAX = 1_000_000
-OUTPUTS = ("table", "yaml", "json")
 LOG_LEVELS = ("off", "info", "debug")
+_CA_HELP = "the CA of the API (PEM), for https"
 
 
-def add_connection_flags(parser: argparse.ArgumentParser, *, ca_flag: str = "--ca-cert-file") -> None:
-    """Add the flags that select a control plane: --config-file, --context, --cp-address and others.
-
-    ca_flag: another name, for commands whose --ca-cert-file is about a second control plane.
-    """
-    add = parser.add_argument
-    add("--config-file", default="", help="the file with the contexts (default: ~/.raftmesh/config)")
-    add("--no-config", action="store_true", help="ignore the contexts and use the default address")
-    add("--context", default="", help="the context to use instead of the current one")
-    add("--cp-address", action="append", default=[], metavar="URL", help="an API address; repeat for more")
-    add(
-        ca_flag, dest="cp_ca_cert_file", default="", metavar="FILE", help="the CA of the API (PEM), for https"
-    )
-    add("--api-timeout", default="1m", help="timeout of one request, e.g. 30s (default: 1m)")
-    add("--log-level", choices=LOG_LEVELS, default="off", help="what this command logs to standard error")
+def open_contexts(config_file: str) -> ContextFile:
+    """Read the file of --config-file, or the default one. Raises CommandError."""
+    return ContextFile(Path(config_file) if config_file else default_path())
 
 
-def add_at_flag(parser: argparse.ArgumentParser) -> None:
-    """Add --at to a command that reads; `client_of(args, at=args.at)` then reads the past."""
-    parser.add_argument(
-        "--at", default="", metavar="INDEX|TIME", help="read the state at that log index or time"
-    )
-
-
-def client_of(args: argparse.Namespace, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
-    """The client that the connection flags ask for; with `at`, one that reads the past."""
-    return Client(control_plane or control_plane_of(args), timeout_s=timeout_of(args), at=at)
-
-
-def timeout_of(args: argparse.Namespace) -> float:
-    """--api-timeout in seconds; 0 for no limit. Raises CommandError."""
+def complete_contexts(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the name of a context."""
     try:
-        return parse_s(args.api_timeout)
-    except ValueError as error:
-        raise CommandError(f"--api-timeout: {error}") from None
+        contexts = open_contexts(ctx.params.get("config_file") or "").document["contexts"] or []
+    except CommandError:
+        return []
+    return [each["name"] for each in contexts if each["name"].startswith(incomplete)]
 
 
-def control_plane_of(args: argparse.Namespace) -> ControlPlane:
-    """The control plane that flags, environment and context name. Raises CommandError."""
-    token = os.environ.get("RAFTMESH_CP_TOKEN", "")
-    if addresses := _addresses(args):
-        found = ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
-    else:
-        file = context_file_of(args)
-        found = file.current(args.context) if file else ControlPlane()
-        if found == ControlPlane():  # a user who names a token must not act with the local one
-            found = ControlPlane(token=token)
-    if args.cp_ca_cert_file:
-        if not any(address.startswith("https:") for address in found.addresses):
-            remedy = "use an address such as https://HOST:5682"
-            raise CommandError(f"the CA has no effect on {found.addresses[0]}, which has no TLS; {remedy}")
-        return replace(found, ca_cert_file=args.cp_ca_cert_file, skip_verify=False)
-    return replace(found, ca_cert_file=found.ca_cert_file or os.environ.get("RAFTMESH_CP_CA_CERT_FILE", ""))
+@dataclass(frozen=True)
+class Connection:
+    """The flags that select a control plane."""
+
+    config_file: str = flag(
+        "--config-file",
+        type=FILE,
+        default="",
+        help="the file with the contexts (default: ~/.raftmesh/config)",
+    )
+    no_config: bool = flag(
+        "--no-config", is_flag=True, help="ignore the contexts and use the default address"
+    )
+    context: str = flag(
+        "--context",
+        default="",
+        shell_complete=complete_contexts,
+        help="the context to use instead of the current one",
+    )
+    cp_addresses: Sequence[str] = flag(
+        "--cp-address", multiple=True, metavar="URL", help="an API address; repeat for more"
+    )
+    cp_ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help=_CA_HELP)
+    timeout_s: float = flag(
+        "--api-timeout", type=DURATION, default="1m", help="timeout of one request, e.g. 30s (default: 1m)"
+    )
+    log_level: str = flag(
+        "--log-level",
+        type=click.Choice(LOG_LEVELS),
+        default="off",
+        help="what this command logs to standard error",
+    )
+
+    def client(self, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
+        """Return a client of the control plane; with `at`, one that reads the past. Raises CommandError."""
+        return Client(control_plane or self.control_plane(), timeout_s=self.timeout_s, at=at)
+
+    def control_plane(self) -> ControlPlane:
+        """Return the control plane that flags, environment and context name. Raises CommandError."""
+        if self.log_level != "off":
+            logging.basicConfig(
+                stream=sys.stderr, level=self.log_level.upper(), format="%(levelname)s %(message)s"
+            )
+        token = os.environ.get("RAFTMESH_CP_TOKEN", "")
+        if addresses := self._addresses():
+            named = ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
+        else:
+            file = self.context_file()
+            named = file.current(self.context) if file else ControlPlane()
+            if named == ControlPlane():  # a user who names a token must not act with the local one
+                named = ControlPlane(token=token)
+        if self.cp_ca_cert_file:
+            if not any(address.startswith("https:") for address in named.addresses):
+                remedy = "use an address such as https://HOST:5682"
+                raise CommandError(
+                    f"the CA has no effect on {named.addresses[0]}, which has no TLS; {remedy}"
+                )
+            return replace(named, ca_cert_file=self.cp_ca_cert_file, skip_verify=False)
+        return replace(
+            named, ca_cert_file=named.ca_cert_file or os.environ.get("RAFTMESH_CP_CA_CERT_FILE", "")
+        )
+
+    def context_file(self) -> ContextFile | None:
+        """Return the file that names the control plane; None if flags or the environment do."""
+        return None if self.no_config or self._addresses() else open_contexts(self.config_file)
+
+    def _addresses(self) -> Sequence[str]:
+        return self.cp_addresses or [
+            part for part in os.environ.get("RAFTMESH_CP_ADDRESS", "").split(",") if part
+        ]
 
 
-def context_file_of(args: argparse.Namespace) -> ContextFile | None:
-    """The file that the command takes its control plane from; None if flags or the environment choose that."""
-    if args.no_config or _addresses(args):
-        return None
-    return ContextFile(Path(args.config_file) if args.config_file else default_path())
+@dataclass(frozen=True)
+class TargetConnection(Connection):
+    """The same, for a command whose --ca-cert-file is about a second control plane."""
+
+    cp_ca_cert_file: str = flag("--cp-ca-cert-file", type=FILE, default="", help=_CA_HELP)
 
 
-def _addresses(args: argparse.Namespace) -> list[str]:
-    return args.cp_address or [part for part in os.environ.get("RAFTMESH_CP_ADDRESS", "").split(",") if part]
+connection_options = pass_flags(Connection, "connection")
 
 
 def served_kinds(body: Any) -> list[dict[str, Any]] | None:
@@ -103,22 +132,6 @@ def served_kinds(body: Any) -> list[dict[str, Any]] | None:
     return [
         each for each in (*body["resources"], *(more or ())) if isinstance(each, dict) and each.get("name")
     ]
-
-
-def guarded(handler: Callable[[argparse.Namespace], int]) -> Callable[[argparse.Namespace], int]:
-    """Turn a CommandError into one message on standard error and exit status 1."""
-
-    def run(args: argparse.Namespace) -> int:
-        level = getattr(args, "log_level", "off")
-        if level != "off":
-            logging.basicConfig(stream=sys.stderr, level=level.upper(), format="%(levelname)s %(message)s")
-        try:
-            return handler(args)
-        except CommandError as error:
-            print(f"Error: {error}", file=sys.stderr)
-            return 1
-
-    return run
 
 
 def kind_of(argument: str) -> Kind:
@@ -161,12 +174,3 @@ def all_items(client: Client, path: str, params: Mapping[str, str] | None = None
         if not following.isdecimal() or int(following) <= int(offset):
             raise CommandError(f"{path}: the link to the next page is invalid: {str(page['next'])[:200]}")
         offset = following
-
-
-def render(document: Any, output: str) -> str:
-    """Indented JSON or YAML, the latter with sorted keys."""
-    if output == "json":
-        return orjson.dumps(document, option=orjson.OPT_INDENT_2).decode() + "\n"
-    from raftmesh.cli.yaml_output import dump
-
-    return dump(document)

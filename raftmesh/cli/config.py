@@ -2,91 +2,89 @@
 
 from __future__ import annotations
 
-import argparse
 import re
-import sys
-from collections.abc import Callable
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
+import click
+
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import guarded, render
-from raftmesh.cli.contexts import ContextFile, ControlPlane, address_of, default_path
+from raftmesh.cli.command import group
+from raftmesh.cli.common import complete_contexts, open_contexts
+from raftmesh.cli.contexts import ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import FILE, TABLE, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
 
 # A comma separates two pairs only where another name and "=" follow.
 _PAIRS = re.compile(r",(?=[A-Za-z][\w.-]*=)")
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("config", help="which control planes the commands talk to")
-    actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
-    actions.add_parser("view", help="print the contexts").set_defaults(handler=_with_file(view))
-    group = actions.add_parser("control-planes", help="add, list, remove, switch")
-    verbs = group.add_subparsers(dest="verb", required=True, metavar="VERB")
-    verbs.add_parser("list").set_defaults(handler=_with_file(show))
-    for name, handler in (("remove", remove), ("switch", switch)):
-        verb = verbs.add_parser(name)
-        verb.add_argument("--name", required=True, help="the name of the context")
-        verb.set_defaults(handler=_with_file(handler))
-    _register_add(verbs)
-    for leaf in (actions.choices["view"], *verbs.choices.values()):
-        leaf.add_argument(
-            "--config-file", default="", help="the file with the contexts (default: ~/.raftmesh/config)"
-        )
+_file_option = click.option(
+    "--config-file", type=FILE, default="", help="the file with the contexts (default: ~/.raftmesh/config)"
+)
+_name_option = click.option(
+    "--name", required=True, shell_complete=complete_contexts, help="the name of the context"
+)
 
 
-def _register_add(verbs: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = verbs.add_parser("add")
-    add = parser.add_argument
-    add("--name", required=True, help="the name of the context")
-    add("--address", action="append", required=True, metavar="URL", help="an API address; repeat for more")
-    add("--overwrite", action="store_true", help="replace a context with this name")
-    add("--ca-cert-file", default="", help="the CA of the API (PEM)")
-    add("--skip-verify", action="store_true", help="accept any certificate of the API")
-    add("--client-cert-file", default="", help="a certificate that authenticates you (PEM)")
-    add("--client-key-file", default="", help="its key (PEM)")
-    add(
-        "--headers",
-        action="append",
-        default=[],
-        metavar="NAME=VALUE",
-        help="a header for each request; repeat for more",
-    )
-    add("--auth-type", choices=("tokens",), default="tokens", help="how to authenticate")
-    add(
-        "--auth-conf",
-        action="append",
-        default=[],
-        metavar="token=TOKEN",
-        help="with --auth-type tokens: token=TOKEN",
-    )
-    add("--skip-check", action="store_true", help="add it without a request to the control plane")
-    parser.set_defaults(handler=_with_file(add_control_plane))
+@group()
+def config() -> None:
+    """Choose the control planes that the commands talk to."""
 
 
-def _with_file(
-    handler: Callable[[ContextFile, argparse.Namespace], int],
-) -> Callable[[argparse.Namespace], int]:
-    def run(args: argparse.Namespace) -> int:
-        return handler(ContextFile(Path(args.config_file) if args.config_file else default_path()), args)
-
-    return guarded(run)
-
-
-def view(file: ContextFile, _: argparse.Namespace) -> int:
-    sys.stdout.write(render(file.document, "yaml"))
-    return 0
+@config.command()
+@_file_option
+@output_option(("yaml", "json"))
+def view(config_file: str, output: str) -> None:
+    """Print the contexts."""
+    show(output, open_contexts(config_file).document)
 
 
-def show(file: ContextFile, _: argparse.Namespace) -> int:
-    current = file.current().name
-    rows = [
-        ("*" if each.name == current else "", each.name, ",".join(each.addresses))
-        for each in file.control_planes()
+@config.group("control-planes")
+def control_planes() -> None:
+    """Add, list, remove and switch control planes."""
+
+
+@control_planes.command("list")
+@_file_option
+@output_option((*TABLE, "name"))
+def list_control_planes(config_file: str, output: str) -> None:
+    """List the control planes."""
+    file = open_contexts(config_file)
+    current, known = file.current().name, file.control_planes()
+    document = [
+        {"name": each.name, "active": each.name == current, "addresses": list(each.addresses)}
+        for each in known
     ]
-    sys.stdout.write(table(("ACTIVE", "NAME", "ADDRESS"), rows))
-    return 0
+    rows = [("*" if each.name == current else "", each.name, ",".join(each.addresses)) for each in known]
+    lines = (
+        [each.name for each in known] if output == "name" else [table(("ACTIVE", "NAME", "ADDRESS"), rows)]
+    )
+    show(output, document, *lines)
+
+
+@dataclass(frozen=True)
+class AccessFlags:
+    """How to reach a control plane, and the credentials for it."""
+
+    addresses: Sequence[str] = flag(
+        "--address", multiple=True, required=True, metavar="URL", help="an API address; repeat for more"
+    )
+    ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help="the CA of the API (PEM)")
+    skip_verify: bool = flag("--skip-verify", is_flag=True, help="accept any certificate of the API")
+    client_cert_file: str = flag(
+        "--client-cert-file", type=FILE, default="", help="a certificate that authenticates you (PEM)"
+    )
+    client_key_file: str = flag("--client-key-file", type=FILE, default="", help="its key (PEM)")
+    headers: Sequence[str] = flag(
+        "--headers", multiple=True, metavar="NAME=VALUE", help="a header for each request; repeat for more"
+    )
+    auth_conf: Sequence[str] = flag(
+        "--auth-conf", multiple=True, metavar="token=TOKEN", help="with --auth-type tokens: token=TOKEN"
+    )
 
 
 def _absolute(path: str) -> str:
@@ -94,45 +92,66 @@ def _absolute(path: str) -> str:
     return str(Path(path).absolute()) if path else ""
 
 
-def add_control_plane(file: ContextFile, args: argparse.Namespace) -> int:
+@control_planes.command("add")
+@click.option("--name", required=True, help="the name of the context")
+@pass_flags(AccessFlags)
+@click.option("--auth-type", type=click.Choice(("tokens",)), expose_value=False, help="how to authenticate")
+@click.option("--overwrite", is_flag=True, help="replace a context with this name")
+@click.option("--skip-check", is_flag=True, help="add it without a request to the control plane")
+@_file_option
+@output_option()
+def add_control_plane(
+    name: str, flags: AccessFlags, overwrite: bool, skip_check: bool, config_file: str, output: str
+) -> None:
+    """Add a control plane, and switch to it."""
     control_plane = ControlPlane(
-        name=args.name,
-        addresses=tuple(map(address_of, args.address)),
-        ca_cert_file=_absolute(args.ca_cert_file),
-        skip_verify=args.skip_verify,
-        client_cert_file=_absolute(args.client_cert_file),
-        client_key_file=_absolute(args.client_key_file),
-        headers=_pairs(args.headers, "--headers"),
-        token=_pairs(args.auth_conf, "--auth-conf").get("token", ""),
+        name=name,
+        addresses=tuple(map(address_of, flags.addresses)),
+        ca_cert_file=_absolute(flags.ca_cert_file),
+        skip_verify=flags.skip_verify,
+        client_cert_file=_absolute(flags.client_cert_file),
+        client_key_file=_absolute(flags.client_key_file),
+        headers=_pairs(flags.headers, "--headers"),
+        token=_pairs(flags.auth_conf, "--auth-conf").get("token", ""),
     )
-    if not args.skip_check:
+    file = open_contexts(config_file)
+    if not skip_check:
         _check(control_plane)
-    file.add(control_plane, overwrite=args.overwrite)
+    file.add(control_plane, overwrite=overwrite)
     file.write()
-    print(f'added Control Plane "{args.name}"')
-    print(f'switched active Control Plane to "{args.name}"')
-    return 0
+    show(
+        output,
+        {"added": name, "active": name},
+        f'added Control Plane "{name}"',
+        f'switched active Control Plane to "{name}"',
+    )
 
 
-def remove(file: ContextFile, args: argparse.Namespace) -> int:
-    if not file.remove(args.name):
-        raise CommandError(
-            f"--name: there is no Control Plane with name {args.name!r}; see `control-planes list`"
-        )
+@control_planes.command()
+@_name_option
+@_file_option
+@output_option()
+def remove(name: str, config_file: str, output: str) -> None:
+    """Remove a control plane."""
+    file = open_contexts(config_file)
+    if not file.remove(name):
+        raise CommandError(f"--name: there is no Control Plane with name {name!r}; see `control-planes list`")
     file.write()
-    print(f'removed Control Plane "{args.name}"')
-    return 0
+    show(output, {"removed": name}, f'removed Control Plane "{name}"')
 
 
-def switch(file: ContextFile, args: argparse.Namespace) -> int:
-    if all(each.name != args.name for each in file.control_planes()):
-        raise CommandError(
-            f"--name: there is no Control Plane with name {args.name!r}; see `control-planes list`"
-        )
-    file.document["currentContext"] = args.name
+@control_planes.command()
+@_name_option
+@_file_option
+@output_option()
+def switch(name: str, config_file: str, output: str) -> None:
+    """Use another control plane for all further commands."""
+    file = open_contexts(config_file)
+    if all(each.name != name for each in file.control_planes()):
+        raise CommandError(f"--name: there is no Control Plane with name {name!r}; see `control-planes list`")
+    file.document["currentContext"] = name
     file.write()
-    print(f'switched active Control Plane to "{args.name}"')
-    return 0
+    show(output, {"active": name}, f'switched active Control Plane to "{name}"')
 
 
 def _check(control_plane: ControlPlane) -> None:
@@ -143,7 +162,7 @@ def _check(control_plane: ControlPlane) -> None:
         )
 
 
-def _pairs(texts: list[str], option: str) -> dict[str, str]:
+def _pairs(texts: Sequence[str], option: str) -> dict[str, str]:
     """kumactl's lists: `a=1,b=2`, or the option repeated; a value may hold `=` and commas."""
     pairs = [part.partition("=") for text in texts for part in _PAIRS.split(text)]
     if any(not name or not separator for name, separator, _ in pairs):

@@ -1,4 +1,4 @@
-"""Finds the stored name of a copy from the name that it has where it was written.
+"""Names of resources: their completion in a shell, and the stored name of a copy.
 
 A pod `web-7d9f` of the namespace `shop` is stored on Global as `web-7d9f-HASH`. Commands also take `web-7d9f` and
 `web-7d9f.shop`. A stored name always takes precedence.
@@ -6,12 +6,16 @@ A pod `web-7d9f` of the namespace `shop` is stored on Global as `web-7d9f-HASH`.
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
+import io
+import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, path_of
+from raftmesh.cli.common import PAGE_SIZE, Connection, all_items, kind_of, path_of
 from raftmesh.cli.errors import CommandError
 
 if TYPE_CHECKING:
@@ -21,6 +25,8 @@ DISPLAY_NAME, NAMESPACE, ZONE = "kuma.io/display-name", "k8s.kuma.io/namespace",
 ORIGIN_COLUMNS = (("DISPLAY NAME", DISPLAY_NAME), ("NAMESPACE", NAMESPACE), ("ZONE", ZONE))
 """The heading and the label of the columns that tell copies apart."""
 
+COMPLETION_TIMEOUT_S = 2.0
+_SAFE_IN_SHELL = re.compile(r"\w[\w.-]*", re.ASCII)
 _SHOWN_MAX = 10
 Document = Mapping[str, Any]
 
@@ -28,6 +34,24 @@ Document = Mapping[str, Any]
 def label_of(document: Document, key: str) -> str:
     """Return the value of a label, or ""."""
     return str((document.get("labels") or {}).get(key, ""))
+
+
+def names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: str) -> list[str]:
+    """Return the names of a kind's resources that begin with `incomplete`; none, silently, if the request fails.
+
+    params: those of the command line so far, which select the control plane and the mesh.
+    """
+    given = {field.name: params.get(field.name) for field in dataclasses.fields(Connection)}
+    settings: dict[str, Any] = {**given, "timeout_s": COMPLETION_TIMEOUT_S, "log_level": "off"}
+    try:
+        with contextlib.redirect_stderr(io.StringIO()):
+            path = path_of(kind_of(kind_name), quote(params.get("mesh") or "default", safe=""))
+            query = {"size": str(PAGE_SIZE)} | ({"name": incomplete} if incomplete else {})
+            items = Connection(**settings).client().call("GET", path, params=query).body["items"]
+            names = [str(each["name"]) for each in items]
+    except (CommandError, KeyError, TypeError):
+        return []
+    return [name for name in names if name.startswith(incomplete) and _SAFE_IN_SHELL.fullmatch(name)]
 
 
 def stored_name(client: Client, kind: Kind, mesh: str, name: str) -> str:

@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
-from raftmesh.cli.terminal import printable
+from raftmesh.cli.output import printable
 
 GAP = "   "
 CUT_MIN = 12  # characters of a cell that is cut

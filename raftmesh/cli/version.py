@@ -1,52 +1,62 @@
 """`raftmesh version`: the versions of this command and of its control plane.
 
-raftmesh's own versions come first. The other lines are kumactl's, for scripts that parse them: they name the version of
-Kuma with which this one is compatible.
+A pipe, and --detailed, also get kumactl's lines, for scripts that parse them: they name the version of Kuma with which
+this one is compatible.
 """
 
 from __future__ import annotations
 
-import argparse
 import platform
 import sys
-from typing import Any
+
+import click
 
 from cp.version import BASED_ON_KUMA, PRODUCT, version
-from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import is_terminal, show
+from raftmesh.cli.parameters import output_option
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `version`."""
-    parser = commands.add_parser("version", help="print the versions of this command and the control plane")
-    parser.add_argument(
-        "-a", "--detailed", action="store_true", help="also print the Python version and the platform"
-    )
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
+@command("version")
+@click.option("-a", "--detailed", is_flag=True, help="also print the Python version and the platform")
+@output_option()
+@connection_options
+def print_version(detailed: bool, output: str, connection: Connection) -> None:
+    """Print the versions of this command and the control plane."""
+    client = {"version": version(), "product": PRODUCT, "productVersion": BASED_ON_KUMA}
+    server = _server_versions(connection)
+    lines = [f"raftmesh: client {version()}" + (f", server {server['version'] or 'none'}" if server else "")]
+    if detailed or not is_terminal(sys.stdout):
+        lines.append(f"Client: {PRODUCT} {BASED_ON_KUMA}")
+        lines += [f"Server: {server['product']} {server['productVersion']}"] if server else []
+    elif server and not server["version"]:
+        lines = [f"raftmesh: client {version()}, server {server['product']} {server['productVersion']}"]
+    if detailed:
+        client |= {
+            "python": platform.python_version(),
+            "platform": f"{platform.system()} {platform.machine()}",
+        }
+        lines += [f"Python: {client['python']}", f"Platform: {client['platform']}"]
+    show(output, {"client": client, "server": server}, *lines)
+    if server:
+        _compare(server["productVersion"])
 
 
-def handle(args: argparse.Namespace) -> int:
-    """Print the versions; without a control plane, only this command's."""
-    ours, problem = [f"client {version()}"], ""
-    there: dict[str, Any] = {}
+def _server_versions(connection: Connection) -> dict[str, str] | None:
+    """Return the versions of the control plane, of which raftmesh's is "" for Kuma; None if it does not respond."""
     try:
-        body = client_of(args).call("GET", "/").body
-        there = body if isinstance(body, dict) else {}
-        ours.append(f"server {(there.get('raftmesh') or {}).get('version', 'none')}")
+        body = connection.client().call("GET", "/").body
     except CommandError as error:
-        problem = str(error)
-    print(f"raftmesh: {', '.join(ours)}")
-    print(f"Client: {PRODUCT} {BASED_ON_KUMA}")
-    if problem:
-        print(f"Unable to connect to control plane: {problem}", file=sys.stderr)
-    else:
-        print(f"Server: {there.get('product', '')} {there.get('version', '')}")
-        _compare(str(there.get("version", "")))
-    if args.detailed:
-        print(f"Python: {platform.python_version()}")
-        print(f"Platform: {platform.system()} {platform.machine()}")
-    return 0
+        print(f"Unable to connect to control plane: {error}", file=sys.stderr)
+        return None
+    index = body if isinstance(body, dict) else {}
+    return {
+        "version": str((index.get("raftmesh") or {}).get("version", "")),
+        "product": str(index.get("product", "")),
+        "productVersion": str(index.get("version", "")),
+    }
 
 
 def _compare(there: str) -> None:

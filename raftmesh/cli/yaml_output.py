@@ -6,7 +6,7 @@ from typing import Any
 
 import yaml
 
-from raftmesh.cli.terminal import printable
+from raftmesh.cli.output import printable
 
 
 def dump(document: Any) -> str:

@@ -6,12 +6,12 @@ python -m raftmesh.demo.service --name web --port 9000 --upstream http://127.0.0
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import signal
 
 import aiohttp
+import click
 from aiohttp import web
 
 UPSTREAM_TIMEOUT_S = 5.0
@@ -59,16 +59,16 @@ async def serve(app: web.Application, host: str, port: int) -> None:
     await runner.cleanup()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description="a demo service")
-    parser.add_argument("--name", required=True)
-    parser.add_argument("--version", default="v1")
-    parser.add_argument("--host", default="127.0.0.1")
-    parser.add_argument("--port", type=int, required=True)
-    parser.add_argument("--upstream", default=None, help="URL that is called for each request")
-    args = parser.parse_args()
+@click.command()
+@click.option("--name", required=True)
+@click.option("--version", default="v1")
+@click.option("--host", default="127.0.0.1")
+@click.option("--port", type=int, required=True)
+@click.option("--upstream", help="URL that is called for each request")
+def main(name: str, version: str, host: str, port: int, upstream: str | None) -> None:
+    """Run a demo service."""
     with contextlib.suppress(KeyboardInterrupt):
-        asyncio.run(serve(make_app(args.name, args.version, args.upstream), args.host, args.port))
+        asyncio.run(serve(make_app(name, version, upstream), host, port))
 
 
 if __name__ == "__main__":

@@ -8,7 +8,6 @@ is reported in one line on standard error and by the exit status:
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import logging
@@ -138,21 +137,24 @@ def report(node_id: str, error: BaseException) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(
-        "raftstore.service.store_process", description="one replica of the event log"
-    )
-    parser.add_argument("--config-json", required=True, help="raftstore.settings.StoreConfig as JSON")
-    parser.add_argument("--log-level", default="INFO", choices=("DEBUG", "INFO", "WARNING", "ERROR"))
-    given = parser.parse_args(arguments)
-    logging.basicConfig(
-        level=given.log_level, format="%(asctime)s.%(msecs)03d %(levelname)s %(message)s", datefmt="%H:%M:%S"
-    )
-    try:
-        config = StoreConfig.from_json(given.config_json)
-    except BadConfig as error:
-        report("", error)
-        return exit_of(error)
-    return run(config)
+    """Run a store alone, and return its exit status."""
+    import click  # the store of a control plane imports this module, and has no arguments
+
+    @click.command(help="Run one replica of the event log.")
+    @click.option("--config-json", required=True, help="raftstore.settings.StoreConfig as JSON")
+    @click.option("--log-level", default="INFO", type=click.Choice(("DEBUG", "INFO", "WARNING", "ERROR")))
+    def store(config_json: str, log_level: str) -> int:
+        logging.basicConfig(
+            level=log_level, format="%(asctime)s.%(msecs)03d %(levelname)s %(message)s", datefmt="%H:%M:%S"
+        )
+        try:
+            config = StoreConfig.from_json(config_json)
+        except BadConfig as error:
+            report("", error)
+            return exit_of(error)
+        return run(config)
+
+    return int(store.main(arguments, standalone_mode=False))
 
 
 __doc__ = f"{__doc__}\n" + "\n".join(f"    {code:3}  {code.name.lower()}" for code in Exit)

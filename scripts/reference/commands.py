@@ -1,46 +1,47 @@
-"""The page of all commands, from their parsers."""
+"""The page of all commands, from their definitions."""
 
 from __future__ import annotations
 
-from raftmesh.cli import build_parser
-from raftmesh.cli.common import add_connection_flags
-from raftmesh.cli.manual.commands import Command, describe, grouped
+import click
+
+from raftmesh.cli import SECTIONS
+from raftmesh.cli.common import connection_options
+from raftmesh.cli.manual.commands import walk
 from raftmesh.cli.manual.examples import examples_text
-from raftmesh.cli.parsing import Parser
 from scripts.reference.markdown import code, prose, table
+
+Row = tuple[str, str]
 
 
 def page() -> list[str]:
     """Its paragraphs."""
-    parser = Parser(prog="raftmesh")
-    add_connection_flags(parser)
-    connection, groups = describe(parser).arguments, grouped(describe(build_parser()))
+    connection = _rows(click.Context(click.command()(connection_options(page))))
     contents = (
-        f"- {title}: " + ", ".join(f"[{each.word}](#raftmesh-{each.word})" for each in commands)
-        for title, commands in groups.items()
+        f"- {title}: " + ", ".join(f"[{name}](#raftmesh-{name})" for name in names)
+        for title, names in SECTIONS.items()
     )
     paragraphs = ["# Commands", "[cli.md](../cli.md) shows how they work together.", "\n".join(contents)]
-    for command in (each for commands in groups.values() for each in commands):
-        paragraphs += [
-            f"## {command.name}",
-            *_details(command, connection),
-            f"```sh\n{examples_text(command.name)}```",
+    for context in list(walk())[1:]:
+        path = context.command_path
+        if path.count(" ") == 1:
+            paragraphs += [f"## {path}", *_details(context, connection), f"```sh\n{examples_text(path)}```"]
+        else:
+            paragraphs += [f"### {path}", *_details(context, connection)]
+    return [*paragraphs, "## Connection flags", table(("flag", "meaning"), connection)]
+
+
+def _rows(context: click.Context) -> list[Row]:
+    records = (param.get_help_record(context) for param in context.command.params)
+    return [(code(record[0]), " ".join(record[1].split())) for record in records if record]
+
+
+def _details(context: click.Context, connection: list[Row]) -> list[str]:
+    rows = _rows(context)
+    if set(connection) <= set(rows):
+        rows = [
+            *(row for row in rows if row not in connection),
+            ("[connection flags](#connection-flags)", ""),
         ]
-        for each in list(command.walk())[1:]:
-            paragraphs += [f"### {each.name}", *_details(each, connection)]
-    flags = table(("flag", "meaning"), ((code(written), meaning) for written, meaning in connection))
-    return [*paragraphs, "## Connection flags", flags]
-
-
-def _details(command: Command, connection: tuple[tuple[str, str], ...]) -> list[str]:
-    shared = connection if set(connection) <= set(command.arguments) else ()
-    rows = [
-        (code(written), meaning) for written, meaning in command.arguments if (written, meaning) not in shared
-    ]
-    rows += [("[connection flags](#connection-flags)", "")] * bool(shared)
-    arguments = command.usage.removeprefix(command.name).strip()
-    summary = prose(command.summary[:1].upper() + command.summary[1:])
-    return [
-        f"{summary}." + (arguments and f" Arguments: `{arguments}`"),
-        table(("argument", "meaning"), rows),
-    ]
+    arguments = " ".join(context.command.collect_usage_pieces(context))
+    text = prose(" ".join((context.command.help or "").split()))
+    return [f"{text} Arguments: `{arguments}`", table(("argument", "meaning"), rows)]

@@ -111,7 +111,7 @@ class Seam:
 
         def run() -> None:
             out, err = contextlib.redirect_stdout(printed), contextlib.redirect_stderr(complaints)
-            with out, err, contextlib.suppress(SystemExit):
+            with out, err:
                 main(argv)
 
         await asyncio.to_thread(run)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import re
 import subprocess
 from pathlib import Path
@@ -17,6 +16,7 @@ from dp.transparent_proxy.model import Family
 from raftmesh.cli.processes import transparent_proxy
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
+from tests.support.cli.arguments import parse
 from tests.support.packet_filters import needs_redirection
 
 SUITE = "tproxy"
@@ -31,10 +31,8 @@ def made(given: Path, directory: Path) -> dict[Family, str]:
         path = directory / ("standard-input" if name == "-" else name)
         path.write_text(content if isinstance(content, str) else yaml.safe_dump(content))
         arguments = [str(path) if argument == name else argument for argument in arguments]
-    parser = argparse.ArgumentParser()
-    transparent_proxy.register(parser.add_subparsers())
-    args = parser.parse_args(["install", "transparent-proxy", *arguments])
-    settings = transparent_proxy.settings_from(args, {})
+    params = parse("install", "transparent-proxy", *arguments)
+    settings = transparent_proxy.settings_from(params["paths"], params, {})
     return rules_as_text(settings, user_id(settings.kuma_dp_user))
 
 

@@ -2,30 +2,34 @@
 
 from __future__ import annotations
 
-import argparse
 import html
 import os
 import shutil
 import subprocess
 import sys
 
+import click
+
 from mesh.formats.durations import format_s
-from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.contexts import default_path
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import output_option
 from raftstore.private_files import write_private
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("gui", help="open the web page in a browser, signed in")
-    parser.add_argument("--no-browser", action="store_true", help="only print the sign-in link")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
+@command()
+@click.option("--no-browser", is_flag=True, help="only print the sign-in link")
+@output_option()
+@connection_options
+def gui(no_browser: bool, output: str, connection: Connection) -> None:
+    """Open the web page in a browser, signed in.
 
-
-def handle(args: argparse.Namespace) -> int:
-    """Print a link that works once, and pass it to the browser if there is one."""
-    client = client_of(args)
+    The link that is printed works once.
+    """
+    client = connection.client()
     client.call("GET", "/who-am-i")  # finds a replica that answers, and the credential for it
     if not client.has_token:  # the browser needs no token either, or has its own client certificate
         link = f"{client.last_url}/gui"
@@ -36,10 +40,10 @@ def handle(args: argparse.Namespace) -> int:
                 print(f"This link signs you in once, within {format_s(valid_s)}:", file=sys.stderr)
             case _:
                 raise CommandError("the response is not a sign-in link")
-    print(link, flush=True)
-    if not args.no_browser:
+    show(output, {"link": link}, link)
+    sys.stdout.flush()
+    if not no_browser:
         _open(link)
-    return 0
 
 
 def _is_path(text: str) -> bool:

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-import argparse
 import sys
 import time
 from dataclasses import replace
 from typing import Any, TypeVar
 
+import click
 import msgspec
 
 from cp.auth.tokens import LOGIN, unverified_claims
 from mesh.formats.durations import format_s
 from mesh.formats.urls import is_confidential
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import add_connection_flags, client_of, context_file_of, control_plane_of, guarded
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.contexts import ControlPlane
 from raftmesh.cli.errors import CommandError, Unreachable
+from raftmesh.cli.output import render, show
+from raftmesh.cli.parameters import output_option
 
 T = TypeVar("T")
 
@@ -39,24 +42,23 @@ class _Granted(msgspec.Struct, frozen=True, rename="camel"):
     expires_in_seconds: int
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("login", help="get a short-lived token by logging in with a browser")
-    parser.add_argument("--print-token", action="store_true", help="print the token instead of saving it")
-    parser.add_argument(
-        "--overwrite", action="store_true", help="replace a saved token that is not of a login"
-    )
-    parser.add_argument("--allow-http", action="store_true", help="also without TLS to the control plane")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(login))
-    parser = commands.add_parser("logout", help="revoke the token of the last login, and forget it")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(logout))
-
-
-def login(args: argparse.Namespace) -> int:
-    control_plane = control_plane_of(args)
-    _check(args, control_plane)
-    client = client_of(args, control_plane=replace(control_plane, token=""))
+@command()
+@click.option("--print-token", is_flag=True, help="print the token instead of saving it")
+@click.option("--overwrite", is_flag=True, help="replace a saved token that is not of a login")
+@click.option("--allow-http", is_flag=True, help="also without TLS to the control plane")
+@output_option()
+@connection_options
+def login(print_token: bool, overwrite: bool, allow_http: bool, output: str, connection: Connection) -> None:
+    """Get a short-lived token by logging in with a browser."""
+    control_plane = connection.control_plane()
+    for address in control_plane.addresses:
+        if not is_confidential(address) and not allow_http:
+            raise CommandError(
+                f"{address}: the network could read the token; use https (port 5682), or --allow-http"
+            )
+    if not print_token:
+        _check_context(connection, control_plane, overwrite)
+    client = connection.client(control_plane=replace(control_plane, token=""))
     begun = _read(client.call("POST", "/login/device").body, _Begun)
     if not (begun.verification_uri + begun.user_code).isprintable():
         raise CommandError("the provider's address or code contains control characters")
@@ -64,48 +66,49 @@ def login(args: argparse.Namespace) -> int:
         f"Open {begun.verification_uri}\nand confirm the code {begun.user_code}", file=sys.stderr, flush=True
     )
     granted = _wait_for_token(client, begun)
-    if args.print_token:
-        sys.stdout.write(granted.token)
+    user = {"name": granted.name, "groups": granted.groups, "expiresInSeconds": granted.expires_in_seconds}
+    if print_token:
+        sys.stdout.write(
+            granted.token if output == "text" else render(user | {"token": granted.token}, output)
+        )
     else:
-        _save(args, control_plane.name, granted.token)
+        _save(connection, control_plane.name, granted.token)
+        show(output, user)
     groups, valid = ", ".join(granted.groups) or "none", format_s(granted.expires_in_seconds)
     print(f"logged in as {granted.name} (groups: {groups}) for {valid}", file=sys.stderr)
-    return 0
 
 
-def logout(args: argparse.Namespace) -> int:
-    """The token is kept if it could not be revoked, so that the command can be repeated."""
-    control_plane = control_plane_of(args)
+@command()
+@output_option()
+@connection_options
+def logout(output: str, connection: Connection) -> None:
+    """Revoke the token of the last login, and forget it.
+
+    The token is kept if it could not be revoked, so that the command can be repeated.
+    """
+    control_plane = connection.control_plane()
     if not _is_of_login(control_plane.token):
         raise CommandError(
             "not logged in: there is no token of `raftmesh login`; for others see `raftmesh revoke`"
         )
     try:
-        client_of(args).call("POST", "/logout")
+        connection.client().call("POST", "/logout")
     except CommandError as error:
         if error.status != 401:  # it has expired, or was revoked
             raise
-    _save(args, control_plane.name, "")
-    print("logged out")
-    return 0
+    _save(connection, control_plane.name, "")
+    show(output, {"loggedOut": control_plane.name}, "logged out")
 
 
-def _check(args: argparse.Namespace, control_plane: ControlPlane) -> None:
+def _check_context(connection: Connection, control_plane: ControlPlane, overwrite: bool) -> None:
     """Raise CommandError for what would go wrong after the person has logged in."""
-    for address in control_plane.addresses:
-        if not is_confidential(address) and not args.allow_http:
-            raise CommandError(
-                f"{address}: the network could read the token; use https (port 5682), or --allow-http"
-            )
-    if args.print_token:
-        return
-    file = context_file_of(args)
-    if file is None or file.current(args.context) not in file.control_planes():
+    file = connection.context_file()
+    if file is None or file.current(connection.context) not in file.control_planes():
         raise CommandError(
             "there is no context to save the token in; add one with `raftmesh config control-planes add`, "
             "or use --print-token and set RAFTMESH_CP_TOKEN"
         )
-    if control_plane.token and not _is_of_login(control_plane.token) and not args.overwrite:
+    if control_plane.token and not _is_of_login(control_plane.token) and not overwrite:
         raise CommandError(
             f"control plane {control_plane.name!r} has a token that would be lost; use --overwrite"
         )
@@ -143,8 +146,8 @@ def _is_of_login(token: str) -> bool:
     return unverified_claims(token).get("iss") == LOGIN
 
 
-def _save(args: argparse.Namespace, name: str, token: str) -> None:
+def _save(connection: Connection, name: str, token: str) -> None:
     """The file is read again: while a person logs in, another command may change it, or switch the context."""
-    if file := context_file_of(args):
+    if file := connection.context_file():
         file.set_token(name, token)
         file.write()

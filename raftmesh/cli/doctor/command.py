@@ -8,110 +8,124 @@ Exit status: 1 if there is an error, otherwise 0.
 
 from __future__ import annotations
 
-import argparse
 import os
+import shutil
+import sys
 import time
 from dataclasses import replace
 from pathlib import Path
 
-from mesh.formats.durations import parse_s
-from raftmesh.cli.common import (
-    OUTPUTS,
-    add_connection_flags,
-    client_of,
-    control_plane_of,
-    guarded,
-    kind_of,
-    render,
-)
+import click
+
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options, kind_of
 from raftmesh.cli.contexts import ControlPlane
 from raftmesh.cli.doctor import patterns, proxies, replicas
-from raftmesh.cli.doctor.findings import Finding, Status, count, report
+from raftmesh.cli.doctor.findings import Finding, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError, Unreachable
 from raftmesh.cli.names import stored_name
+from raftmesh.cli.output import Progress, is_terminal, show
+from raftmesh.cli.parameters import DURATION, PATH, TABLE, complete_names, mesh_option, output_option
 
 PROXIES = {"dataplane": "Dataplane", "zoneingress": "ZoneIngress", "zoneegress": "ZoneEgress"}
 RETRY_S = 0.5
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `doctor`."""
-    parser = commands.add_parser(
-        "doctor", help="find what is wrong with the cluster or a proxy, and what to do"
-    )
-    add = parser.add_argument
-    add(
-        "part",
-        nargs="?",
-        choices=("replicas", *PROXIES),
-        help="check only this (default: replicas and meshes)",
-    )
-    add("name", nargs="?", metavar="NAME", help="the name of the proxy")
-    add("-m", "--mesh", default="", help="only this mesh (default: all; for a dataplane: default)")
-    add("-c", "--config", type=Path, help="also check this settings file of a replica")
-    add("--during", default="0s", help="of a proxy, count only the failures of the next time, e.g. 10s")
-    add("--wait", default="0s", help="repeat until there is no error, for at most this time, e.g. 2m")
-    add("-q", "--quiet", action="store_true", help="leave out what is ok")
-    add("-o", "--output", choices=OUTPUTS, default="table", help="the format of the output")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
+def _complete_proxy(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return complete_names(ctx.params.get("part") or "")(ctx, param, incomplete)
 
 
-def handle(args: argparse.Namespace) -> int:
-    """Print the findings of the last attempt."""
-    during_s, deadline = _seconds("--during", args.during), time.monotonic() + _seconds("--wait", args.wait)
-    _check_arguments(args, during_s)
-    while True:
-        found = _of_proxy(args, during_s) if args.part in PROXIES else _of_cluster(args)
-        if not count(found, "error") or time.monotonic() >= deadline:
-            break
-        time.sleep(RETRY_S)
-    shown = [each for each in found if not args.quiet or each.status != "ok"]
-    is_table = args.output == "table"
-    print(report(shown) if is_table else render([each._asdict() for each in shown], args.output), end="")
+@command()
+@click.argument(
+    "part",
+    type=click.Choice(("replicas", *PROXIES)),
+    required=False,
+    help="check only this (default: replicas and meshes)",
+)
+@click.argument("name", default="", shell_complete=_complete_proxy, help="the name of the proxy")
+@mesh_option("", "only this mesh (default: all; for a dataplane: default)")
+@click.option("-c", "--config", type=PATH, help="also check this settings file of a replica")
+@click.option(
+    "--during",
+    "during_s",
+    type=DURATION,
+    default="0s",
+    help="of a proxy, count only the failures of the next time, e.g. 10s",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=DURATION,
+    default="0s",
+    help="repeat until there is no error, for at most this time, e.g. 2m",
+)
+@click.option("-q", "--quiet", is_flag=True, help="leave out what is ok")
+@output_option((*TABLE, "wide"), "wide: on a terminal, also the messages of the checks that are ok")
+@connection_options
+def doctor(
+    part: str | None,
+    name: str,
+    mesh: str,
+    config: Path | None,
+    during_s: float,
+    wait_s: float,
+    quiet: bool,
+    output: str,
+    connection: Connection,
+) -> int:
+    """Find what is wrong with the cluster or a proxy, and what to do."""
+    _check_arguments(part, name, mesh, config, during_s)
+    deadline = time.monotonic() + wait_s
+    with Progress() as progress:
+        progress.show(f"checking {name or 'the cluster'}")
+        while True:
+            found = (
+                _of_proxy(connection, part, name, mesh, during_s)
+                if part and part in PROXIES
+                else _of_cluster(connection, part, mesh, config)
+            )
+            if not count(found, "error") or time.monotonic() >= deadline:
+                break
+            progress.show(f"{count(found, 'error')} errors; retrying for {deadline - time.monotonic():.0f} s")
+            time.sleep(RETRY_S)
+    shown = [each for each in found if not quiet or each.status != "ok"]
+    if output in ("table", "wide") and is_terminal(sys.stdout):
+        print_fitted(shown, shutil.get_terminal_size().columns, folds_ok=output == "table" and not name)
+    else:
+        show(output, [each._asdict() for each in shown], report(shown))
     return 1 if count(found, "error") else 0
 
 
-def _seconds(flag: str, text: str) -> float:
-    try:
-        seconds = parse_s(text)
-    except ValueError as error:
-        raise CommandError(f"{flag}: {error}") from None
-    if seconds < 0:
-        raise CommandError(f"{flag}: must not be negative")
-    return seconds
-
-
-def _check_arguments(args: argparse.Namespace, during_s: float) -> None:
-    if args.part in PROXIES and not args.name:
-        raise CommandError(f"NAME: is required; `raftmesh get {args.part}` lists the names")
-    if args.part in PROXIES and args.config:
+def _check_arguments(part: str | None, name: str, mesh: str, config: Path | None, during_s: float) -> None:
+    if part in PROXIES and not name:
+        raise CommandError(f"NAME: is required; `raftmesh get {part}` lists the names")
+    if part in PROXIES and config:
         raise CommandError("--config: is the settings file of a replica; use it without a proxy")
-    if args.part not in PROXIES and (args.name or during_s):
+    if part not in PROXIES and (name or during_s):
         raise CommandError("NAME and --during: are for one proxy, as in `raftmesh doctor dataplane NAME`")
-    if args.mesh and args.part not in (None, "dataplane"):
-        raise CommandError(f"--mesh: does not apply to {args.part}; leave it out")
+    if mesh and part not in (None, "dataplane"):
+        raise CommandError(f"--mesh: does not apply to {part}; leave it out")
 
 
-def _of_proxy(args: argparse.Namespace, during_s: float) -> list[Finding]:
-    client, mesh = client_of(args), (args.mesh or "default") if args.part == "dataplane" else ""
+def _of_proxy(connection: Connection, part: str, name: str, mesh: str, during_s: float) -> list[Finding]:
+    client, mesh = connection.client(), (mesh or "default") if part == "dataplane" else ""
     try:
-        name = stored_name(client, kind_of(PROXIES[args.part]), mesh, args.name)
-        return proxies.of_proxy(client, PROXIES[args.part], mesh, name, during_s)
+        stored = stored_name(client, kind_of(PROXIES[part]), mesh, name)
+        return proxies.of_proxy(client, PROXIES[part], mesh, stored, during_s)
     except CommandError as error:
-        return [_unanswered(args.name, "replicas", error)]
+        return [_unanswered(name, "replicas", error)]
 
 
-def _of_cluster(args: argparse.Namespace) -> list[Finding]:
-    control_plane, found = control_plane_of(args), list[Finding]()
-    may_be_stopped = bool(args.config and not args.cp_address)
-    if args.config:
-        own_address, found = _of_file(args.config)
+def _of_cluster(connection: Connection, part: str | None, mesh: str, config: Path | None) -> list[Finding]:
+    control_plane, found = connection.control_plane(), list[Finding]()
+    may_be_stopped = bool(config and not connection.cp_addresses)
+    if config:
+        own_address, found = _of_file(config)
         if own_address and may_be_stopped:
             control_plane = ControlPlane(addresses=(own_address,))
     answered = {}
     for address in control_plane.addresses:
-        client = client_of(args, control_plane=replace(control_plane, addresses=(address,)))
+        client = connection.client(control_plane=replace(control_plane, addresses=(address,)))
         try:
             answered[client] = replicas.examine(client)
             found += answered[client].findings
@@ -119,13 +133,13 @@ def _of_cluster(args: argparse.Namespace) -> list[Finding]:
             found.append(_unanswered(address, "replicas", error, "warning" if may_be_stopped else "error"))
     if answered and not may_be_stopped:
         found += replicas.compare(list(answered.values()))
-    if answered and args.part is None:
+    if answered and part is None:
         newest = max(answered, key=lambda each: answered[each].status["appliedIndex"])
         try:
-            found += proxies.of_meshes(newest, args.mesh)
-            found += patterns.of_policies(newest, args.mesh)
+            found += proxies.of_meshes(newest, mesh)
+            found += patterns.of_policies(newest, mesh)
         except CommandError as error:
-            found.append(_unanswered(args.mesh or "meshes", "proxies", error))
+            found.append(_unanswered(mesh or "meshes", "proxies", error))
     return found
 
 

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
+from raftmesh.cli.output import printable, styled, write_raw
 from raftmesh.cli.tables import table
 
 Status = Literal["ok", "warning", "error"]
 _ORDER: tuple[Status, ...] = ("ok", "warning", "error")
+_COLOURS = {"ok": "green", "warning": "yellow", "error": "red"}
+_INDENT = " " * 9
 
 
 class Finding(NamedTuple):
@@ -32,4 +36,29 @@ def report(findings: Sequence[Finding]) -> str:
         for each in sorted(findings, key=lambda each: _ORDER.index(each.status))
     ]
     text = table(["STATUS", "WHERE", "CHECK", "MESSAGE"], rows) if rows else ""
-    return f"{text}{count(findings, 'error')} errors, {count(findings, 'warning')} warnings\n"
+    return text + _totals(findings)
+
+
+def print_fitted(findings: Sequence[Finding], columns: int, *, folds_ok: bool) -> None:
+    """Print the report for a terminal: coloured, and with each message wrapped below its heading.
+
+    folds_ok: name the checks that are ok in one entry for each place, without their messages.
+    """
+    passed: dict[str, list[str]] = {}
+    for each in findings:
+        if folds_ok and each.status == "ok":
+            passed.setdefault(each.where, []).append(each.name)
+    folded = [Finding(where, ", ".join(dict.fromkeys(names)), "ok", "") for where, names in passed.items()]
+    others = (each for each in findings if not folds_ok or each.status != "ok")
+    wrapper = textwrap.TextWrapper(
+        max(columns, 40), _INDENT, _INDENT, break_long_words=False, break_on_hyphens=False
+    )
+    for each in sorted([*folded, *others], key=lambda each: _ORDER.index(each.status)):
+        texts = (f"{each.where}: {each.name}", " ".join(each.message.split()))
+        lines = [line for text in texts for line in wrapper.wrap(printable(text))]
+        write_raw(styled(each.status, _COLOURS[each.status]) + "\n".join(lines)[len(each.status) :] + "\n")
+    print(_totals(findings), end="")
+
+
+def _totals(findings: Sequence[Finding]) -> str:
+    return f"{count(findings, 'error')} errors, {count(findings, 'warning')} warnings\n"

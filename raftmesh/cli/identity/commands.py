@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 from urllib.parse import quote
+
+import click
 
 from cp.write.lost_identities import some_of
 from mesh.documents.codec import decode
-from mesh.formats.durations import parse_s
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.security.transition import RECORD, Side, Transition, transition_of
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import allows_plain_text, gap_of
 from mesh.proxies.identity import is_ready
 from mesh.redaction import redacted
-from raftmesh.cli.common import add_connection_flags, client_of, guarded, render
+from raftmesh.cli.client import Client
+from raftmesh.cli.command import group
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity import beginnings
 from raftmesh.cli.identity.driver import TITLES, Driver, refuse_obstacles, title_of
@@ -34,145 +38,179 @@ from raftmesh.cli.identity.steps import (
     undone,
 )
 from raftmesh.cli.identity.waiting import awaited, fault_of, held
+from raftmesh.cli.output import confirmed, narration, render, show
+from raftmesh.cli.parameters import (
+    DURATION,
+    FILE,
+    PATH,
+    complete_names,
+    exclusive,
+    flag,
+    mesh_option,
+    output_option,
+    pass_flags,
+    yes_option,
+)
 from raftmesh.cli.resources.documents import decode_document, read
-from raftmesh.cli.resources.rollback import add_confirmation_flag, confirmed
 
 SHOWN_MAX = 50
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser(
-        "mesh", help="identities of a mesh: status, migration, rotation of authorities"
-    )
-    actions = parser.add_subparsers(dest="action", required=True, metavar="ACTION")
-
-    def action(name: str, handler: Callable[[argparse.Namespace], int], text: str) -> argparse.ArgumentParser:
-        made = actions.add_parser(name, help=text)
-        made.add_argument("-m", "--mesh", default="default", help="the mesh (default: default)")
-        add_connection_flags(made)
-        made.set_defaults(handler=guarded(handler))
-        return made
-
-    action(
-        "status",
-        status,
-        "show the issuers of certificates, proxies without identity, and a running transition",
-    )
-    add_confirmation_flag(
-        action(
-            "skip-proxies", skip_proxies, "go on with a switch of mTLS without the proxies that it waits for"
-        )
-    )
-    migration = action(
-        "migrate-identity", migrate, "move all proxies from Mesh.mtls to a MeshIdentity, or back"
-    )
-    migration.add_argument(
-        "-f", "--file", default="", help="the MeshIdentity (default: one with a generated authority)"
-    )
-    add = migration.add_mutually_exclusive_group().add_argument
-    add("--back", action="store_true", help="move from all MeshIdentities to Mesh.mtls")
-    add(
-        "--from",
-        dest="source",
-        default="",
-        metavar="NAME",
-        help="move from this MeshIdentity to the one of -f",
-    )
-    add("--keep-mtls", action="store_true", help="leave Mesh.mtls enabled, e.g. for a ZoneEgress")
-    rotating = action("rotate-ca", rotate, "replace a certificate authority while traffic goes on")
-    add = rotating.add_argument
-    add(
-        "--identity",
-        default="",
-        metavar="NAME",
-        help="whose authority (default: Mesh.mtls, or the only MeshIdentity)",
-    )
-    add("--type", default="", choices=("builtin", "provided", *EXTERNAL_TYPES), help="of the new authority")
-    add("--cert-file", type=Path, help="its certificate with all issuers, PEM; of an external one, its roots")
-    add("--key-file", type=Path, help="its private key, PEM")
-    add("--authority", default="", metavar="NAME", help="an entry of the setting externalAuthorities")
-    add(
-        "--current-cert-file",
-        type=Path,
-        help="the old certificate, if the control plane reads it from a file",
-    )
-    _add_step_flags(migration)
-    _add_step_flags(rotating)
-    add_confirmation_flag(
-        action("trust-zones", trust_zones, "on Global: make all zones trust each other's authorities")
-    )
+@group("mesh")
+def mesh_group() -> None:
+    """Show and change the identities of a mesh: status, migration, rotation of CAs."""
 
 
-def _add_step_flags(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument
-    add("--abort", action="store_true", help="return to the old issuer, in safe steps")
-    add(
-        "--until",
-        default="",
-        choices=("trust", "issue"),
-        help="pause when all proxies have applied this step",
+@dataclass(frozen=True)
+class StepFlags:
+    """How a transition proceeds."""
+
+    abort: bool = flag("--abort", is_flag=True, help="return to the old issuer, in safe steps")
+    until: str | None = flag(
+        "--until", type=click.Choice(("trust", "issue")), help="pause when all proxies have applied this step"
     )
-    add("--ignore-offline", action="store_true", help="do not wait for proxies that are not connected")
-    add(
-        "--force",
-        action="store_true",
-        help="wait for no proxy, e.g. if the authority has expired; requests fail",
+    ignore_offline: bool = flag(
+        "--ignore-offline", is_flag=True, help="do not wait for proxies that are not connected"
     )
-    add("--timeout", default="5m", help="how long to wait for one step (default: 5m)")
-    add_confirmation_flag(parser)
+    force: bool = flag(
+        "--force", is_flag=True, help="wait for no proxy, e.g. if the CA has expired; requests fail"
+    )
+    wait_s: float = flag(
+        "--timeout", type=DURATION, default="5m", help="how long to wait for one step (default: 5m)"
+    )
+    yes: bool = flag("--yes", is_flag=True, help="do not ask for confirmation")
 
 
-def migrate(args: argparse.Namespace) -> int:
+@mesh_group.command("migrate-identity")
+@click.option(
+    "-f", "--file", type=FILE, default="", help="the MeshIdentity (default: one with a generated CA)"
+)
+@click.option("--back", is_flag=True, help="move from all MeshIdentities to Mesh.mtls")
+@click.option(
+    "--from",
+    "source",
+    default="",
+    metavar="NAME",
+    shell_complete=complete_names("meshidentity"),
+    help="move from this MeshIdentity to the one of -f",
+)
+@click.option("--keep-mtls", is_flag=True, help="leave Mesh.mtls enabled, e.g. for a ZoneEgress")
+@pass_flags(StepFlags)
+@mesh_option()
+@output_option()
+@connection_options
+def migrate(
+    file: str,
+    back: bool,
+    source: str,
+    keep_mtls: bool,
+    flags: StepFlags,
+    mesh: str,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Move all proxies from Mesh.mtls to a MeshIdentity, or back."""
+    exclusive({"--back": back, "--from": source, "--keep-mtls": keep_mtls})
+
     def begin(state: MeshState) -> Transition | None:
-        if args.back and args.file:
+        if back and file:
             raise CommandError("--back and --file exclude each other")
-        if args.back:
+        if back:
             return beginnings.to_mesh_ca(state)
-        identity = _identity_in(args.file, args.mesh) if args.file else None
-        if not args.source:
-            return beginnings.to_identity(state, identity, keep_mtls=args.keep_mtls)
+        identity = _identity_in(file, mesh) if file else None
+        if not source:
+            return beginnings.to_identity(state, identity, keep_mtls=keep_mtls)
         if identity is None:
             raise CommandError("--file: required with --from")
-        return beginnings.between_identities(state, args.source, identity)
+        return beginnings.between_identities(state, source, identity)
 
-    return _run(args, beginnings.BACK if args.back else beginnings.MIGRATE, begin)
+    with narration(output):
+        outcome = _run(connection, mesh, flags, beginnings.BACK if back else beginnings.MIGRATE, begin)
+    show(output, {"mesh": mesh, "outcome": outcome})
 
 
-def rotate(args: argparse.Namespace) -> int:
+@mesh_group.command("rotate-ca")
+@click.option(
+    "--identity",
+    default="",
+    metavar="NAME",
+    shell_complete=complete_names("meshidentity"),
+    help="whose CA (default: Mesh.mtls, or the only MeshIdentity)",
+)
+@click.option(
+    "--type", "ca_type", type=click.Choice(("builtin", "provided", *EXTERNAL_TYPES)), help="of the new CA"
+)
+@click.option(
+    "--cert-file", type=PATH, help="its certificate with all issuers, PEM; of an external one, its roots"
+)
+@click.option("--key-file", type=PATH, help="its private key, PEM")
+@click.option("--authority", default="", metavar="NAME", help="an entry of the setting externalAuthorities")
+@click.option(
+    "--current-cert-file", type=PATH, help="the old certificate, if the control plane reads it from a file"
+)
+@pass_flags(StepFlags)
+@mesh_option()
+@output_option()
+@connection_options
+def rotate(
+    identity: str,
+    ca_type: str | None,
+    cert_file: Path | None,
+    key_file: Path | None,
+    authority: str,
+    current_cert_file: Path | None,
+    flags: StepFlags,
+    mesh: str,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Replace a certificate authority while traffic goes on."""
+
     def begin(state: MeshState) -> Transition:
-        certificate, key, current = map(_pem, (args.cert_file, args.key_file, args.current_cert_file))
-        replacement = beginnings.Replacement(args.type, certificate, key, args.authority, current)
-        return beginnings.rotation(state, args.identity, replacement, time.time())
+        certificate, key, current = map(_pem, (cert_file, key_file, current_cert_file))
+        replacement = beginnings.Replacement(ca_type or "", certificate, key, authority, current)
+        return beginnings.rotation(state, identity, replacement, time.time())
 
-    return _run(args, beginnings.ROTATE, begin)
+    with narration(output):
+        outcome = _run(connection, mesh, flags, beginnings.ROTATE, begin)
+    show(output, {"mesh": mesh, "outcome": outcome})
 
 
-def _run(args: argparse.Namespace, command: str, begin: Callable[[MeshState], Transition | None]) -> int:
-    """Begin, continue or abort a transition. Exit status 1 if it is refused, or a step takes too long."""
-    try:
-        timeout_s = parse_s(args.timeout)
-    except ValueError as error:
-        raise CommandError(f"--timeout: {error}") from None
-    driver = Driver(client_of(args), args.mesh)
-    transition = _first_step(args, driver, command, begin)
+def _run(
+    connection: Connection,
+    mesh: str,
+    flags: StepFlags,
+    command: str,
+    begin: Callable[[MeshState], Transition | None],
+) -> str:
+    """Begin, continue or abort a transition; returns "unchanged", "paused" or "done".
+
+    Raises CommandError if it is refused, or a step takes too long.
+    """
+    driver = Driver(connection.client(), mesh)
+    transition = _first_step(flags, driver, command, begin)
+    if transition is None:
+        return "unchanged"
     while transition is not None:
         print(title_of(transition), flush=True)
         state = driver.wait(
-            transition, timeout_s, "all" if args.force else "offline" if args.ignore_offline else "none"
+            transition,
+            flags.wait_s,
+            "all" if flags.force else "offline" if flags.ignore_offline else "none",
         )
-        if args.until and transition.steps.index(transition.step) >= transition.steps.index(args.until):
-            print(f"paused; `raftmesh mesh {command} --mesh {args.mesh}` continues, and --abort returns")
-            break
+        if flags.until and transition.steps.index(transition.step) >= transition.steps.index(flags.until):
+            print(f"paused; `raftmesh mesh {command} --mesh {mesh}` continues, and --abort returns")
+            return "paused"
         applied, transition = transition, driver.write_next(state, transition)
         if transition is None:
             print(
                 f"done: certificates come from {_issuers(applied.new)}", *_to_keep(state, applied), sep="\n"
             )
-    return 0
+    return "done"
 
 
 def _first_step(
-    args: argparse.Namespace, driver: Driver, command: str, begin: Callable[[MeshState], Transition | None]
+    flags: StepFlags, driver: Driver, command: str, begin: Callable[[MeshState], Transition | None]
 ) -> Transition | None:
     """The written step to wait for; None if there is nothing to do, or it is not confirmed."""
     state = driver.read()
@@ -183,25 +221,25 @@ def _first_step(
                 f"`raftmesh mesh {running.command}` is under way; finish it, or run it with --abort"
             )
         _check_place(driver, state, running)
-        step = aborted(running) if args.abort and not running.aborted else running
+        step = aborted(running) if flags.abort and not running.aborted else running
         print(f"continuing the recorded transition: from {_issuers(step.old)} to {_issuers(step.new)}")
-        if not confirmed(args):
+        if not confirmed(flags.yes):
             return None
         return running if step is running and not undone(state, step) else driver.write(state, step)
-    transition = None if args.abort else begin(state)
+    transition = None if flags.abort else begin(state)
     if transition is None:
-        print(f"nothing to do in mesh {args.mesh!r}")
+        print(f"nothing to do in mesh {state.mesh!r}")
         return None
     _check_place(driver, state, transition)
     print(*_plan_lines(state, transition), sep="\n")
-    if not args.force and (names := held(state, transition)):
+    if not flags.force and (names := held(state, transition)):
         raise CommandError(
             f"{some_of(names)}: held after a restore, and would be sent no step; "
             "run `raftmesh cluster confirm` in their zone first"
         )
     refuse_obstacles(state, transition)
     driver.write(state, transition, dry_run=True)
-    return driver.write(state, transition) if confirmed(args) else None
+    return driver.write(state, transition) if confirmed(flags.yes) else None
 
 
 def _check_place(driver: Driver, state: MeshState, transition: Transition) -> None:
@@ -249,75 +287,126 @@ def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
         yield from ("---\n" + render(document_of(redacted(each)), "yaml").rstrip() for each in changed)
 
 
-def status(args: argparse.Namespace) -> int:
-    print(*_status_lines(Driver(client_of(args), args.mesh).read(("MeshTLS",))), sep="\n")
+@mesh_group.command()
+@mesh_option()
+@output_option()
+@connection_options
+def status(mesh: str, output: str, connection: Connection) -> None:
+    """Show the issuers of certificates, proxies without identity, and a running transition."""
+    client = connection.client()
+    document = _status_document(Driver(client, mesh).read(("MeshTLS",)))
+    document["awaitedBySwitch"] = {}
     with contextlib.suppress(CommandError):  # earlier releases do not tell
-        _show_awaited(args)
-    return 0
+        document["awaitedBySwitch"] = _awaited_by_switch(client, mesh)
+    show(output, document, *_status_lines(document), *_awaited_lines(document["awaitedBySwitch"]))
 
 
-def skip_proxies(args: argparse.Namespace) -> int:
-    names = _show_awaited(args)
-    if not names:
-        print("no switch of mTLS waits for a proxy")
+@mesh_group.command()
+@mesh_option()
+@yes_option
+@output_option()
+@connection_options
+def skip_proxies(mesh: str, yes: bool, output: str, connection: Connection) -> int:
+    """Continue a switch of mTLS without the proxies that it waits for."""
+    client = connection.client()
+    if not (proxies := _awaited_by_switch(client, mesh)):
+        show(output, {"skipped": []}, "no switch of mTLS waits for a proxy")
         return 0
-    print("If they are running, their requests fail until they get the new configuration.")
-    if not confirmed(args):
-        return 1
-    path = f"/cluster/mtls-steps/{quote(args.mesh, safe='')}/skip"
-    skipped = client_of(args).call("POST", path, body={"proxies": names}).body["skipped"]
-    print(f"proxies that this switch no longer waits for: {len(skipped)}")
+    with narration(output):
+        print(*_awaited_lines(proxies), sep="\n")
+        print("If they are running, their requests fail until they get the new configuration.")
+        if not confirmed(yes):
+            return 1
+    path = f"/cluster/mtls-steps/{quote(mesh, safe='')}/skip"
+    skipped = client.call("POST", path, body={"proxies": list(proxies)}).body["skipped"]
+    show(output, {"skipped": skipped}, f"proxies that this switch no longer waits for: {len(skipped)}")
     return 0
 
 
-def _show_awaited(args: argparse.Namespace) -> list[str]:
-    """Print the proxies that a switch of mTLS waits for. Returns their names."""
-    found = client_of(args).call("GET", f"/cluster/mtls-steps/{quote(args.mesh, safe='')}").body["awaited"]
-    for line in _limited([f"the switch of mTLS waits for {name}: {why}" for name, why in found.items()]):
-        print(line)
-    return list(found)
+def _awaited_by_switch(client: Client, mesh: str) -> dict[str, str]:
+    """Return the proxies that a switch of mTLS waits for, each with the reason."""
+    return dict(client.call("GET", f"/cluster/mtls-steps/{quote(mesh, safe='')}").body["awaited"])
 
 
-def _status_lines(state: MeshState) -> Iterator[str]:
+def _awaited_lines(proxies: Mapping[str, str]) -> list[str]:
+    return _limited([f"the switch of mTLS waits for {name}: {why}" for name, why in proxies.items()])
+
+
+def _status_document(state: MeshState) -> dict[str, Any]:
     backend = state.resource.spec.enabled_ca
-    yield (
-        f'Mesh.mtls: {backend.type} backend "{backend.name}", {backend.mode}' if backend else "Mesh.mtls: off"
-    )
-    if allows_plain_text(state.view, state.mesh):
-        yield "MeshTLS: Permissive; plain text is accepted, too"
-    for identity in state.all("MeshIdentity"):
-        unknown = "each zone has its status" if state.on_global else "not checked yet"
-        verdict = "ready" if is_ready(identity) else fault_of(identity) or unknown
-        yield f'MeshIdentity "{identity.display_name}": {verdict}'
-    yield from (
-        f'MeshTrust "{each.display_name}": {each.spec.trust_domain}' for each in state.all("MeshTrust")
-    )
+    unknown = "each zone has its status" if state.on_global else "not checked yet"
     online = (each.spec.mtls for each in state.all("DataplaneInsight") if each.spec.is_online)
-    for issuer, count in sorted(Counter(each.issued_backend for each in online if each).items()):
-        yield f"connected proxies with a certificate of {issuer}: {count}"
     gaps = ((each, gap_of(state.view, each, on_global=state.on_global)) for each in state.all("Dataplane"))
-    yield from _limited([f"without identity: {each.display_name}: {gap.reason}" for each, gap in gaps if gap])
-    if (transition := transition_of(state.view, state.mesh)) is not None:
-        yield f"`raftmesh mesh {transition.command}` is under way: {title_of(transition)}"
-        if state.on_global or state.resource.origin != "global":  # a zone does not know what Global waits for
-            waits = [f"    waiting: {each}" for each in awaited(state, transition)]
+    transition = transition_of(state.view, state.mesh)
+    sees_all = (
+        state.on_global or state.resource.origin != "global"
+    )  # a zone does not know what Global waits for
+    return {
+        "mesh": state.mesh,
+        "mtls": backend and {"type": backend.type, "name": backend.name, "mode": backend.mode},
+        "permissive": allows_plain_text(state.view, state.mesh),
+        "identities": [
+            {"name": each.display_name, "status": "ready" if is_ready(each) else fault_of(each) or unknown}
+            for each in state.all("MeshIdentity")
+        ],
+        "trusts": [
+            {"name": each.display_name, "trustDomain": each.spec.trust_domain}
+            for each in state.all("MeshTrust")
+        ],
+        "proxiesByIssuer": dict(sorted(Counter(each.issued_backend for each in online if each).items())),
+        "withoutIdentity": [{"name": each.display_name, "reason": gap.reason} for each, gap in gaps if gap],
+        "transition": transition
+        and {
+            "command": transition.command,
+            "step": transition.step,
+            "title": title_of(transition),
+            "waiting": list(awaited(state, transition)) if sees_all else None,
+        },
+    }
+
+
+def _status_lines(document: Mapping[str, Any]) -> Iterator[str]:
+    backend, transition = document["mtls"], document["transition"]
+    yield 'Mesh.mtls: {type} backend "{name}", {mode}'.format_map(backend) if backend else "Mesh.mtls: off"
+    if document["permissive"]:
+        yield "MeshTLS: Permissive; plain text is accepted, too"
+    yield from map('MeshIdentity "{name}": {status}'.format_map, document["identities"])
+    yield from map('MeshTrust "{name}": {trustDomain}'.format_map, document["trusts"])
+    for issuer, count in document["proxiesByIssuer"].items():
+        yield f"connected proxies with a certificate of {issuer}: {count}"
+    yield from _limited(
+        list(map("without identity: {name}: {reason}".format_map, document["withoutIdentity"]))
+    )
+    if transition:
+        yield f"`raftmesh mesh {transition['command']}` is under way: {transition['title']}"
+        if transition["waiting"] is not None:
+            waits = [f"    waiting: {each}" for each in transition["waiting"]]
             yield from waits or ["    the step is applied; run the command to continue"]
 
 
-def trust_zones(args: argparse.Namespace) -> int:
-    driver = Driver(client_of(args), args.mesh)
+@mesh_group.command()
+@mesh_option()
+@yes_option
+@output_option()
+@connection_options
+def trust_zones(mesh: str, yes: bool, output: str, connection: Connection) -> None:
+    """On Global: make all zones trust each other's CAs."""
+    driver = Driver(connection.client(), mesh)
     state = driver.read(())
     if not state.on_global:
         raise CommandError("this is a zone; run the command on Global")
     identities = (each for each in state.all("MeshIdentity") if each.origin != "zone")
     found = [each for identity in identities for each in operations(state, shared_trusts(state, identity))]
-    for trust in (each["resource"] for each in found):
-        print(f'MeshTrust "{trust["name"]}": all zones trust {trust["spec"]["trustDomain"]}')
-    if not found:
-        print("nothing to do: all authorities that zones have reported are trusted")
-    elif confirmed(args):
+    trusts = [each["resource"] for each in found]
+    with narration(output):
+        for trust in trusts:
+            print(f'MeshTrust "{trust["name"]}": all zones trust {trust["spec"]["trustDomain"]}')
+        if not trusts:
+            print("nothing to do: all authorities that zones have reported are trusted")
+        is_confirmed = bool(trusts) and confirmed(yes)
+    if is_confirmed:
         driver.client.call("POST", "/transactions", body={"operations": found})
-    return 0
+    show(output, {"written": [trust["name"] for trust in trusts] if is_confirmed else []})
 
 
 def _limited(lines: list[str]) -> list[str]:

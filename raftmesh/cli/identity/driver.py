@@ -24,6 +24,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.obstacles import KINDS_BY_CLIENT, obstacles
 from raftmesh.cli.identity.steps import MeshState, following, operations, undone, wanted
 from raftmesh.cli.identity.waiting import Ignored, awaited
+from raftmesh.cli.output import Progress
 from raftmesh.cli.resources.preconditions import version_of
 
 POLL_S = 0.3
@@ -106,6 +107,12 @@ class Driver:
 
     def wait(self, transition: Transition, timeout_s: float, ignored: Ignored) -> MeshState:
         """Wait until all proxies have applied a written step. Returns the state in which they have."""
+        with Progress() as progress:
+            return self._wait(transition, timeout_s, ignored, progress)
+
+    def _wait(
+        self, transition: Transition, timeout_s: float, ignored: Ignored, progress: Progress
+    ) -> MeshState:
         began = reported = time.monotonic()
         while True:
             asked = time.monotonic()
@@ -125,7 +132,9 @@ class Driver:
                 raise CommandError("\n* ".join([title, *reasons]))
             if now >= reported + REPORT_S:
                 reported = now
+                progress.show("")
                 print(*(f"    waiting: {each}" for each in reasons), sep="\n", flush=True)
+            progress.show(f"    waiting for {now - began:.0f} s: {reasons[0]}")
             time.sleep(max(POLL_S, now - asked))  # a large mesh is read less often
 
     def write_next(self, state: MeshState, transition: Transition) -> Transition | None:

@@ -6,15 +6,18 @@ resource, or a path into it: the policies and resources that determine it, and t
 
 from __future__ import annotations
 
-import argparse
 import sys
 from collections.abc import Mapping
 from typing import Any
 
+import click
 import orjson
 
-from raftmesh.cli.common import add_connection_flags, client_of, guarded, kind_of, render
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options, kind_of
 from raftmesh.cli.names import stored_name
+from raftmesh.cli.output import render
+from raftmesh.cli.parameters import TABLE, at_option, complete_names, mesh_option, output_option
 from raftmesh.cli.tables import table
 
 Document = Mapping[str, Any]
@@ -22,49 +25,47 @@ TYPES = ("cluster", "endpoint", "listener", "route", "secret")
 VALUE_CHARS_MAX = 120
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser(
-        "explain", help="show which policies and resources determine a proxy's configuration"
-    )
-    parser.add_argument("kind", metavar="dataplane", choices=("dataplane",), help="the kind of the proxy")
-    parser.add_argument("name", metavar="NAME", help="the name of the resource")
-    parser.add_argument(
-        "resource", metavar="RESOURCE", nargs="?", default="", help="the name of an Envoy resource"
-    )
-    parser.add_argument(
-        "path",
-        metavar="PATH",
-        nargs="?",
-        default="",
-        help="a field of the resource, e.g. connectTimeout or /a/0/b",
-    )
-    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
-    parser.add_argument(
-        "--type", choices=TYPES, default="", help="the resource's type, if several share the name"
-    )
-    parser.add_argument(
-        "--at", default="", metavar="INDEX|TIME", help="read the state at that log index or time"
-    )
-    parser.add_argument("--shadow", action="store_true", help="include policies in shadow mode")
-    parser.add_argument(
-        "-o", "--output", choices=("table", "json", "yaml"), default="table", help="the format of the output"
-    )
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
-
-
-def handle(args: argparse.Namespace) -> int:
-    asked = {"type": args.type, "resource": args.resource, "path": args.path, "at": args.at}
+@command()
+@click.argument(
+    "kind",
+    metavar="dataplane",
+    type=click.Choice(("dataplane",)),
+    expose_value=False,
+    help="the kind of the proxy",
+)
+@click.argument("name", shell_complete=complete_names("dataplane"), help="the name of the resource")
+@click.argument("resource", default="", help="the name of an Envoy resource")
+@click.argument("path", default="", help="a field of the resource, e.g. connectTimeout or /a/0/b")
+@mesh_option()
+@click.option(
+    "--type", "resource_type", type=click.Choice(TYPES), help="the resource's type, if several share the name"
+)
+@at_option
+@click.option("--shadow", is_flag=True, help="include policies in shadow mode")
+@output_option(TABLE)
+@connection_options
+def explain(
+    name: str,
+    resource: str,
+    path: str,
+    mesh: str,
+    resource_type: str | None,
+    at: str,
+    shadow: bool,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Show which policies and resources determine a proxy's configuration."""
+    asked = {"type": resource_type, "resource": resource, "path": path, "at": at}
     params = {key: value for key, value in asked.items() if value}
-    params |= {"shadow": "true"} if args.shadow else {}
-    name = stored_name(client_of(args, at=args.at), kind_of("dataplane"), args.mesh, args.name)
-    path = f"/meshes/{args.mesh}/dataplanes/{name}/_explain"
-    answer = client_of(args).call("GET", path, params=params).body
-    if args.output != "table":
-        sys.stdout.write(render(answer, args.output))
+    params |= {"shadow": "true"} if shadow else {}
+    name = stored_name(connection.client(at=at), kind_of("dataplane"), mesh, name)
+    endpoint = f"/meshes/{mesh}/dataplanes/{name}/_explain"
+    answer = connection.client().call("GET", endpoint, params=params).body
+    if output != "table":
+        sys.stdout.write(render(answer, output))
     else:
-        sys.stdout.write(value_text(answer) if args.resource else proxy_text(answer))
-    return 0
+        sys.stdout.write(value_text(answer) if resource else proxy_text(answer))
 
 
 # --- one resource or value --------------------------------------------------------------------------------

@@ -6,37 +6,39 @@ one proxy and `inspect <policy>` the proxies of one policy, by the rules that th
 
 from __future__ import annotations
 
-import argparse
 import os
 import shutil
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, cast
 from urllib.parse import quote
 
-from mesh.registry import KINDS, Kind, kind_by_arg
+import click
+
+from mesh.registry import KINDS, Kind
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import (
-    OUTPUTS,
-    add_at_flag,
-    add_connection_flags,
-    all_items,
-    client_of,
-    guarded,
-    kind_of,
-    path_of,
-    render,
-)
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, all_items, connection_options, kind_of, path_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.inspection.attachments import HEADING, affected_text, attached_text
 from raftmesh.cli.inspection.inspect_tables import SPARE, TABLES, Row
-from raftmesh.cli.inspection.proxy_parts import ASPECTS, add_part_flags, is_about_a_part, part_text
+from raftmesh.cli.inspection.proxy_parts import ASPECTS, Part, is_about_a_part, part_text
 from raftmesh.cli.inspection.proxy_policies import policies_text
 from raftmesh.cli.inspection.proxy_status import status_text
 from raftmesh.cli.names import NAMESPACE, label_of, stored_name
+from raftmesh.cli.output import is_terminal, render
+from raftmesh.cli.parameters import (
+    TABLE,
+    at_option,
+    complete_names,
+    flag,
+    mesh_option,
+    output_option,
+    pass_flags,
+)
 from raftmesh.cli.tables import fitted, table
-from raftmesh.cli.terminal import is_terminal
 
 Document = Mapping[str, Any]
 PROXY_TYPES = ("policies", "config", "config-dump", "stats", "clusters", "status", *ASPECTS)
@@ -63,44 +65,23 @@ _PROXIES: Mapping[str, str] = {
 }
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser(
-        "inspect", help="show the state of proxies, zones, meshes and services, and the policies that apply"
-    )
-    parser.add_argument(
-        "type",
-        metavar="WHAT",
-        help="dataplanes, zones, zone-ingresses, zone-egresses, meshes, services; "
-        "with a NAME: dataplane, meshgateway or a policy such as meshtimeout",
-    )
-    parser.add_argument("name", metavar="NAME", nargs="?", default="", help="the name of the resource")
-    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
-    parser.add_argument("-o", "--output", choices=OUTPUTS, default="table", help="the format of the output")
-    parser.add_argument("--tag", action="append", default=[], metavar="K=V", help="dataplanes with this tag")
-    parser.add_argument("--gateway", action="store_true", help="dataplanes that are gateways")
-    parser.add_argument(
-        "--ingress", action="store_true", help="dataplanes that are ingresses (before Kuma 1.2)"
-    )
-    parser.add_argument("--new-api", action="store_true", help="with a policy: only the names of the proxies")
-    parser.add_argument("--offset", type=int, default=0, help="with --new-api: skip so many proxies")
-    parser.add_argument(
+@dataclass(frozen=True)
+class InspectFlags:
+    """What to show of a list, a proxy or a policy."""
+
+    tags: Sequence[str] = flag("--tag", multiple=True, metavar="K=V", help="dataplanes with this tag")
+    gateway: bool = flag("--gateway", is_flag=True, help="dataplanes that are gateways")
+    ingress: bool = flag("--ingress", is_flag=True, help="dataplanes that are ingresses (before Kuma 1.2)")
+    new_api: bool = flag("--new-api", is_flag=True, help="with a policy: only the names of the proxies")
+    offset: int = flag("--offset", default=0, help="with --new-api: skip so many proxies")
+    aspect: str | None = flag(
         "--type",
-        dest="aspect",
-        choices=PROXY_TYPES,
-        default="",
+        type=click.Choice(PROXY_TYPES),
         help="what to show of one proxy (default: policies; for an ingress or egress: config-dump)",
     )
-    parser.add_argument(
-        "--shadow", action="store_true", help="with --type=config: include policies in shadow mode"
-    )
-    parser.add_argument("--include", default="", help="with --type=config: diff")
-    parser.add_argument(
-        "--include-eds", action="store_true", help="with --type=config-dump: include endpoints"
-    )
-    add_part_flags(parser)
-    add_at_flag(parser)
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
+    shadow: bool = flag("--shadow", is_flag=True, help="with --type=config: include policies in shadow mode")
+    include: str = flag("--include", default="", help="with --type=config: diff")
+    include_eds: bool = flag("--include-eds", is_flag=True, help="with --type=config-dump: include endpoints")
 
 
 def inspectable() -> list[str]:
@@ -109,36 +90,81 @@ def inspectable() -> list[str]:
     return sorted([*_LISTS, *_PROXIES, *kinds])
 
 
-def handle(args: argparse.Namespace) -> int:
-    if args.type in _LISTS and not args.name:
-        sys.stdout.write(_list(args))
-        return 0
-    if not args.name:
-        raise CommandError(f"inspect {args.type} needs a NAME; lists: {', '.join(sorted(_LISTS))}")
-    if args.type in _PROXIES:
-        sys.stdout.write(_proxy(args))
-        return 0
-    kind = kind_of(args.type)
-    if kind.name == "MeshGateway" or kind.is_policy:
-        sys.stdout.write(_affected(args))
-        return 0
-    raise CommandError(f"WHAT: a {kind.name} cannot be inspected; use `raftmesh get {args.type} {args.name}`")
+def _complete_what(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return [word for word in inspectable() if word.startswith(incomplete)]
+
+
+@command()
+@click.argument(
+    "kind_name",
+    metavar="WHAT",
+    shell_complete=_complete_what,
+    help="dataplanes, zones, zone-ingresses, zone-egresses, meshes, services; "
+    "with a NAME: dataplane, meshgateway or a policy such as meshtimeout",
+)
+@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@mesh_option()
+@output_option(
+    (*TABLE, "wide", "name"), "wide and name are for lists; wide has all columns, also on a terminal"
+)
+@pass_flags(InspectFlags)
+@pass_flags(Part, "part")
+@at_option
+@connection_options
+def inspect(
+    kind_name: str,
+    name: str,
+    mesh: str,
+    output: str,
+    flags: InspectFlags,
+    part: Part,
+    at: str,
+    connection: Connection,
+) -> None:
+    """Show the state of proxies, zones, meshes and services, and the policies that apply."""
+    client = connection.client(at=at)
+    if kind_name in _LISTS and not name:
+        sys.stdout.write(_list(client, kind_name, mesh, flags, output))
+        return
+    if not name:
+        raise CommandError(f"inspect {kind_name} needs a NAME; lists: {', '.join(sorted(_LISTS))}")
+    if output in ("wide", "name"):
+        raise CommandError(f"-o {output}: applies only to lists; leave out NAME")
+    kind = kind_of(_PROXIES.get(kind_name, kind_name))
+    if kind_name in _PROXIES:
+        aspect = _checked_aspect(kind, flags, at)
+        name = stored_name(client, kind, mesh, name)
+        if is_about_a_part(aspect, part):
+            sys.stdout.write(part_text(client, path_of(kind, mesh, name), aspect, part, output))
+        elif aspect == "status":
+            insight = client.call("GET", path_of(KINDS[kind.has_insight], mesh, name)).body
+            sys.stdout.write(
+                status_text(insight, datetime.now(UTC)) if output == "table" else render(insight, output)
+            )
+        else:
+            sys.stdout.write(_proxy(client, path_of(kind, mesh, name), aspect, flags, output))
+    elif kind.name == "MeshGateway" or kind.is_policy:
+        sys.stdout.write(_affected(client, kind, mesh, name, flags, output))
+    else:
+        raise CommandError(f"WHAT: a {kind.name} cannot be inspected; use `raftmesh get {kind_name} {name}`")
 
 
 # --- lists --------------------------------------------------------------------------------
 
 
-def _list(args: argparse.Namespace) -> str:
-    path = _LISTS[args.type]
-    path = path if path.startswith("/") else f"/meshes/{args.mesh}/{path}"
-    params = {"gateway": "true"} if args.gateway else {}
-    items = all_items(client_of(args, at=args.at), path + _tags(args.tag), params)
-    if args.ingress:
+def _list(client: Client, kind_name: str, mesh: str, flags: InspectFlags, output: str) -> str:
+    path = _LISTS[kind_name]
+    path = path if path.startswith("/") else f"/meshes/{mesh}/{path}"
+    params = {"gateway": "true"} if flags.gateway else {}
+    items = all_items(client, path + _tags(flags.tags), params)
+    if flags.ingress:
         items = [each for each in items if _is_ingress(each)]
-    if args.output != "table":
-        return render({"total": len(items), "items": items, "next": None}, args.output)
-    columns, rows = TABLES[path.strip("/").split("/")[-1 if args.type in ("meshes", "services") else -2]]
-    return _table(columns, rows, items)
+    if output == "name":
+        return "".join(f"{each['name']}\n" for each in items)
+    if output not in ("table", "wide"):
+        return render({"total": len(items), "items": items, "next": None}, output)
+    columns, rows = TABLES[path.strip("/").split("/")[-1 if kind_name in ("meshes", "services") else -2]]
+    return _table(columns, rows, items, is_wide=output == "wide")
 
 
 def _is_ingress(overview: Document) -> bool:
@@ -146,10 +172,10 @@ def _is_ingress(overview: Document) -> bool:
     return bool(((overview.get("dataplane") or {}).get("networking") or {}).get("ingress"))
 
 
-def _table(columns: Sequence[str], row: Row, documents: Sequence[Document]) -> str:
+def _table(columns: Sequence[str], row: Row, documents: Sequence[Document], *, is_wide: bool) -> str:
     now = datetime.now(UTC)
     rows = [row(document, now) for document in documents]
-    if not (is_terminal(sys.stdout) or os.environ.get("COLUMNS")):
+    if is_wide or not (is_terminal(sys.stdout) or os.environ.get("COLUMNS")):
         return table(columns, rows)  # all columns, for scripts
     if is_terminal(sys.stdout) and any(namespaces := [label_of(each, NAMESPACE) for each in documents]):
         columns = [*columns, "NAMESPACE"]
@@ -172,41 +198,32 @@ def _tags(tags: Sequence[str]) -> str:
 # --- one proxy ----------------------------------------------------------------------------
 
 
-def _set_default_aspect(args: argparse.Namespace, kind: Kind) -> None:
-    """Set the default of --type. Raises CommandError if the kind of proxy does not support it."""
+def _checked_aspect(kind: Kind, flags: InspectFlags, at: str) -> str:
+    """Return --type or its default. Raises CommandError if the kind of proxy or another flag does not fit it."""
     of_zone = kind.name != "Dataplane"
-    args.aspect = args.aspect or ("config-dump" if of_zone else "policies")
-    if of_zone and args.aspect not in (*_OF_ENVOY, "status"):
-        allowed = ", ".join((*_OF_ENVOY, "status"))
-        raise CommandError(f"--type={args.aspect} needs a Dataplane; a {kind.name} supports {allowed}")
+    aspect = flags.aspect or ("config-dump" if of_zone else "policies")
+    if of_zone and aspect not in (*_OF_ENVOY, "status"):
+        supported = ", ".join((*_OF_ENVOY, "status"))
+        raise CommandError(f"--type={aspect} needs a Dataplane; a {kind.name} supports {supported}")
+    for name, allowed in (("shadow", "config"), ("include", "config"), ("include_eds", "config-dump")):
+        if getattr(flags, name) and aspect != allowed:
+            raise CommandError(f"flag '--{name.replace('_', '-')}' can be used only when '--type={allowed}'")
+    if at and aspect in _OF_ENVOY:
+        raise CommandError(f"--at cannot be used with --type={aspect}, which asks the running Envoy")
+    return aspect
 
 
-def _proxy(args: argparse.Namespace) -> str:
-    kind = kind_by_arg(_PROXIES[args.type])
-    assert kind is not None, "_PROXIES names kinds"
-    _set_default_aspect(args, kind)
-    for flag, allowed in (("shadow", "config"), ("include", "config"), ("include_eds", "config-dump")):
-        if getattr(args, flag) and args.aspect != allowed:
-            name = flag.replace("_", "-")
-            raise CommandError(f"flag '--{name}' can be used only when '--type={allowed}'")
-    if args.at and args.aspect in _OF_ENVOY:
-        raise CommandError(f"--at cannot be used with --type={args.aspect}, which asks the running Envoy")
-    args.name = stored_name(client_of(args, at=args.at), kind, args.mesh, args.name)
-    base = path_of(kind, args.mesh, args.name)
-    if is_about_a_part(args):
-        return part_text(args, base)
-    if args.aspect == "policies":
-        document = _policies_of(client_of(args, at=args.at), base)
-        if args.output != "table":
-            return render(document, args.output)
+def _proxy(client: Client, base: str, aspect: str, flags: InspectFlags, output: str) -> str:
+    if aspect == "policies":
+        document = _policies_of(client, base)
+        if output != "table":
+            return render(document, output)
         return policies_text(document) if "rules" in document else attached_text(document)
-    if args.aspect == "status":
-        return _status(args, kind)
-    suffix = {"config": "_config", "config-dump": "xds"}.get(args.aspect, args.aspect)
-    params = {"shadow": "true"} if args.shadow else {}
-    params |= {"include": args.include} if args.include else {}
-    params |= {"include_eds": "true"} if args.include_eds else {}
-    body = client_of(args, at=args.at).call("GET", f"{base}/{suffix}", params=params).body
+    suffix = {"config": "_config", "config-dump": "xds"}.get(aspect, aspect)
+    params = {"shadow": "true"} if flags.shadow else {}
+    params |= {"include": flags.include} if flags.include else {}
+    params |= {"include_eds": "true"} if flags.include_eds else {}
+    body = client.call("GET", f"{base}/{suffix}", params=params).body
     return body if isinstance(body, str) else render(body, "json")
 
 
@@ -222,28 +239,20 @@ def _policies_of(client: Client, base: str) -> Document:
     return cast(Document, answer.body)
 
 
-def _status(args: argparse.Namespace, kind: Kind) -> str:
-    observed = KINDS[kind.has_insight]
-    insight = client_of(args, at=args.at).call("GET", path_of(observed, args.mesh, args.name)).body
-    return status_text(insight, datetime.now(UTC)) if args.output == "table" else render(insight, args.output)
-
-
 # --- what is affected ---------------------------------------------------------------------
 
 
-def _affected(args: argparse.Namespace) -> str:
-    kind = kind_of(args.type)
-    is_named_only = args.new_api and kind.is_policy
-    if args.offset and not is_named_only:
+def _affected(client: Client, kind: Kind, mesh: str, name: str, flags: InspectFlags, output: str) -> str:
+    is_named_only = flags.new_api and kind.is_policy
+    if flags.offset and not is_named_only:
         print("Warning: --offset: has no effect without --new-api", file=sys.stderr)
-    client = client_of(args, at=args.at)
-    name = stored_name(client, kind, args.mesh, args.name)
-    path = f"{path_of(kind, args.mesh, name)}/{'_resources/' if is_named_only else ''}dataplanes"
+    name = stored_name(client, kind, mesh, name)
+    path = f"{path_of(kind, mesh, name)}/{'_resources/' if is_named_only else ''}dataplanes"
     page = client.call(
-        "GET", path, params={"offset": str(args.offset)} if args.offset and is_named_only else {}
+        "GET", path, params={"offset": str(flags.offset)} if flags.offset and is_named_only else {}
     ).body
-    if args.output != "table":
-        return render(page, args.output)
+    if output != "table":
+        return render(page, output)
     if is_named_only:
         return HEADING + "".join(f"  {item['name']}\n" for item in page["items"])
     if kind.is_policy:

@@ -9,60 +9,67 @@ raftmesh inspect dataplane web --type rules                           the result
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
-from raftmesh.cli.common import client_of, render
+from raftmesh.cli.client import Client
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import render
+from raftmesh.cli.parameters import flag
 from raftmesh.cli.tables import table
 
 Document = Mapping[str, Any]
 ASPECTS = ("layout", "rules", "routes")
 
 
-def add_part_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the flags that select a part of a proxy, by the KRI that `--type layout` prints."""
-    add = parser.add_argument
-    add("--inbound", default="", metavar="KRI", help="with --type=policies: only those of this inbound")
-    add(
+@dataclass(frozen=True)
+class Part:
+    """A part of a proxy, by the KRI that `--type layout` prints."""
+
+    inbound: str = flag(
+        "--inbound", default="", metavar="KRI", help="with --type=policies: only those of this inbound"
+    )
+    outbound: str = flag(
         "--outbound",
         default="",
         metavar="KRI",
         help="with --type=policies or routes: only those of this outbound",
     )
-    add("--route", default="", metavar="KRI", help="with --outbound: only the policies of this route")
+    route: str = flag(
+        "--route", default="", metavar="KRI", help="with --outbound: only the policies of this route"
+    )
 
 
-def is_about_a_part(args: argparse.Namespace) -> bool:
+def is_about_a_part(aspect: str, part: Part) -> bool:
     """Whether the arguments ask for a part of a proxy, which `part_text` prints."""
-    return args.aspect in ASPECTS or bool(args.inbound or args.outbound or args.route)
+    return aspect in ASPECTS or bool(part.inbound or part.outbound or part.route)
 
 
-def part_text(args: argparse.Namespace, base: str) -> str:
+def part_text(client: Client, base: str, aspect: str, part: Part, output: str) -> str:
     """The text about a part of the proxy whose API path is `base`. Raises CommandError."""
-    document = client_of(args, at=args.at).call("GET", f"{base}/{_suffix(args)}").body
-    if args.output == "table" and args.aspect == "layout":
+    document = client.call("GET", f"{base}/{_suffix(aspect, part)}").body
+    if output == "table" and aspect == "layout":
         return layout_text(document)
-    return render(document, "yaml" if args.output == "table" else args.output)
+    return render(document, "yaml" if output == "table" else output)
 
 
-def _suffix(args: argparse.Namespace) -> str:
-    inbound, outbound, route = (quote(each, safe="") for each in (args.inbound, args.outbound, args.route))
-    if args.aspect in ("layout", "rules"):
+def _suffix(aspect: str, part: Part) -> str:
+    inbound, outbound, route = (quote(each, safe="") for each in (part.inbound, part.outbound, part.route))
+    if aspect in ("layout", "rules"):
         if inbound or outbound or route:
             raise CommandError(
-                f"--type={args.aspect}: shows the whole proxy; omit --inbound, --outbound and --route"
+                f"--type={aspect}: shows the whole proxy; omit --inbound, --outbound and --route"
             )
-        return f"_{args.aspect}"
-    if args.aspect not in ("policies", "routes"):
+        return f"_{aspect}"
+    if aspect not in ("policies", "routes"):
         raise CommandError("--inbound and --outbound need --type=policies or --type=routes")
     if inbound and outbound:
         raise CommandError("--inbound and --outbound exclude each other")
     if route and not outbound:
         raise CommandError("--route needs --outbound")
-    if args.aspect == "routes":
+    if aspect == "routes":
         if not outbound or route:
             raise CommandError("--type=routes needs --outbound, and cannot be used with --route")
         return f"_outbounds/{outbound}/_routes"

@@ -1,19 +1,23 @@
 """`raftmesh suggest`: prints the documents that fit the observed traffic. It changes nothing.
 
-How much was observed is said in comments, which stay with the file, and on standard error if the output is redirected.
+How much was observed is said in comments, which stay with the file, and on standard error if that goes elsewhere.
 """
 
 from __future__ import annotations
 
-import argparse
+import os
 import sys
 
+import click
 import yaml
 
-from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from mesh.formats.durations import format_s
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import DURATION, mesh_option, output_option
 from raftmesh.cli.tables import human_duration
-from raftmesh.cli.terminal import is_terminal
 
 UNVERIFIED = (
     "Callers report their own calls, so a compromised proxy can add any call of its own. "
@@ -21,30 +25,32 @@ UNVERIFIED = (
 )
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("suggest", help="print policies that fit the traffic of the last days")
-    add = parser.add_argument
-    add(
-        "what",
-        choices=("reachable-backends", "permissions"),
-        help="Dataplanes that reach only what they called, or MeshTrafficPermissions for the callers that were seen",
-    )
-    add("-m", "--mesh", default="default", help="the mesh (default: default)")
-    add("--since", default="7d", help="how far to look back, at most 31d (default: 7d)")
-    add("--strict", action="store_true", help="fail if there is a warning that calls may be missing")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
-
-
-def handle(args: argparse.Namespace) -> int:
-    params = {"type": args.what, "mesh": args.mesh, "since": args.since}
-    answer = client_of(args).call("GET", "/traffic/suggestions", params=params).body
+@command()
+@click.argument(
+    "what",
+    type=click.Choice(("reachable-backends", "permissions")),
+    help="Dataplanes that reach only what they called, or MeshTrafficPermissions for the callers that were seen",
+)
+@mesh_option()
+@click.option(
+    "--since", "since_s", type=DURATION, default="7d", help="how far to look back, at most 31d (default: 7d)"
+)
+@click.option("--strict", is_flag=True, help="fail if there is a warning that calls may be missing")
+@output_option(("yaml", "json"), "yaml: documents to apply; json: the API's response")
+@connection_options
+def suggest(what: str, mesh: str, since_s: float, strict: bool, output: str, connection: Connection) -> None:
+    """Print policies that fit the traffic of the last days."""
+    params = {"type": what, "mesh": mesh, "since": format_s(round(since_s))}
+    answer = connection.client().call("GET", "/traffic/suggestions", params=params).body
     coverage, warnings = answer["coverage"], answer["warnings"]
-    if coverage["since"] is None or (args.strict and warnings):
+    if coverage["since"] is None or (strict and warnings):
         raise CommandError(f"too little traffic was observed: {'; '.join(warnings)}")
+    if output == "json":
+        show(output, answer)
+        return
     observed = human_duration(coverage["observedSeconds"])
     remarks = [
-        f"Fits the calls in mesh {args.mesh} during {observed} of observation since {coverage['since']}.",
+        f"Fits the calls in mesh {mesh} during {observed} of observation since {coverage['since']}.",
         *(f"Warning: {each}" for each in warnings),
         *(f"Note: {each}" for each in answer["notes"]),
         *([UNVERIFIED] if answer["items"] else []),
@@ -54,7 +60,14 @@ def handle(args: argparse.Namespace) -> int:
     ]
     for line in "\n".join(remarks).splitlines():
         print(f"# {line}")
-        if not is_terminal(sys.stdout):
+        if not _is_one_stream():
             print(line, file=sys.stderr)
     print(yaml.safe_dump_all(answer["items"], sort_keys=False), end="")
-    return 0
+
+
+def _is_one_stream() -> bool:
+    """Return whether standard output and standard error are the same terminal, pipe or file."""
+    try:
+        return os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno())
+    except (OSError, ValueError):
+        return False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import json
 import shutil
 import sys
@@ -11,10 +10,15 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from raftmesh.cli.common import add_connection_flags, client_of, guarded
+import click
+
+from mesh.formats.durations import format_s
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import is_terminal, printable, show, write_raw
+from raftmesh.cli.parameters import DURATION, TABLE, complete_names, mesh_option, output_option
 from raftmesh.cli.tables import age, table
-from raftmesh.cli.terminal import is_terminal, printable, write_raw
 
 Json = Mapping[str, Any]
 REFRESH_S = 2.0
@@ -24,26 +28,33 @@ COLUMNS = ("MESH", "SOURCE", "DESTINATION", "ZONE", "RATE", "ERRORS", "LATENCY",
 _OWN_SCREEN, _FORMER_SCREEN, _CLEAR = "\033[?1049h", "\033[?1049l", "\033[H\033[J"
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("top", help="show live traffic between services, errors first")
-    add = parser.add_argument
-    add("service", nargs="?", default="", metavar="SERVICE", help="only calls from and to this service")
-    add("-m", "--mesh", default="", help="only this mesh (default: all)")
-    add("--window", default="0s", help="show means over this time, 1m to 1h (default: the newest reports)")
-    add("--once", action="store_true", help="print the table once, also on a terminal")
-    add("-o", "--output", choices=("table", "json"), default="table", help="json: the API's answer, once")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
-
-
-def handle(args: argparse.Namespace) -> int:
-    client = client_of(args)
-    is_live = is_terminal(sys.stdout) and not args.once and args.output == "table"
-    params = {"mesh": args.mesh, "service": args.service, "window": args.window, "live": json.dumps(is_live)}
+@command()
+@click.argument(
+    "service",
+    default="",
+    shell_complete=complete_names("meshservice"),
+    help="only calls from and to this service",
+)
+@mesh_option("", "only this mesh (default: all)")
+@click.option(
+    "--window",
+    "window_s",
+    type=DURATION,
+    default="0s",
+    help="show means over this time, 1m to 1h (default: the newest reports)",
+)
+@click.option("--once", is_flag=True, help="print the table once, also on a terminal")
+@output_option(TABLE, "json, yaml: the API's response, once")
+@connection_options
+def top(service: str, mesh: str, window_s: float, once: bool, output: str, connection: Connection) -> None:
+    """Show live traffic between services, errors first."""
+    client = connection.client()
+    is_live = is_terminal(sys.stdout) and not once and output == "table"
+    params = {"mesh": mesh, "service": service, "window": format_s(window_s), "live": json.dumps(is_live)}
     answer = client.call("GET", "/traffic", params=params).body
     if not is_live:
-        print(json.dumps(answer, indent=2) if args.output == "json" else "\n".join(lines_of(answer)))
-        return 0
+        show(output, answer, *lines_of(answer))
+        return
     lines = lines_of(answer)
     write_raw(_OWN_SCREEN)
     try:
@@ -55,7 +66,7 @@ def handle(args: argparse.Namespace) -> int:
             except CommandError as error:
                 lines = f"Error: {error}\nRetrying.".splitlines()
     except KeyboardInterrupt:
-        return 0
+        return
     finally:
         write_raw(_FORMER_SCREEN)
 

@@ -1,92 +1,87 @@
-"""The commands as plain values, read from their parsers; and the help of `raftmesh` itself."""
+"""What is generated from the commands: scripts for shell completion, and man pages."""
 
 from __future__ import annotations
 
-import argparse
-import textwrap
-from collections.abc import Iterator
-from typing import NamedTuple
+import re
+from collections.abc import Iterable, Iterator
 
+import click
+from click.shell_completion import get_completion_class
+from click_man.core import generate_man_page
+
+from raftmesh.cli import COMPLETION_VARIABLE, PROGRAM, root
+from raftmesh.cli.command import command
 from raftmesh.cli.manual.examples import examples_text
 
-GROUPS = {
-    "Run": ("up", "cp", "dp", "install", "uninstall"),
-    "Read and change resources": ("get", "plan", "apply", "delete", "lint", "export"),
-    "See the mesh, and find faults": ("doctor", "top", "inspect", "explain", "suggest"),
-    "History": ("history", "diff", "watch", "rollback"),
-    "Security": ("gui", "login", "logout", "generate", "revoke", "mesh", "encryption"),
-    "Cluster and zones": ("cluster", "cert", "backup", "restore", "log", "zone", "migrate"),
-    "This command": ("config", "completion", "version"),
+_OF_ALL_COMMANDS = {
+    "ENVIRONMENT": {
+        "RAFTMESH_CP_ADDRESS": "URLs of the API, separated by commas, instead of a context",
+        "RAFTMESH_CP_TOKEN": "the token for these addresses, or for those of --cp-address",
+        "NO_COLOR": "print no colours",
+    },
+    "FILES": {
+        "~/.raftmesh/config": "the contexts: control planes, and the tokens for them",
+        "/etc/raftmesh/config.yaml": "the settings of a replica under systemd",
+        "/var/lib/raftmesh": "the data of a replica",
+    },
+    "EXIT STATUS": {
+        "0": "success",
+        "1": "the command failed, or found an error",
+        "2": "invalid arguments",
+        "64, 77, 78": "invalid input of a proxy, a refused proxy, invalid settings; a restart does not help",
+    },
 }
-_MORE = """
-Flags and examples of a command: raftmesh COMMAND --help
-Step by step: docs/howto/README.md. Man pages: raftmesh install man
-"""
+# Without these, a formatter may print typographic characters, which a shell does not understand.
+_ESCAPES = {"-": r"\-", "'": r"\(aq", "`": r"\(ga", "~": r"\(ti", "^": r"\(ha"}
+_UNESCAPED = re.compile(r"(?<!\\)-|['`~^]|[^\x00-\x7f]")
 
 
-class Command(NamedTuple):
-    """name: such as "raftmesh cluster join". usage: one line. arguments: (how it is written, its help)."""
-
-    name: str
-    summary: str
-    usage: str
-    arguments: tuple[tuple[str, str], ...]
-    subcommands: tuple[Command, ...]
-
-    @property
-    def word(self) -> str:
-        """The last word of its name."""
-        return self.name.rpartition(" ")[2]
-
-    def walk(self) -> Iterator[Command]:
-        """This command, and all below it."""
-        yield self
-        for each in self.subcommands:
-            yield from each.walk()
+@command()
+@click.argument("shell", type=click.Choice(("bash", "zsh", "fish")), help="the shell that will read it")
+def completion(shell: str) -> None:
+    """Print a script that completes commands, flags, kinds and names in a shell."""
+    script_type = get_completion_class(shell)
+    assert script_type is not None, "click supports all choices"
+    script = script_type(root, {}, PROGRAM, COMPLETION_VARIABLE).source()
+    if shell == "zsh":
+        script = script.replace(
+            "\n", "\n(( $+functions[compdef] )) || { autoload -U compinit && compinit; }\n", 1
+        )
+    # Where there is no completion, bash offers the names of files.
+    print(script.replace("complete -o nosort", "complete -o nosort -o default"))
 
 
-def describe(parser: argparse.ArgumentParser, summary: str = "") -> Command:
-    """The command of a parser. argparse has no public way to list arguments."""
-    formatter = argparse.HelpFormatter(parser.prog)
-    usage, arguments, subcommands = [parser.prog], [], list[Command]()
-    for action in parser._actions:
-        if isinstance(action, argparse._SubParsersAction):
-            usage.append(str(action.metavar or "COMMAND"))
-            subcommands += (
-                describe(action.choices[each.dest], each.help or "") for each in action._choices_actions
-            )
-        elif action.dest != "help" and action.help != argparse.SUPPRESS:
-            value = formatter._format_args(action, action.dest.rpartition(".")[2].upper())
-            written = f"{', '.join(action.option_strings)} {value}".strip()
-            arguments.append((written, formatter._expand_help(action) if action.help else ""))
-            if action.required or not action.option_strings:
-                usage += filter(None, [*action.option_strings[:1], value])
-    if not subcommands and any(written.startswith("-") for written, _ in arguments):
-        usage.append("[FLAGS]")
-    summary = summary or parser.description or ""
-    return Command(parser.prog, summary, " ".join(usage), tuple(arguments), tuple(subcommands))
+def walk(parent: click.Context | None = None) -> Iterator[click.Context]:
+    """Yield the context of a command, by default of `raftmesh`, and those of all commands below it."""
+    context = parent or click.Context(root, info_name=PROGRAM, **root.context_settings)
+    yield context
+    for name, below in getattr(context.command, "commands", {}).items():
+        yield from walk(click.Context(below, context, name))
 
 
-def grouped(root: Command) -> dict[str, list[Command]]:
-    """The commands of `raftmesh` by the title of their group."""
-    known = {each.word: each for each in root.subcommands}
-    return {title: [known[name] for name in names if name in known] for title, names in GROUPS.items()}
+def man_pages(version: str) -> dict[str, str]:
+    """Return the man page of each command, by its path below a directory of MANPATH."""
+    return {f"man1/{each.command_path.replace(' ', '-')}.1": _man_page(each, version) for each in walk()}
 
 
-def overview(parser: argparse.ArgumentParser, columns: int) -> str:
-    """The text of `raftmesh --help`."""
-    lines = [parser.format_usage(), parser.description or ""]
-    for title, commands in grouped(describe(parser)).items():
-        lines.append(f"\n{title}:")
-        for each in commands:
-            name = f"  {each.word:<11} "
-            lines += textwrap.wrap(
-                each.summary, max(columns, 40), initial_indent=name, subsequent_indent=" " * len(name)
-            )
-    return "\n".join(lines) + "\n" + examples_section(parser.prog) + _MORE
+def _man_page(context: click.Context, version: str) -> str:
+    title, *lines = generate_man_page(context, version).splitlines()
+    arguments = [each for each in context.command.params if isinstance(each, click.Argument)]
+    if arguments:
+        lines += _section("ARGUMENTS", (each.get_help_record(context) for each in arguments))
+    if examples := examples_text(context.command_path):
+        lines += [".SH EXAMPLES", ".nf", *examples.splitlines(), ".fi"]
+    if context.parent:
+        lines += [".SH SEE ALSO", ".BR raftmesh (1)"]
+    else:
+        lines += (
+            line for heading, terms in _OF_ALL_COMMANDS.items() for line in _section(heading, terms.items())
+        )
+    text = _UNESCAPED.sub(lambda match: _ESCAPES.get(match[0], rf"\[u{ord(match[0]):04X}]"), "\n".join(lines))
+    return f"{title}\n.nh\n.ad l\n{text}\n"
 
 
-def examples_section(command: str) -> str:
-    """The end of a command's help; "" if it has no examples."""
-    text = examples_text(command)
-    return text and "\nExamples:\n" + textwrap.indent(text, "  ")
+def _section(heading: str, terms: Iterable[tuple[str, str]]) -> Iterator[str]:
+    yield f".SH {heading}"
+    for term, meaning in terms:
+        yield from (".TP", rf"\fB{term}\fR", meaning)

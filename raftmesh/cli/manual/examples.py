@@ -52,11 +52,12 @@ cluster held  # after a restore: what proxies are not sent
 cluster transfer-leader cp-2  # before maintenance of the leader
 backup -o mesh.backup  # while the cluster runs
 restore mesh.backup --data-dir /var/lib/raftmesh  # for a single replica
+restore mesh.backup --config /etc/raftmesh/config.yaml  # on each replica of a cluster
 log verify /var/lib/raftmesh  # check every byte of a stopped replica
 zone status  # the links between zones and the global control plane
 zone join https://global:5682 --ca-cert-file global-ca.pem  # connect a running zone
 migrate kuma --address https://kuma:5682 --ca-cert-file ca.pem --token "$TOKEN"  # the plan; --yes carries it out
-generate dataplane-token -f web-1.yaml --valid-for 720h  # for one proxy
+generate dataplane-token -f web-1.yaml --valid-for 30d  # for one proxy
 generate join-token -f web-1.yaml --uses 10  # for the machines of an auto-scaling group
 generate user-token --name jane --group ops --valid-for 24h  # for the API
 gui  # the web page, signed in

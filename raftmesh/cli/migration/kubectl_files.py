@@ -9,8 +9,8 @@ from typing import Any
 
 from mesh.documents.codec import decode, to_kubernetes
 from mesh.resource import ZONE, ResourceKey
-from raftmesh.cli.common import render
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import render
 from raftstore.private_files import private_file
 
 Manifest = dict[str, Any]

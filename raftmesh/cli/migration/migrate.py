@@ -8,92 +8,81 @@ again copies what changed since. Exit status: 0 if everything that belongs to th
 
 from __future__ import annotations
 
-import argparse
-from pathlib import Path
-
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from raftmesh.cli.command import group
+from raftmesh.cli.common import Connection, TargetConnection
 from raftmesh.cli.contexts import ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.migration import takeover
+from raftmesh.cli.migration import return_to_kuma, takeover
 from raftmesh.cli.migration.kept_settings import kept_settings
 from raftmesh.cli.migration.kuma import take_inventory
 from raftmesh.cli.migration.reports import (
-    BREAKING_FLAG,
     INCOMPLETE,
+    MigrateFlags,
+    Result,
     may_write,
     missing,
     plan_lines,
     report_lines,
+    result_of,
     settings_lines,
     settings_of,
 )
 from raftmesh.cli.migration.selection import plan, write
-from raftmesh.cli.resources.apply import add_reason_flag, reason_headers
-from raftmesh.cli.resources.rollback import add_confirmation_flag
-from raftmesh.cli.terminal import Progress, print_coloured
+from raftmesh.cli.output import Progress, narration, print_coloured, show
+from raftmesh.cli.parameters import output_option, pass_flags
+from raftmesh.cli.resources.apply import reason_headers
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    group = commands.add_parser("migrate", help="copy another control plane into this one")
-    sources = group.add_subparsers(dest="source", required=True, metavar="SOURCE")
-    parser = sources.add_parser("kuma", help="a running Kuma, by its HTTP API")
-    add = parser.add_argument
-    add("--address", action="append", required=True, metavar="URL", help="its API, e.g. http://kuma:5681")
-    add("--token", default="", help="a user token for the source; secrets need an administrator's")
-    add("--ca-cert-file", default="", help="the CA that verifies the source's certificate")
-    add("--skip-verify", action="store_true", help="do not verify the source's certificate")
-    add(
-        "--settings",
-        type=Path,
-        metavar="FILE",
-        help="save the source's settings for `raftmesh cp run --config FILE`",
-    )
-    takeover.add_flags(parser)
-    add(
-        BREAKING_FLAG,
-        action="store_true",
-        help="write although some requests would fare differently with the translations of older kinds",
-    )
-    add("--verbose", action="store_true", help="list every resource, unchanged ones included")
-    add_confirmation_flag(parser)
-    add_reason_flag(parser)
-    add_connection_flags(parser, ca_flag="--cp-ca-cert-file")
-    parser.set_defaults(handler=guarded(handle))
+@group()
+def migrate() -> None:
+    """Copy another control plane into this one."""
 
 
-def handle(args: argparse.Namespace) -> int:
-    if set(map(address_of, args.address)) & set(client_of(args).addresses):
+@migrate.command()
+@pass_flags(MigrateFlags)
+@output_option(help="json, yaml: the plan for each resource, and the exit status")
+@pass_flags(TargetConnection, "connection")
+def kuma(flags: MigrateFlags, output: str, connection: Connection) -> int:
+    """Copy a running Kuma, by its HTTP API."""
+    addresses, target = tuple(map(address_of, flags.addresses)), connection.client()
+    if set(addresses) & set(target.addresses):
         raise CommandError("--address: the source is the target itself; expected the API of Kuma")
-    if args.output_dir and not args.back:
+    if flags.output_dir and not flags.back:
         raise CommandError("--output-dir: requires --global --back")
-    if args.take_over:
-        return takeover.handle(args)
-    if args.follow or args.back or args.manifests or args.translate:
+    if not flags.take_over and (flags.follow or flags.back or flags.manifests or flags.translate):
         raise CommandError("--follow, --back, --manifests, --translate: require --global")
-    addresses = tuple(map(address_of, args.address))
-    source = Client(ControlPlane("source", addresses, args.ca_cert_file, args.skip_verify, token=args.token))
-    target = client_of(args)
+    source = Client(
+        ControlPlane("source", addresses, flags.ca_cert_file, flags.skip_verify, token=flags.token)
+    )
+    run = return_to_kuma.copy_back if flags.back else takeover.take_over if flags.take_over else _copy
+    with narration(output):
+        result = run(flags, source, target)
+    show(output, result._asdict())
+    return result.status
+
+
+def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
     with Progress() as progress:
         found = take_inventory(source, progress.show)
         present = settings_of(target, found)
         made = plan(target, found, progress.show)
-    print(f"plan: from {found.product} ({found.mode}) at {addresses[0]}")
-    for line in plan_lines(found, made, verbose=args.verbose):
+    print(f"plan: from {found.product} ({found.mode}) at {source.addresses[0]}")
+    for line in plan_lines(found, made, verbose=flags.verbose):
         print_coloured(line)
-    for line in settings_lines(kept_settings(found.config, found.version), present, args.settings):
+    for line in settings_lines(kept_settings(found.config, found.version), present, flags.settings):
         print(line)
     writes = made.of("create", "update")
     if not writes:
         print("nothing to write")
-        return INCOMPLETE if missing(found, made) else 0
-    if not may_write(args, found, made):
-        return INCOMPLETE if missing(found, made) else 0
-    reason = args.reason or f"migrated from {addresses[0]}"[:200]
+        return result_of(INCOMPLETE if missing(found, made) else 0, made)
+    if not may_write(flags, found, made):
+        return result_of(INCOMPLETE if missing(found, made) else 0, made)
+    reason = flags.reason or f"migrated from {source.addresses[0]}"[:200]
     with Progress() as progress:
         outcome = write(target, made, reason_headers(reason), progress.show)
     for line in report_lines(found, made, outcome):
         print(line)
     if outcome.failed or outcome.differing:
-        return 1
-    return INCOMPLETE if missing(found, made) else 0
+        return result_of(1, made)
+    return result_of(INCOMPLETE if missing(found, made) else 0, made)

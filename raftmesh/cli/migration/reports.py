@@ -1,30 +1,111 @@
-"""What `migrate` prints: the plan, the settings of the source, and the report."""
+"""The flags of `migrate`, and what it prints: the plan, the settings of the source, and the report."""
 
 from __future__ import annotations
 
-import argparse
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from cp.write.field_diff import of_document
 from mesh.health.service_ports import is_about_service
 from mesh.kinds.removed import REMOVED
+from mesh.resource import ResourceKey
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import render
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import what_they_allow
 from raftmesh.cli.migration.kuma import COMPUTED, Inventory
 from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, listed
 from raftmesh.cli.migration.selection import Action, Item, Migration, Outcome, key_of
+from raftmesh.cli.output import confirmed, render
+from raftmesh.cli.parameters import FILE, PATH, flag
 from raftmesh.cli.resources.export import USER_KEYS
-from raftmesh.cli.resources.rollback import confirmed
 from raftmesh.cli.tables import table
 
 INCOMPLETE = 3  # the exit status if something could not be copied
 BREAKING_FLAG = "--allow-breaking-changes"
 _EFFECTS = {"unused": "no effect in Kuma, not translated", "differs": "differs", "breaks": "breaking change"}
+
+
+@dataclass(frozen=True)
+class MigrateFlags:
+    """The flags of `raftmesh migrate kuma`."""
+
+    addresses: Sequence[str] = flag(
+        "--address", multiple=True, required=True, metavar="URL", help="its API, e.g. http://kuma:5681"
+    )
+    token: str = flag(
+        "--token", default="", help="a user token for the source; secrets need an administrator's"
+    )
+    ca_cert_file: str = flag(
+        "--ca-cert-file", type=FILE, default="", help="the CA that verifies the source's certificate"
+    )
+    skip_verify: bool = flag("--skip-verify", is_flag=True, help="do not verify the source's certificate")
+    settings: Path | None = flag(
+        "--settings",
+        type=PATH,
+        metavar="FILE",
+        help="save the source's settings for `raftmesh cp run --config FILE`",
+    )
+    take_over: bool = flag(
+        "--global",
+        is_flag=True,
+        help="take over a global control plane and its zones, or a zone that runs alone",
+    )
+    manifests: Sequence[str] = flag(
+        "--manifests",
+        type=FILE,
+        multiple=True,
+        metavar="FILE|DIR",
+        help="with --global: the output of kubectl get -o yaml, for what the API of a Kuma on Kubernetes denies",
+    )
+    translate: bool = flag(
+        "--translate",
+        is_flag=True,
+        help="with --global: also write what replaces the policies that Kuma 3.0 lacks; it takes effect in all zones",
+    )
+    follow: bool = flag(
+        "--follow",
+        is_flag=True,
+        help="with --global: continue to copy what the remaining zones change, until all have moved",
+    )
+    back: bool = flag(
+        "--back",
+        is_flag=True,
+        help="with --global: copy what was changed here since to the source, so that zones can return to it",
+    )
+    output_dir: Path | None = flag(
+        "--output-dir",
+        type=PATH,
+        metavar="DIR",
+        help="with --back to a Kuma on Kubernetes: a new directory for the changes, as manifests for kubectl",
+    )
+    allow_breaking_changes: bool = flag(
+        BREAKING_FLAG,
+        is_flag=True,
+        help="write although some requests would fare differently with the translations of older kinds",
+    )
+    verbose: bool = flag("--verbose", is_flag=True, help="list every resource, unchanged ones included")
+    yes: bool = flag("--yes", is_flag=True, help="do not ask for confirmation")
+    reason: str = flag("--reason", default="", help="the reason for the change; recorded in the history")
+
+
+class Result(NamedTuple):
+    """The exit status of a migration, and its plan for `-o json`: one entry for each resource."""
+
+    status: int
+    plan: Sequence[dict[str, str]]
+
+
+def plan_entry(action: str, key: ResourceKey, reason: str = "") -> dict[str, str]:
+    """Return an entry of `Result.plan`."""
+    return {"action": action, "type": key.kind, "mesh": key.mesh, "name": key.name, "reason": reason}
+
+
+def result_of(status: int, made: Migration) -> Result:
+    """Return the result of a migration to this control plane."""
+    return Result(status, [plan_entry(item.action, item.key, item.reason) for item in made.items])
 
 
 def settings_of(target: Client, found: Inventory) -> dict[str, Any]:
@@ -158,15 +239,15 @@ def breaking_changes(found: Inventory, made: Migration) -> int:
     return refused + sum(each.effect == "breaks" for each in found.differences)
 
 
-def may_write(args: argparse.Namespace, found: Inventory, made: Migration) -> bool:
+def may_write(flags: MigrateFlags, found: Inventory, made: Migration) -> bool:
     """Whether the operator confirms the plan. Raises CommandError for --yes alone if it has breaking changes."""
-    if (count := breaking_changes(found, made)) and not args.allow_breaking_changes:
+    if (count := breaking_changes(found, made)) and not flags.allow_breaking_changes:
         text = f"the plan has {count} breaking changes; resolve them at the source, or accept them with {BREAKING_FLAG}"
-        if args.yes:
+        if flags.yes:
             raise CommandError(f"nothing was written: {text}")
         print(f"nothing was written: {text}")
         return False
-    return confirmed(args)
+    return confirmed(flags.yes)
 
 
 def missing(found: Inventory, made: Migration) -> bool:

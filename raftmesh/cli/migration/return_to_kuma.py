@@ -6,7 +6,6 @@ zones. The plan is shown first, and nothing is changed here.
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -26,11 +25,10 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration import kubectl_files
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.manifests import add_manifests
-from raftmesh.cli.migration.reports import INCOMPLETE
+from raftmesh.cli.migration.reports import INCOMPLETE, MigrateFlags, Result, plan_entry
 from raftmesh.cli.migration.selection import key_of
+from raftmesh.cli.output import Progress, confirmed, print_coloured
 from raftmesh.cli.resources.export import in_order
-from raftmesh.cli.resources.rollback import confirmed
-from raftmesh.cli.terminal import Progress, print_coloured
 
 _COMPUTED = frozenset({ORIGIN, MESH, DISPLAY_NAME})
 _COMPUTED_ON_KUBERNETES = _COMPUTED | {ENV, K8S_NAMESPACE, "kuma.io/policy-role"}
@@ -46,14 +44,14 @@ class Change(NamedTuple):
     new: Mapping[str, Any] | None
 
 
-def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
-    """Show what differs, and write what is confirmed to the source. Returns the exit status."""
+def copy_back(flags: MigrateFlags, source: Client, target: Client) -> Result:
+    """Show what differs, and write what is confirmed to the source."""
     with Progress() as progress:
         found = read_global(source, progress.show)
         if found.is_alone:
             raise CommandError("--back: the source must be a global control plane")
-        if args.manifests:
-            add_manifests(found, args.manifests)
+        if flags.manifests:
+            add_manifests(found, flags.manifests)
         changes = list(changes_of(found, _own(target, found, progress)))
     if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
         raise CommandError(
@@ -62,10 +60,11 @@ def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
         )
     for change in changes:
         print_coloured(f"{change.action} {_name(change)} at the source")
+    plan = [plan_entry(change.action, change.key) for change in changes]
     if found.namespace and changes:
-        return _for_kubectl(found, changes, args.output_dir)
-    if changes and not confirmed(args):
-        return 0
+        return Result(_for_kubectl(found, changes, flags.output_dir), plan)
+    if changes and not confirmed(flags.yes):
+        return Result(0, plan)
     failed = [problem for change in changes if (problem := _write(source, change))]
     print(f"report: {len(changes) - len(failed)} changes written to the source, {len(failed)} failed")
     if changes and not failed:
@@ -73,7 +72,7 @@ def handle(args: argparse.Namespace, source: Client, target: Client) -> int:
     print(
         "\n".join(failed) or "every zone can return: give it the address of the source again, and restart it"
     )
-    return 1 if failed else 0
+    return Result(1 if failed else 0, plan)
 
 
 def _for_kubectl(found: GlobalInventory, changes: Sequence[Change], directory: Path | None) -> int:

@@ -10,78 +10,39 @@ missing. A zone returns when it gets its old address back; `--back` prepares the
 
 from __future__ import annotations
 
-import argparse
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
-from pathlib import Path
 from typing import Any, NamedTuple
 
 from kds.rules.producers import PRODUCER
 from mesh.resource import POLICY_ROLE, ResourceKey
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, client_of
-from raftmesh.cli.contexts import ControlPlane, address_of
+from raftmesh.cli.common import all_items
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.migration import return_to_kuma
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.initial_resources import superfluous
 from raftmesh.cli.migration.kept_settings import kept_settings
 from raftmesh.cli.migration.manifests import add_manifests
 from raftmesh.cli.migration.reports import (
     INCOMPLETE,
+    MigrateFlags,
+    Result,
     may_write,
     missing,
     plan_lines,
     report_lines,
+    result_of,
     settings_lines,
     settings_of,
 )
 from raftmesh.cli.migration.selection import Migration, Outcome, is_user_key, plan, write
 from raftmesh.cli.migration.zone_copies import Copied, copy_zones
 from raftmesh.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
+from raftmesh.cli.output import Progress, print_coloured
 from raftmesh.cli.resources.apply import reason_headers
-from raftmesh.cli.terminal import Progress, print_coloured
 
 FOLLOW_INTERVAL_S = 5.0
-
-
-def add_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the flags of this module to `migrate kuma`."""
-    parser.add_argument(
-        "--global",
-        dest="take_over",
-        action="store_true",
-        help="take over a global control plane and its zones, or a zone that runs alone",
-    )
-    parser.add_argument(
-        "--manifests",
-        action="append",
-        default=[],
-        metavar="FILE|DIR",
-        help="with --global: the output of kubectl get -o yaml, for what the API of a Kuma on Kubernetes denies",
-    )
-    parser.add_argument(
-        "--translate",
-        action="store_true",
-        help="with --global: also write what replaces the policies that Kuma 3.0 lacks; it takes effect in all zones",
-    )
-    parser.add_argument(
-        "--follow",
-        action="store_true",
-        help="with --global: continue to copy what the remaining zones change, until all have moved",
-    )
-    parser.add_argument(
-        "--back",
-        action="store_true",
-        help="with --global: copy what was changed here since to the source, so that zones can return to it",
-    )
-    parser.add_argument(
-        "--output-dir",
-        type=Path,
-        metavar="DIR",
-        help="with --back to a Kuma on Kubernetes: a new directory for the changes, as manifests for kubectl",
-    )
 
 
 class Takeover(NamedTuple):
@@ -117,17 +78,12 @@ class Takeover(NamedTuple):
         return [move.zone for move in self.moves if not move.without_token and not move.connected_here]
 
 
-def handle(args: argparse.Namespace) -> int:
-    """Show the plan, write what is confirmed, and show how to move the zones. Returns the exit status."""
-    addresses = tuple(map(address_of, args.address))
-    source = Client(ControlPlane("source", addresses, args.ca_cert_file, args.skip_verify, token=args.token))
-    target = client_of(args)
-    if args.back:
-        return return_to_kuma.handle(args, source, target)
+def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
+    """Show the plan, write what is confirmed, and show how to move the zones."""
     with Progress() as progress:
-        found = read_global(source, progress.show, translates=args.translate)
-        if args.manifests:
-            add_manifests(found, args.manifests)
+        found = read_global(source, progress.show, translates=flags.translate)
+        if flags.manifests:
+            add_manifests(found, flags.manifests)
         settings = settings_of(target, found.own)
         if found.is_alone and _other_zones(found, target):  # their zone tokens must stay valid
             found.own.documents = [each for each in found.own.documents if each["type"] != "GlobalSecret"]
@@ -135,7 +91,7 @@ def handle(args: argparse.Namespace) -> int:
         takeover = _planned(found, made, target, settings)
     if found.is_alone:
         _require_no_conflict(takeover, target)
-    _print_plan(args, takeover, settings, addresses[0])
+    _print_plan(flags, takeover, settings, source.addresses[0])
     if denied := sorted({"Secret", "GlobalSecret"} & found.own.denied.keys()):
         raise CommandError(
             f"--token: the source denies access to {' and '.join(denied)}, without which the zones would lose their "
@@ -144,38 +100,38 @@ def handle(args: argparse.Namespace) -> int:
     status = INCOMPLETE if missing(found.own, made) else 0
     if takeover.is_complete:
         print("\n".join(next_lines(takeover.moves, takeover.address)))
-        return status
-    if not may_write(args, found.own, made):
-        return status
-    headers = reason_headers(args.reason or f"taken over from {addresses[0]}"[:200])
+        return result_of(status, made)
+    if not may_write(flags, found.own, made):
+        return result_of(status, made)
+    headers = reason_headers(flags.reason or f"taken over from {source.addresses[0]}"[:200])
     with Progress() as progress:
         outcome, copied = _write(target, takeover, headers, progress)
     for line in chain(report_lines(found.own, made, outcome), _copied_lines(copied)):
         print(line)
     if outcome.failed or copied.problems:
-        return 1
+        return result_of(1, made)
     for zone in takeover.not_admitted:
         print(
             f"next: admit zone {zone}, which has no token: raftmesh zone allow {zone} --without-token --from CIDR"
         )
     for line in next_lines(takeover.moves, takeover.address, is_alone=found.is_alone):
         print(line)
-    if args.follow:
+    if flags.follow:
         _follow(source, target, headers)
-    return status
+    return result_of(status, made)
 
 
-def _print_plan(args: argparse.Namespace, takeover: Takeover, settings: dict[str, Any], address: str) -> None:
+def _print_plan(flags: MigrateFlags, takeover: Takeover, settings: dict[str, Any], address: str) -> None:
     found, own = takeover.found, takeover.found.own
     print(
         f"plan: from {own.product} ({'a zone without a Global' if found.is_alone else 'global'}) at {address}"
     )
-    for line in chain(plan_lines(own, takeover.made, verbose=args.verbose), _more_lines(takeover)):
+    for line in chain(plan_lines(own, takeover.made, verbose=flags.verbose), _more_lines(takeover)):
         print_coloured(line)
     if not found.is_alone:  # which keeps its settings
-        for line in settings_lines(kept_settings(own.config, own.version), settings, args.settings):
+        for line in settings_lines(kept_settings(own.config, own.version), settings, flags.settings):
             print(line)
-    elif args.settings or args.follow:
+    elif flags.settings or flags.follow:
         raise CommandError("--settings, --follow: the source must be a global control plane")
 
 

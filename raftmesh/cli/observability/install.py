@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-import argparse
 import re
 import shlex
-import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
+import click
+
+from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
 
 DIAGNOSTICS_PORT, DISCOVERY_PORT, OTLP_PORT = 5680, 5676, 4317
 _ADDRESS = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+)(?::([0-9]{1,5}))?", re.ASCII)
@@ -23,75 +27,88 @@ A Prometheus on another machine needs diagnostics.interface in the settings of e
 For OTLP, set tracing.openTelemetry.endpoint and metrics.openTelemetry.endpoint there."""
 
 
-def add_to(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `observability` to the actions of `install`."""
-    parser = actions.add_parser("observability", help="write files for Prometheus, Grafana and OpenTelemetry")
-    add = parser.add_argument
-    add("--dir", default="observability", help="where to write them (default: observability)")
-    add(
+@dataclass(frozen=True)
+class SetupFlags:
+    """What is monitored, and where the tools run."""
+
+    replicas: Sequence[str] = flag(
         "--replica",
-        action="append",
-        default=[],
+        multiple=True,
         metavar="HOST[:PORT]",
         help="the diagnostics port of a replica; repeat for each (default: 127.0.0.1:5680)",
     )
-    proxies = parser.add_mutually_exclusive_group().add_argument
-    proxies(
+    discovery: Sequence[str] = flag(
         "--discovery",
-        action="append",
-        default=[],
+        multiple=True,
         metavar="URL",
         help="where Prometheus finds proxies (default: port 5676 of each replica)",
     )
-    proxies("--no-proxies", action="store_true", help="scrape only replicas, as for a global control plane")
-    add("--name", default="default", help="the label control_plane, e.g. the zone (default: default)")
-    add("-m", "--mesh", default="default", help="of the MeshMetric (default: default)")
-    add(
+    no_proxies: bool = flag(
+        "--no-proxies", is_flag=True, help="scrape only replicas, as for a global control plane"
+    )
+    name: str = flag(
+        "--name", default="default", help="the label control_plane, e.g. the zone (default: default)"
+    )
+    mesh: str = flag("-m", "--mesh", default="default", help="of the MeshMetric (default: default)")
+    prometheus_url: str = flag(
         "--prometheus-url",
         default="http://localhost:9090",
         metavar="URL",
         help="where Grafana finds Prometheus",
     )
-    add("--collector-address", default="127.0.0.1", metavar="HOST[:PORT]", help="where the collector listens")
-    add("--otlp-backend", default="", metavar="URL", help="where it forwards to, by gRPC (default: its log)")
-    add("--overwrite", action="store_true", help="replace files that exist with other contents")
-    parser.set_defaults(handler=install)
+    collector_address: str = flag(
+        "--collector-address", default="127.0.0.1", metavar="HOST[:PORT]", help="where the collector listens"
+    )
+    otlp_backend: str = flag(
+        "--otlp-backend", default="", metavar="URL", help="where it forwards to, by gRPC (default: its log)"
+    )
 
 
-def install(args: argparse.Namespace) -> int:
-    """Imports are late: `install transparent-proxy` shares the parser, and runs at each start of a proxy."""
+@command()
+@click.option(
+    "--dir",
+    "directory",
+    type=FILE,
+    default="observability",
+    help="where to write them (default: observability)",
+)
+@pass_flags(SetupFlags)
+@click.option("--overwrite", is_flag=True, help="replace files that exist with other contents")
+@output_option()
+def observability(directory: str, flags: SetupFlags, overwrite: bool, output: str) -> None:
+    """Write files for Prometheus, Grafana and OpenTelemetry."""
+    # `install transparent-proxy` imports this module, and runs at each start of a proxy.
     from raftmesh.cli.observability.files import Setup, contents
 
-    try:
-        replicas = [_address("--replica", each, DIAGNOSTICS_PORT) for each in args.replica or ["127.0.0.1"]]
-        discovery = args.discovery or [
-            f"http://{each.rpartition(':')[0]}:{DISCOVERY_PORT}" for each in replicas
-        ]
-        setup = Setup(
-            directory=Path(args.dir).resolve(),
-            name=_name("--name", args.name),
-            mesh=_name("--mesh", args.mesh),
-            replicas=replicas,
-            discovery=[]
-            if args.no_proxies
-            else [_url("--discovery", each) for each in dict.fromkeys(discovery)],
-            prometheus_url=_url("--prometheus-url", args.prometheus_url),
-            collector_address=_address("--collector-address", args.collector_address, OTLP_PORT),
-            otlp_backend=args.otlp_backend and _backend(args.otlp_backend),
-        )
-        write_files(
-            {Path(args.dir, name): text.encode() for name, text in sorted(contents(setup).items())},
-            args.overwrite,
-        )
-    except CommandError as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return 1
-    print(_NEXT.format(shlex.quote(args.dir)))
-    return 0
+    exclusive({"--discovery": flags.discovery, "--no-proxies": flags.no_proxies})
+    replicas = [_address("--replica", each, DIAGNOSTICS_PORT) for each in flags.replicas or ["127.0.0.1"]]
+    discovery = flags.discovery or [f"http://{each.rpartition(':')[0]}:{DISCOVERY_PORT}" for each in replicas]
+    setup = Setup(
+        directory=Path(directory).resolve(),
+        name=_name("--name", flags.name),
+        mesh=_name("--mesh", flags.mesh),
+        replicas=replicas,
+        discovery=[]
+        if flags.no_proxies
+        else [_url("--discovery", each) for each in dict.fromkeys(discovery)],
+        prometheus_url=_url("--prometheus-url", flags.prometheus_url),
+        collector_address=_address("--collector-address", flags.collector_address, OTLP_PORT),
+        otlp_backend=flags.otlp_backend and _backend(flags.otlp_backend),
+    )
+    write_files(
+        directory,
+        dict(sorted(contents(setup).items())),
+        _NEXT.format(shlex.quote(directory)),
+        output,
+        overwrite=overwrite,
+    )
 
 
-def write_files(files: Mapping[Path, bytes], overwrite: bool) -> None:
-    """Write all files, or none if one would lose other contents. Raises CommandError."""
+def write_files(
+    directory: str, texts: Mapping[str, str], advice: str, output: str, *, overwrite: bool
+) -> None:
+    """Write all files and print their paths, or write none if one would lose other contents. Raises CommandError."""
+    files = {Path(directory, name): text.encode() for name, text in texts.items()}
     try:
         changed = [
             str(path) for path, content in files.items() if path.exists() and path.read_bytes() != content
@@ -101,21 +118,21 @@ def write_files(files: Mapping[Path, bytes], overwrite: bool) -> None:
         for path, content in files.items():
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
-            print(f"wrote {path}")
     except OSError as error:
         raise CommandError(f"--dir: cannot write {error.filename}: {error.strerror}") from None
+    show(output, {"files": list(map(str, files))}, *(f"wrote {path}" for path in files), advice)
 
 
-def _address(flag: str, text: str, port: int) -> str:
+def _address(option: str, text: str, port: int) -> str:
     found = _ADDRESS.fullmatch(text)
     if found is None or not 0 < int(found[2] or port) < 65536:
-        raise CommandError(f"{flag} {text!r}: must be HOST or HOST:PORT, with an IPv6 address in brackets")
+        raise CommandError(f"{option} {text!r}: must be HOST or HOST:PORT, with an IPv6 address in brackets")
     return f"{found[1]}:{found[2] or port}"
 
 
-def _url(flag: str, text: str) -> str:
+def _url(option: str, text: str) -> str:
     if not re.fullmatch(rf"https?://{_ADDRESS.pattern}(/\S*)?", text):
-        raise CommandError(f"{flag}: must be a URL such as http://HOST:PORT, without a password")
+        raise CommandError(f"{option}: must be a URL such as http://HOST:PORT, without a password")
     return text.rstrip("/")
 
 
@@ -124,7 +141,7 @@ def _backend(text: str) -> str:
     return f"{scheme}://{_address('--otlp-backend', address, OTLP_PORT)}"
 
 
-def _name(flag: str, text: str) -> str:
+def _name(option: str, text: str) -> str:
     if not re.fullmatch(r"[a-z0-9][-a-z0-9._]{0,252}", text):
-        raise CommandError(f"{flag} {text!r}: must consist of lower case letters, digits, '-', '.' and '_'")
+        raise CommandError(f"{option} {text!r}: must consist of lower case letters, digits, '-', '.' and '_'")
     return text

@@ -7,15 +7,16 @@ With `-o -` it goes to standard output as it arrives, and only the exit status s
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import BinaryIO
 
+import click
 import msgspec
 
 from cp.net.api_client import FAILURES, ApiClient, decoded, why
@@ -24,10 +25,12 @@ from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.runtime.settings.loader import ConfigError, load
 from raftmesh.cli.client import TRY_ANOTHER, target_of, tls_context
-from raftmesh.cli.common import add_connection_flags, control_plane_of, guarded, timeout_of
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.contexts import ControlPlane
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.terminal import is_terminal
+from raftmesh.cli.output import Progress, is_terminal, show
+from raftmesh.cli.parameters import PATH, TEXT, flag, output_option, pass_flags
 from raftmesh.cli.transport import RequestFailed
 from raftstore.build import TooOld
 from raftstore.errors import Corrupt, StoreError
@@ -40,50 +43,30 @@ from raftstore.state.snapshot import Header, SnapshotReader
 from raftstore.types import Record
 
 READ_BYTES = 1 << 18
-
-
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `backup` and `restore`."""
-    parser = commands.add_parser("backup", help="save the whole state of the cluster in one file")
-    parser.add_argument(
-        "-o",
-        "--output",
-        required=True,
-        type=Path,
-        metavar="FILE",
-        help="the file to write; - for standard output",
-    )
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(backup))
-
-    parser = commands.add_parser("restore", help="create the data directory of a new cluster from a backup")
-    parser.add_argument("file", type=Path, metavar="FILE", help="a file of `raftmesh backup`")
-    parser.add_argument(
-        "--data-dir", required=True, type=Path, help="the replica's raft.dataDir; must be empty"
-    )
-    parser.add_argument("--node-id", default="cp-1", metavar="ID", help="the replica's raft.nodeId (cp-1)")
-    parser.add_argument(
-        "--voter",
-        action="append",
-        default=[],
-        metavar="ID",
-        help="an initial voter of the new cluster; repeat for each (default: only this replica)",
-    )
-    parser.add_argument("--tls-dir", type=Path, help="the replica's raft.tlsDir, with a new CA")
-    parser.add_argument(
-        "--config",
-        type=Path,
-        metavar="FILE",
-        help="the replica's settings, with the key of an encrypted backup",
-    )
-    parser.set_defaults(handler=guarded(restore))
+_AFTER_RESTORE = (
+    "Warning: tokens and signing keys that were revoked or deleted after the backup are valid again, and later "
+    "signing keys are lost; see docs/operations.md#tokens-after-a-restore.\n"
+    "Warning: a backup does not contain the audit log, so `raftmesh history` begins with this restore."
+)
 
 
 # --- backup ----------------------------------------------------------------------------------
 
 
-def backup(args: argparse.Namespace) -> int:
-    path: Path = args.output
+@command()
+@click.option(
+    "-o",
+    "--output",
+    "path",
+    type=PATH,
+    required=True,
+    metavar="FILE",
+    help="the file to write; - for standard output",
+)
+@click.option("--report", type=click.Choice(TEXT), default="text", help="the format of the report")
+@connection_options
+def backup(path: Path, report: str, connection: Connection) -> None:
+    """Save the whole state of the cluster in one file."""
     if path.is_dir():
         raise CommandError(f"--output {path}: is a directory; must be a file")
     is_piped = str(path) == "-"
@@ -91,14 +74,15 @@ def backup(args: argparse.Namespace) -> int:
         raise CommandError("--output -: standard output is a terminal; redirect it, or name a file")
     reader, size = SnapshotReader("the backup"), 0
     try:
-        with _standard_output() if is_piped else private_file(path) as file:
+        with _standard_output() if is_piped else private_file(path) as file, Progress() as progress:
 
             def take(data: bytes) -> None:
                 nonlocal size
                 reader.feed(data)
                 size += file.write(data)
+                progress.show(f"received {size / 1e6:.1f} MB")
 
-            asyncio.run(_download(control_plane_of(args), take, timeout_of(args)))
+            asyncio.run(_download(connection.control_plane(), take, connection.timeout_s))
             header = reader.finish().header
     except OSError as error:
         raise CommandError(f"--output {path}: cannot write: {error.strerror or error}") from error
@@ -109,9 +93,9 @@ def backup(args: argparse.Namespace) -> int:
     except StoreError as error:
         raise CommandError(f"the backup was not received completely ({error}); retry") from error
     where = "written to standard output" if is_piped else f"saved in {path}"
-    report = f"backup at index {header.index}: {_content(header)}, {size} bytes, {where}"
-    print(report, file=sys.stderr if is_piped else sys.stdout)
-    return 0
+    document = {"index": header.index, "records": header.records, "cluster": header.cluster_id, "bytes": size}
+    with contextlib.redirect_stdout(sys.stderr if is_piped else sys.stdout):
+        show(report, document, f"backup at index {header.index}: {_content(header)}, {size} bytes, {where}")
 
 
 @contextlib.contextmanager
@@ -158,43 +142,88 @@ async def _download(control_plane: ControlPlane, take: Callable[[bytes], None], 
 # --- restore ---------------------------------------------------------------------------------
 
 
-def restore(args: argparse.Namespace) -> int:
-    voters = args.voter or [args.node_id]
+@dataclass(frozen=True)
+class ReplicaFlags:
+    """The replica that a backup is restored for."""
+
+    config: Path | None = flag(
+        "--config",
+        type=PATH,
+        metavar="FILE",
+        help="the replica's settings: the defaults of the next four flags, and the key of an encrypted backup",
+    )
+    data_dir: Path | None = flag("--data-dir", type=PATH, help="the replica's raft.dataDir; must be empty")
+    node_id: str = flag(
+        "--node-id", default="", metavar="ID", help="the replica's raft.nodeId (default: cp-1)"
+    )
+    voters: Sequence[str] = flag(
+        "--voter",
+        multiple=True,
+        metavar="ID",
+        help="an initial voter of the new cluster; repeat for each (default: only this replica)",
+    )
+    tls_dir: Path | None = flag("--tls-dir", type=PATH, help="the replica's raft.tlsDir, with a new CA")
+
+
+def _with_settings(flags: ReplicaFlags) -> ReplicaFlags:
+    """Fill in the flags that are not given from the settings of --config. Raises CommandError."""
+    if flags.config is None:
+        return flags
     try:
-        for node_id in (args.node_id, *voters):
-            check_node_id(node_id)
-        if len(voters) > 1 and args.tls_dir is None:
+        raft = load(flags.config, os.environ).config.raft
+    except ConfigError as error:
+        raise CommandError(f"--config: {error}") from None
+    if raft.join and not flags.voters:
+        raise CommandError(
+            "--voter: required, because with raft.join the peers of --config are not the new voters"
+        )
+    node_id = flags.node_id or raft.node_id
+    return replace(
+        flags,
+        data_dir=flags.data_dir or Path(raft.data_dir),
+        node_id=node_id,
+        voters=flags.voters or sorted({node_id, *(peer.partition("=")[0] for peer in raft.peers)}),
+        tls_dir=flags.tls_dir or (Path(raft.tls_dir) if raft.tls_dir else None),
+    )
+
+
+@command()
+@click.argument("file", type=PATH, help="a file of `raftmesh backup`")
+@pass_flags(ReplicaFlags)
+@output_option()
+def restore(file: Path, flags: ReplicaFlags, output: str) -> None:
+    """Create the data directory of a new cluster from a backup."""
+    flags = _with_settings(flags)
+    data_dir, node_id = flags.data_dir, flags.node_id or "cp-1"
+    if data_dir is None:
+        raise click.UsageError("the following arguments are required: --data-dir, or --config")
+    voters = list(flags.voters) or [node_id]
+    try:
+        for name in (node_id, *voters):
+            check_node_id(name)
+        if len(voters) > 1 and flags.tls_dir is None:
             raise CommandError(
                 "--tls-dir: required with several voters, which use mutual TLS; create a new CA with `raftmesh cert ca`"
             )
-        cluster = cluster_id(args.tls_dir / CA_CERT) if args.tls_dir else args.node_id
-        records = _decrypted(read_backup(args.file).state, args.config)
-        header = restore_store(
-            args.file, args.data_dir, cluster_id=cluster, node_id=args.node_id, voters=voters
-        )
-        kept = None
-        if len(voters) == 1:
-            kept = restore_certificate(records, args.data_dir)
+        cluster = cluster_id(flags.tls_dir / CA_CERT) if flags.tls_dir else node_id
+        with Progress() as progress:
+            progress.show(f"verifying {file}")
+            records = _decrypted(read_backup(file).state, flags.config)
+            progress.show(f"writing {len(records)} records")
+            header = restore_store(file, data_dir, cluster_id=cluster, node_id=node_id, voters=voters)
+        kept = restore_certificate(records, data_dir) if len(voters) == 1 else None
     except (StoreError, OSError) as error:
         raise CommandError(str(error)) from error
-    others = [voter for voter in sorted(voters) if voter != args.node_id]
-    print(
-        f"restored {header.records} records at index {header.index} into {args.data_dir} for {args.node_id}"
-    )
-    print(
-        "Warning: tokens and signing keys that were revoked or deleted after the backup are valid again, and later "
-        "signing keys are lost; see docs/operations.md#tokens-after-a-restore.",
-        file=sys.stderr,
-    )
+    lines = [f"restored {header.records} records at index {header.index} into {data_dir} for {node_id}"]
     if kept is not None:
-        print(f"restored the server's certificate, which proxies trust, as {kept}")
-        if args.tls_dir:
-            print(f"delete {kept.parent} when all proxies have the new CA (--ca-cert-file)")
-    if others:
-        print(
-            f"before you start it, restore the same file for {', '.join(others)} with the same --voter flags"
-        )
-    return 0
+        lines.append(f"restored the server's certificate, which proxies trust, as {kept}")
+        if flags.tls_dir:
+            lines.append(f"delete {kept.parent} when all proxies have the new CA (--ca-cert-file)")
+    if others := ", ".join(voter for voter in sorted(voters) if voter != node_id):
+        lines.append(f"before you start it, restore the same file for {others} with the same voters")
+    replica = {"nodeId": node_id, "voters": voters, "dataDir": str(data_dir)}
+    show(output, {"index": header.index, "records": header.records, **replica}, *lines)
+    print(_AFTER_RESTORE, file=sys.stderr)
 
 
 def _decrypted(state: State, config: Path | None) -> list[Record]:

@@ -2,65 +2,67 @@
 
 from __future__ import annotations
 
-import argparse
-import sys
+from collections.abc import Sequence
 from pathlib import Path
 
+import click
+
+from raftmesh.cli.command import group
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import PATH, output_option
 from raftstore.errors import StoreError
 from raftstore.net.certificates import CA_CERT, CA_DAYS, NODE_DAYS, create_ca, issue
 
-
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `cert` with its subcommands."""
-    group = commands.add_parser(
-        "cert", help="create the certificates with which replicas authenticate each other"
-    )
-    actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
-    ca = actions.add_parser("ca", help="create the cluster's CA; keep ca.key secret, it admits new members")
-    ca.add_argument("--dir", required=True, type=Path, help="where to write ca.pem and ca.key")
-    ca.add_argument("--days", type=_days, default=CA_DAYS, help="how long it is valid (default: %(default)s)")
-    ca.add_argument(
-        "--key", type=Path, help="reuse this ca.key, for a restored cluster whose proxies trust the old CA"
-    )
-    ca.set_defaults(handler=_ca)
-    node = actions.add_parser("node", help="create or renew the certificate of one replica")
-    node.add_argument("id", help="the replica's raft.nodeId")
-    node.add_argument("--dir", required=True, type=Path, help="the directory of ca.pem and ca.key")
-    node.add_argument(
-        "--host",
-        action="append",
-        default=[],
-        help="a DNS name or IP address at which proxies and API clients reach the replica; repeat for more",
-    )
-    node.add_argument(
-        "--days", type=_days, default=NODE_DAYS, help="how long it is valid (default: %(default)s)"
-    )
-    node.set_defaults(handler=_node)
+_DAYS = click.IntRange(1, 36_500)
 
 
-def _days(text: str) -> int:
-    days = int(text)
-    if not 1 <= days <= 36_500:
-        raise argparse.ArgumentTypeError("must be from 1 to 36500")
-    return days
+@group()
+def cert() -> None:
+    """Create the certificates with which replicas authenticate each other."""
 
 
-def _ca(arguments: argparse.Namespace) -> int:
+@cert.command()
+@click.option("--dir", "directory", type=PATH, required=True, help="where to write ca.pem and ca.key")
+@click.option(
+    "--days", type=_DAYS, default=CA_DAYS, show_default=True, metavar="N", help="how long it is valid"
+)
+@click.option(
+    "--key", type=PATH, help="reuse this ca.key, for a restored cluster whose proxies trust the old CA"
+)
+@output_option()
+def ca(directory: Path, days: int, key: Path | None, output: str) -> None:
+    """Create the cluster's CA; keep ca.key secret, since it admits new members."""
     try:
-        cluster = create_ca(arguments.dir, days=arguments.days, key_path=arguments.key)
+        cluster = create_ca(directory, days=days, key_path=key)
     except (StoreError, OSError) as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return 1
-    print(f"CA of cluster {cluster} saved in {arguments.dir / CA_CERT}")
-    return 0
+        raise CommandError(str(error)) from None
+    path = directory / CA_CERT
+    show(output, {"cluster": cluster, "certFile": str(path)}, f"CA of cluster {cluster} saved in {path}")
 
 
-def _node(arguments: argparse.Namespace) -> int:
+@cert.command()
+@click.argument("node_id", metavar="ID", help="the replica's raft.nodeId")
+@click.option("--dir", "directory", type=PATH, required=True, help="the directory of ca.pem and ca.key")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    help="a DNS name or IP address at which proxies and API clients reach the replica; repeat for more",
+)
+@click.option(
+    "--days", type=_DAYS, default=NODE_DAYS, show_default=True, metavar="N", help="how long it is valid"
+)
+@output_option()
+def node(node_id: str, directory: Path, hosts: Sequence[str], days: int, output: str) -> None:
+    """Create or renew the certificate of one replica."""
     try:
-        path = issue(arguments.dir, arguments.id, arguments.host, days=arguments.days)
+        path = issue(directory, node_id, list(hosts), days=days)
     except (StoreError, OSError, ValueError) as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return 1
-    print(f"certificate of {arguments.id} saved in {path}")
-    print(f"copy {path.name}, {path.stem}.key and {CA_CERT} into the replica's raft.tlsDir")
-    return 0
+        raise CommandError(str(error)) from None
+    show(
+        output,
+        {"nodeId": node_id, "certFile": str(path), "keyFile": str(path.with_suffix(".key"))},
+        f"certificate of {node_id} saved in {path}",
+        f"copy {path.name}, {path.stem}.key and {CA_CERT} into the replica's raft.tlsDir",
+    )

@@ -7,23 +7,26 @@ completed without it, and `cluster members` shows pending changes.
 
 from __future__ import annotations
 
-import argparse
 import json
 import sys
-from collections.abc import Callable
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+import click
 import yaml
 
-from mesh.formats.durations import parse_lifetime_s
+from mesh.formats.durations import format_s
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import add_connection_flags, client_of, guarded, render
+from raftmesh.cli.command import group
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.contexts import ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import held
-from raftmesh.cli.resources.rollback import add_confirmation_flag
+from raftmesh.cli.output import render, show
+from raftmesh.cli.parameters import DURATION, FILE, PATH, TABLE, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
 from raftstore.build import FIRST_RELEASE, FIRST_VERSION
 from raftstore.errors import StoreError
@@ -32,119 +35,34 @@ from raftstore.net.certificate_parts import new_ec_key, private_pem
 from raftstore.net.certificates import save_node
 from raftstore.replica import offline_recovery
 
-
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `cluster` with its subcommands."""
-    group = commands.add_parser("cluster", help="show and change the members of the cluster")
-    actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
-    for parser in (
-        _action(actions, "members", "list the replicas, as one of them sees it", members),
-        _action(actions, "status", "show the cluster version, and the release of each replica", versions),
-    ):
-        parser.add_argument(
-            "-o",
-            "--output",
-            choices=("table", "yaml", "json"),
-            default="table",
-            help="the format of the output",
-        )
-    _action(actions, "finish-upgrade", "raise the cluster version; older releases are then refused", finish)
-    _action(actions, "discard-unreadable", "delete the records that no replica can read", discard)
-    parser = _action(actions, "add", "add a replica that already has its certificate", add)
-    parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
-    parser.add_argument(
-        "address", metavar="HOST:PORT", help="the address at which other replicas reach its Raft port"
-    )
-    parser.add_argument("--voter", action="store_true", help="make it a voter as soon as it has caught up")
-    parser.add_argument("--replace", default="", metavar="ID", help="the dead voter that it replaces")
-    parser = _action(actions, "promote", "make an observer a voter once it has caught up", promote)
-    parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
-    parser = _action(actions, "remove", "remove a replica; a leader transfers its leadership first", remove)
-    parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
-    parser = _action(actions, "transfer-leader", "make another voter the leader", transfer)
-    parser.add_argument("id", metavar="ID", help="the replica's raft.nodeId")
-    parser = _action(actions, "token", "create a token with which one new replica can join", token)
-    parser.add_argument("--voter", action="store_true", help="make the replica a voter once it has caught up")
-    parser.add_argument("--replace", default="", metavar="ID", help="the dead voter that it replaces")
-    parser.add_argument(
-        "--node-id", default="", metavar="ID", help="valid only for the replica with this raft.nodeId"
-    )
-    parser.add_argument("--valid-for", default="1h", help="e.g. 10m; at most 168h")
-    _register_held(actions)
-    _register_join(actions)
-    _register_recover(actions)
+_id_argument = click.argument("node_id", metavar="ID", help="the replica's raft.nodeId")
+_replace_option = click.option(
+    "--replace", "replaced", default="", metavar="ID", help="the dead voter that it replaces"
+)
+_RAFT_ADDRESS = "the address at which other replicas reach its Raft port"
 
 
-def _register_held(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = _action(actions, "held", "show the changes that proxies are not sent after a restore", held.held)
-    parser.add_argument(
-        "-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output"
-    )
-    add_confirmation_flag(_action(actions, "confirm", "show the held changes, and send them", held.confirm))
+@group()
+def cluster() -> None:
+    """Show and change the members of the cluster."""
 
 
-def _register_join(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = actions.add_parser("join", help="get a new replica's certificate and print its settings")
-    parser.add_argument("--token", required=True, help="the output of `raftmesh cluster token`")
-    parser.add_argument(
-        "--cp-address", action="append", required=True, metavar="URL", help="API of a replica"
-    )
-    parser.add_argument(
-        "--ca-cert-file",
-        default="",
-        metavar="FILE",
-        help="also verify the API by this CA; the token suffices",
-    )
-    parser.add_argument("--node-id", required=True, metavar="ID", help="the new replica's raft.nodeId")
-    parser.add_argument(
-        "--address",
-        required=True,
-        metavar="HOST:PORT",
-        help="the address at which other replicas reach its Raft port",
-    )
-    parser.add_argument(
-        "--tls-dir", required=True, type=Path, help="the directory for the certificate and its key"
-    )
-    parser.add_argument(
-        "--data-dir", default="/var/lib/raftmesh", help="raft.dataDir in the printed settings"
-    )
-    parser.add_argument("--api-timeout", default="1m", help="timeout of one request, e.g. 30s (default: 1m)")
-    parser.set_defaults(handler=guarded(join_cluster))
-
-
-def _register_recover(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = actions.add_parser(
-        "recover", help="continue with one replica after a majority of voters is permanently lost"
-    )
-    parser.add_argument("--data-dir", required=True, type=Path, help="raft.dataDir of the stopped replica")
-    parser.add_argument(
-        "--unsafe-new-cluster",
-        action="store_true",
-        help="make it the only voter; writes that it had not received are lost",
-    )
-    parser.set_defaults(handler=guarded(recover_cluster))
-
-
-def _action(
-    actions: argparse._SubParsersAction[argparse.ArgumentParser],
-    name: str,
-    help_text: str,
-    handler: Callable[[argparse.Namespace], int],
-) -> argparse.ArgumentParser:
-    parser = actions.add_parser(name, help=help_text)
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handler))
-    return parser
+cluster.add_command(held.held)
+cluster.add_command(held.confirm)
 
 
 # --- showing ---------------------------------------------------------------------------------
 
 
-def members(args: argparse.Namespace) -> int:
-    status = client_of(args).call("GET", "/cluster").body
-    if args.output != "table":
-        sys.stdout.write(render(status, args.output))
-        return 0
+@cluster.command()
+@output_option((*TABLE, "name"))
+@connection_options
+def members(output: str, connection: Connection) -> None:
+    """List the replicas, as one of them sees them."""
+    status = connection.client().call("GET", "/cluster").body
+    if output != "table":
+        show(output, status, *(member["id"] for member in status["members"]))
+        return
     rows = [_row(member, status) for member in status["members"]]
     sys.stdout.write(table(("ID", "ADDRESS", "ROLE", "CONNECTED", "LOG", "PENDING"), rows))
     if not status["hasQuorum"]:
@@ -155,7 +73,6 @@ def members(args: argparse.Namespace) -> int:
         print(f"Warning: {status['id']} rejects writes: {status['readOnlyReason']}", file=sys.stderr)
     if status.get("staleReason"):  # replicas before this release do not report it
         print(f"Warning: {status['id']} does not serve new proxies: {status['staleReason']}", file=sys.stderr)
-    return 0
 
 
 def _row(member: dict[str, Any], status: dict[str, Any]) -> tuple[str, ...]:
@@ -170,11 +87,15 @@ def _row(member: dict[str, Any], status: dict[str, Any]) -> tuple[str, ...]:
 # --- upgrades --------------------------------------------------------------------------------
 
 
-def versions(args: argparse.Namespace) -> int:
-    status = client_of(args).call("GET", "/cluster").body
-    if args.output != "table":
-        sys.stdout.write(render(status, args.output))
-        return 0
+@cluster.command("status")
+@output_option(TABLE)
+@connection_options
+def versions(output: str, connection: Connection) -> None:
+    """Show the cluster version, and the release of each replica."""
+    status = connection.client().call("GET", "/cluster").body
+    if output != "table":
+        sys.stdout.write(render(status, output))
+        return
     if "version" not in status:  # release 0.1.0, which runs only at the first version
         status["version"] = FIRST_VERSION
         own = next(member for member in status["members"] if member["id"] == status["id"])
@@ -191,110 +112,197 @@ def versions(args: argparse.Namespace) -> int:
     sys.stdout.write(table(("ID", "ROLE", "RELEASE", "NEWEST VERSION"), rows))
     if any((each.get("version") or 0) > status["version"] for each in status["members"]):
         print("The upgrade is not finished: upgrade all replicas, then run `raftmesh cluster finish-upgrade`")
-    return 0
 
 
-def finish(args: argparse.Namespace) -> int:
-    client = client_of(args)
+@cluster.command("finish-upgrade")
+@output_option()
+@connection_options
+def finish(output: str, connection: Connection) -> None:
+    """Raise the cluster version; older releases are then refused."""
+    client = connection.client()
     status = client.call("GET", "/cluster").body
     if "version" not in status:
         raise CommandError(f"{status['id']} runs raftmesh {FIRST_RELEASE}: upgrade all replicas first")
     answer = client.call("POST", "/cluster/finish-upgrade").body
     if answer["version"] == answer["previousVersion"]:
-        print(f"the cluster is already at version {answer['version']}")
+        show(output, answer, f"the cluster is already at version {answer['version']}")
     else:
-        print(f"the cluster is now at version {answer['version']}; older releases are refused from now on")
-    return 0
+        show(
+            output,
+            answer,
+            f"the cluster is now at version {answer['version']}; older releases are refused from now on",
+        )
 
 
-def discard(args: argparse.Namespace) -> int:
-    answer = client_of(args).call("POST", "/cluster/discard-unreadable").body
-    print("\n".join(f"deleted {name}" for name in answer["deleted"]) or "all records can be read")
+@cluster.command("discard-unreadable")
+@output_option()
+@connection_options
+def discard(output: str, connection: Connection) -> None:
+    """Delete the records that no replica can read."""
+    answer = connection.client().call("POST", "/cluster/discard-unreadable").body
+    lines = [f"deleted {name}" for name in answer["deleted"]] or ["all records can be read"]
     if answer["remaining"]:
-        print(f"{answer['remaining']} remain; run this command again")
-    return 0
+        lines.append(f"{answer['remaining']} remain; run this command again")
+    show(output, answer, *lines)
 
 
 # --- changing --------------------------------------------------------------------------------
 
 
-def add(args: argparse.Namespace) -> int:
-    role = "voter" if args.voter or args.replace else "observer"
-    body = {"id": args.id, "address": args.address, "role": role, "replaces": args.replace}
-    answer = client_of(args).call("POST", "/cluster/members", body=body).body
-    done = f"{args.id} is added as {'an observer' if role == 'observer' else 'a voter'}"
-    return _print_outcome(answer, f"{done} and replaces {args.replace}" if args.replace else done)
+@cluster.command()
+@_id_argument
+@click.argument("address", metavar="HOST:PORT", help=_RAFT_ADDRESS)
+@click.option("--voter", is_flag=True, help="make it a voter as soon as it has caught up")
+@_replace_option
+@output_option()
+@connection_options
+def add(node_id: str, address: str, voter: bool, replaced: str, output: str, connection: Connection) -> None:
+    """Add a replica that already has its certificate."""
+    role = "voter" if voter or replaced else "observer"
+    body = {"id": node_id, "address": address, "role": role, "replaces": replaced}
+    answer = connection.client().call("POST", "/cluster/members", body=body).body
+    done = f"{node_id} is added as {'an observer' if role == 'observer' else 'a voter'}"
+    _print_outcome(output, answer, f"{done} and replaces {replaced}" if replaced else done)
 
 
-def promote(args: argparse.Namespace) -> int:
-    answer = client_of(args).call("POST", f"/cluster/members/{quote(args.id, safe='')}/promote").body
-    return _print_outcome(answer, f"{args.id} is a voter")
+@cluster.command()
+@_id_argument
+@output_option()
+@connection_options
+def promote(node_id: str, output: str, connection: Connection) -> None:
+    """Make an observer a voter once it has caught up."""
+    answer = connection.client().call("POST", f"/cluster/members/{quote(node_id, safe='')}/promote").body
+    _print_outcome(output, answer, f"{node_id} is a voter")
 
 
-def remove(args: argparse.Namespace) -> int:
-    answer = client_of(args).call("DELETE", f"/cluster/members/{quote(args.id, safe='')}").body
-    return _print_outcome(answer, f"{args.id} is removed; its process can be stopped for good")
+@cluster.command()
+@_id_argument
+@output_option()
+@connection_options
+def remove(node_id: str, output: str, connection: Connection) -> None:
+    """Remove a replica; a leader transfers its leadership first."""
+    answer = connection.client().call("DELETE", f"/cluster/members/{quote(node_id, safe='')}").body
+    _print_outcome(output, answer, f"{node_id} is removed; its process can be stopped for good")
 
 
-def transfer(args: argparse.Namespace) -> int:
-    client_of(args).call("POST", "/cluster/transfer-leader", body={"to": args.id})
-    print(f"{args.id} is the leader")
-    return 0
+@cluster.command("transfer-leader")
+@_id_argument
+@output_option()
+@connection_options
+def transfer(node_id: str, output: str, connection: Connection) -> None:
+    """Make another voter the leader."""
+    connection.client().call("POST", "/cluster/transfer-leader", body={"to": node_id})
+    show(output, {"leader": node_id}, f"{node_id} is the leader")
 
 
-def _print_outcome(answer: dict[str, Any], done: str) -> int:
+def _print_outcome(output: str, answer: dict[str, Any], done: str) -> None:
     pending = answer.get("pending")
-    print(f"accepted, in progress: {pending}" if pending else done)
-    return 0
+    show(output, answer, f"accepted, in progress: {pending}" if pending else done)
 
 
 # --- joining ---------------------------------------------------------------------------------
 
 
-def token(args: argparse.Namespace) -> int:
-    _seconds("--valid-for", args.valid_for)
+@cluster.command()
+@click.option("--voter", is_flag=True, help="make the replica a voter once it has caught up")
+@_replace_option
+@click.option("--node-id", default="", metavar="ID", help="valid only for the replica with this raft.nodeId")
+@click.option(
+    "--valid-for", "valid_s", type=DURATION, default="1h", help="e.g. 10m; at most 7d (default: 1h)"
+)
+@output_option()
+@connection_options
+def token(
+    voter: bool, replaced: str, node_id: str, valid_s: float, output: str, connection: Connection
+) -> None:
+    """Create a token with which one new replica can join."""
     body = {
-        "role": "voter" if args.voter or args.replace else "observer",
-        "node": args.node_id,
-        "replaces": args.replace,
-        "validFor": args.valid_for,
+        "role": "voter" if voter or replaced else "observer",
+        "node": node_id,
+        "replaces": replaced,
+        "validFor": format_s(valid_s),
     }
-    print(client_of(args).call("POST", "/cluster/tokens", body=body).body["token"])
-    return 0
+    issued = connection.client().call("POST", "/cluster/tokens", body=body).body
+    show(output, issued, issued["token"])
 
 
-def join_cluster(args: argparse.Namespace) -> int:
-    """Get a certificate. The token authenticates the response, so the API's certificate need not be verified."""
-    timeout_s = _seconds("--api-timeout", args.api_timeout)
-    addresses = tuple(map(address_of, args.cp_address))
-    api = ControlPlane(addresses=addresses, ca_cert_file=args.ca_cert_file, skip_verify=not args.ca_cert_file)
-    client = Client(api, timeout_s=timeout_s)
+@dataclass(frozen=True)
+class JoinFlags:
+    """The cluster to join, and the new replica."""
+
+    token: str = flag("--token", required=True, help="the output of `raftmesh cluster token`")
+    cp_addresses: Sequence[str] = flag(
+        "--cp-address", multiple=True, required=True, metavar="URL", help="API of a replica"
+    )
+    ca_cert_file: str = flag(
+        "--ca-cert-file", type=FILE, default="", help="also verify the API by this CA; the token suffices"
+    )
+    node_id: str = flag("--node-id", required=True, metavar="ID", help="the new replica's raft.nodeId")
+    address: str = flag("--address", required=True, metavar="HOST:PORT", help=_RAFT_ADDRESS)
+    tls_dir: Path = flag(
+        "--tls-dir", type=PATH, required=True, help="the directory for the certificate and its key"
+    )
+    data_dir: str = flag(
+        "--data-dir", type=FILE, default="/var/lib/raftmesh", help="raft.dataDir in the printed settings"
+    )
+    timeout_s: float = flag(
+        "--api-timeout", type=DURATION, default="1m", help="timeout of one request, e.g. 30s (default: 1m)"
+    )
+
+
+@cluster.command("join")
+@pass_flags(JoinFlags)
+@output_option(("yaml", "json"), "the format of the settings")
+def join_cluster(flags: JoinFlags, output: str) -> None:
+    """Get a new replica's certificate, and print its settings."""
+    # The token authenticates the response, so the API's certificate need not be verified.
+    addresses = tuple(map(address_of, flags.cp_addresses))
+    api = ControlPlane(
+        addresses=addresses, ca_cert_file=flags.ca_cert_file, skip_verify=not flags.ca_cert_file
+    )
+    client = Client(api, timeout_s=flags.timeout_s)
     try:
-        found, key = join_protocol.parse_token(args.token), new_ec_key()
-        if (args.tls_dir / f"{args.node_id}.key").exists():
+        found, key = join_protocol.parse_token(flags.token), new_ec_key()
+        if (flags.tls_dir / f"{flags.node_id}.key").exists():
             raise CommandError(
-                f"--tls-dir {args.tls_dir}: already has a key of {args.node_id}; use another directory"
+                f"--tls-dir {flags.tls_dir}: already has a key of {flags.node_id}; use another directory"
             )
-        request = join_protocol.make_request(found, args.node_id, args.address, key)
+        request = join_protocol.make_request(found, flags.node_id, flags.address, key)
         answer = client.call("POST", "/cluster/join", body=request).body
         if not isinstance(answer, dict):
             raise CommandError("--cp-address: not the API of a raftmesh control plane")
-        ca, certificate, voters = join_protocol.check_answer(found, args.node_id, key, answer)
+        ca, certificate, voters = join_protocol.check_answer(found, flags.node_id, key, answer)
         shared = json.loads(answer.get("settings") or "{}")
-        save_node(args.tls_dir, args.node_id, ca, certificate, private_pem(key))
+        save_node(flags.tls_dir, flags.node_id, ca, certificate, private_pem(key))
     except (StoreError, OSError) as error:
         raise CommandError(str(error)) from error
-    print(f"# certificate of {args.node_id} saved in {args.tls_dir}; add this to its settings and start it")
-    sys.stdout.write(yaml.safe_dump(_settings(args, voters) | shared, sort_keys=False))
-    return 0
+    settings = _settings(flags, voters) | shared
+    comment = (
+        f"# certificate of {flags.node_id} saved in {flags.tls_dir}; add this to its settings and start it"
+    )
+    print(
+        render(settings, output)
+        if output == "json"
+        else f"{comment}\n{yaml.safe_dump(settings, sort_keys=False)}",
+        end="",
+    )
 
 
 # --- a lost quorum -----------------------------------------------------------------------------
 
 
-def recover_cluster(args: argparse.Namespace) -> int:
+@cluster.command("recover")
+@click.option("--data-dir", type=PATH, required=True, help="raft.dataDir of the stopped replica")
+@click.option(
+    "--unsafe-new-cluster",
+    is_flag=True,
+    help="make it the only voter; writes that it had not received are lost",
+)
+@output_option()
+def recover_cluster(data_dir: Path, unsafe_new_cluster: bool, output: str) -> None:
+    """Continue with one replica after a majority of voters is permanently lost."""
     try:
-        found = offline_recovery.verify(args.data_dir)
+        found = offline_recovery.verify(data_dir)
         term, index = found.last
         warning = (
             f"{found.node_id} has everything up to entry {index} of term {term}. Writes that the cluster "
@@ -302,33 +310,29 @@ def recover_cluster(args: argparse.Namespace) -> int:
             "data that they have: they would form a second cluster. Among several survivors, use the one whose "
             "last entry has the highest term and, among equals, the highest index"
         )
-        if not args.unsafe_new_cluster:
+        if not unsafe_new_cluster:
             raise CommandError(f"{warning}; to continue, add --unsafe-new-cluster")
-        offline_recovery.new_cluster(args.data_dir)
+        offline_recovery.new_cluster(data_dir)
     except StoreError as error:
         raise CommandError(str(error)) from error
     print(f"Warning: {warning}.", file=sys.stderr)
-    print(f"{found.node_id} is now the only voter of a new cluster; start it, then add new replicas")
-    return 0
+    show(
+        output,
+        {"nodeId": found.node_id, "term": term, "index": index},
+        f"{found.node_id} is now the only voter of a new cluster; start it, then add new replicas",
+    )
 
 
-def _seconds(flag: str, text: str) -> float:
-    try:
-        return parse_lifetime_s(text)
-    except ValueError as error:
-        raise CommandError(f"{flag}: {error}") from None
-
-
-def _settings(args: argparse.Namespace, voters: dict[str, str]) -> dict[str, Any]:
-    port = args.address.rpartition(":")[2]
+def _settings(flags: JoinFlags, voters: dict[str, str]) -> dict[str, Any]:
+    port = flags.address.rpartition(":")[2]
     return {
         "raft": {
-            "nodeId": args.node_id,
+            "nodeId": flags.node_id,
             "listen": f"0.0.0.0:{port}",
-            "advertise": args.address,
+            "advertise": flags.address,
             "join": True,
             "peers": [f"{voter}={address}" for voter, address in sorted(voters.items())],
-            "tlsDir": str(args.tls_dir.absolute()),
-            "dataDir": args.data_dir,
+            "tlsDir": str(flags.tls_dir.absolute()),
+            "dataDir": flags.data_dir,
         }
     }

@@ -2,67 +2,53 @@
 
 from __future__ import annotations
 
-import argparse
 import os
 import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import click
+
 from cp.pki.encryption.master_keys import new_master_key
-from mesh.formats.durations import parse_s
-from raftmesh.cli.common import add_connection_flags, client_of, guarded, render
+from mesh.formats.durations import format_s
+from raftmesh.cli.command import group
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import Progress, show
+from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
 from raftmesh.cli.tables import table
 from raftstore.private_files import private_file
 
-PATH = "/cluster/encryption"
+ENDPOINT = "/cluster/encryption"
 POLL_S = 0.3
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `encryption` with its subcommands."""
-    group = commands.add_parser("encryption", help="encrypt secrets in the log, snapshots and backups")
-    actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
-    parser = actions.add_parser("new-key", help="create a master key")
-    parser.add_argument(
-        "--file",
-        type=Path,
-        help="add it at the top of this file, which is created if needed (default: print it)",
-    )
-    parser.set_defaults(handler=guarded(new_key))
-
-    parser = actions.add_parser("status", help="show what is encrypted, and which replicas have which keys")
-    parser.add_argument(
-        "-o", "--output", choices=("table", "yaml", "json"), default="table", help="the format of the output"
-    )
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(status))
-
-    parser = actions.add_parser("rotate", help="encrypt all secrets with a new key, and remove the older log")
-    parser.add_argument(
-        "--master-key", default="", metavar="ID", help="default: the first in the replica's settings"
-    )
-    parser.add_argument(
-        "--force", action="store_true", help="although replicas lack that key; they will be locked"
-    )
-    parser.add_argument(
-        "--wait", default="2m", metavar="DURATION", help="how long to wait for its end (2m); 0s: not"
-    )
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(rotate))
+@group()
+def encryption() -> None:
+    """Encrypt secrets in the log, snapshots and backups."""
 
 
-def new_key(args: argparse.Namespace) -> int:
-    if args.file is None:
-        print(new_master_key())
-        return 0
+@encryption.command()
+@click.option(
+    "--file", type=PATH, help="add it at the top of this file, which is created if needed (default: print it)"
+)
+@output_option()
+def new_key(file: Path | None, output: str) -> None:
+    """Create a master key."""
+    key = new_master_key()
+    if file is None:
+        show(output, {"key": key}, key)
+        return
     try:
-        _prepend(args.file.resolve(), f"{new_master_key()}\n".encode())
+        _prepend(file.resolve(), f"{key}\n".encode())
     except OSError as error:
-        raise CommandError(f"--file {args.file}: cannot write: {error.strerror}") from None
-    print(f"added a key to {args.file}; copy it to all replicas, and to a safe place apart from your backups")
-    return 0
+        raise CommandError(f"--file {file}: cannot write: {error.strerror}") from None
+    show(
+        output,
+        {"file": str(file)},
+        f"added a key to {file}; copy it to all replicas, and to a safe place apart from your backups",
+    )
 
 
 def _prepend(path: Path, line: bytes) -> None:
@@ -76,30 +62,41 @@ def _prepend(path: Path, line: bytes) -> None:
             os.fchmod(file.fileno(), before.st_mode)
 
 
-def status(args: argparse.Namespace) -> int:
-    state = client_of(args).call("GET", PATH).body
-    print(_summary(state) if args.output == "table" else render(state, args.output).rstrip())
-    return 0
+@encryption.command()
+@output_option(TABLE)
+@connection_options
+def status(output: str, connection: Connection) -> None:
+    """Show what is encrypted, and which replicas have which keys."""
+    state = connection.client().call("GET", ENDPOINT).body
+    show(output, state, _summary(state))
 
 
-def rotate(args: argparse.Namespace) -> int:
-    try:
-        wait_s = parse_s(args.wait)
-    except ValueError as error:
-        raise CommandError(f"--wait: {error}") from None
-    client, deadline = client_of(args), time.monotonic() + wait_s
-    state = client.call(
-        "POST", f"{PATH}/rotate", body={"masterKey": args.master_key, "force": args.force}
-    ).body
-    while state["state"] != "on" and time.monotonic() < deadline:
-        time.sleep(POLL_S)
-        state = client.call("GET", PATH).body
-    print(_summary(state))
+@encryption.command()
+@click.option("--master-key", default="", metavar="ID", help="default: the first in the replica's settings")
+@click.option("--force", is_flag=True, help="although replicas lack that key; they will be locked")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=DURATION,
+    default="2m",
+    help="how long to wait for its end; 0s: not at all (default: 2m)",
+)
+@output_option(TABLE)
+@connection_options
+def rotate(master_key: str, force: bool, wait_s: float, output: str, connection: Connection) -> None:
+    """Encrypt all secrets with a new key, and remove the older log."""
+    client, deadline = connection.client(), time.monotonic() + wait_s
+    state = client.call("POST", f"{ENDPOINT}/rotate", body={"masterKey": master_key, "force": force}).body
+    with Progress() as progress:
+        while state["state"] != "on" and time.monotonic() < deadline:
+            progress.show(f"encryption: {state['state']}, {state['pendingRecords']} records remain")
+            time.sleep(POLL_S)
+            state = client.call("GET", ENDPOINT).body
+    show(output, state, _summary(state))
     if state["state"] != "on" and wait_s:
         raise CommandError(
-            f"the rotation has not ended within {args.wait}, and continues; see `raftmesh encryption status`"
+            f"the rotation has not ended within {format_s(wait_s)}, and continues; see `raftmesh encryption status`"
         )
-    return 0
 
 
 def _summary(state: Mapping[str, Any]) -> str:

@@ -6,14 +6,16 @@ of which the control plane has only the public key.
 
 from __future__ import annotations
 
-import argparse
 import base64
 import json
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+import click
 
 from cp.api.administration.tokens import PROXY_TYPES, SCOPES
 from cp.auth import ready_roles
@@ -30,297 +32,306 @@ from cp.auth.tokens import (
 )
 from cp.auth.users import ADMIN_GROUP, User
 from mesh.documents.codec import DEFAULT_MESH
-from mesh.formats.durations import format_s, parse_lifetime_s
+from mesh.formats.durations import format_s
 from mesh.proxies.self_registration import outline
 from mesh.proxies.types import ZONE_PROXY_TYPES
 from mesh.resource import SERVICE_TAG, Resource
-from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from raftmesh.cli.command import group
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.operations.self_signed import save_certificate
-from raftmesh.cli.resources.documents import decode_document, read, variables
-from raftmesh.cli.terminal import is_terminal
+from raftmesh.cli.operations.self_signed import tls_certificate
+from raftmesh.cli.output import is_terminal, render
+from raftmesh.cli.parameters import (
+    FILE,
+    LIFETIME,
+    complete_names,
+    exclusive,
+    flag,
+    mesh_option,
+    output_option,
+    pass_flags,
+)
+from raftmesh.cli.resources.documents import decode_document, read, var_option, variables
 
 WITHOUT_ROLE = (
     "Warning: unless access.type is rbac, this token can write and delete every Mesh, Dataplane and policy; "
     "limit it with --role"
 )
+_MESH_HELP = "the name of the mesh (default: default)"
 KEY_FILE_BYTES_MAX = 1 << 16  # an RSA key of 16,384 bits has 13 kB in PEM
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    group = commands.add_parser("generate", help="create tokens, signing keys and certificates")
-    actions = group.add_subparsers(dest="action", required=True, metavar="WHAT")
-    _add_dataplane_token(actions)
-    _add_join_token(actions)
-    zone = _token(actions, "zone-token", "a token for the ingresses and egresses of a zone", zone_token)
-    zone.add_argument("--zone", default="", help="valid only for this zone")
-    zone.add_argument(
-        "--scope",
-        action="append",
-        default=[],
-        help=f"of {', '.join(SCOPES)} (default: {', '.join(ZONE_PROXY_TYPES)})",
-    )
-    _add_user_token(actions)
-    key = actions.add_parser("signing-key", help="a key that signs tokens")
-    key.add_argument(
-        "--format", choices=("pem", "pem-base64"), default="pem-base64", help="the encoding of the key"
-    )
-    key.set_defaults(handler=guarded(signing_key))
-    public = actions.add_parser("public-key", help="the public key of a signing key")
-    public.add_argument(
-        "--signing-key-path", required=True, metavar="FILE", help="a file with the private key"
-    )
-    public.set_defaults(handler=guarded(public_key))
-    certificate = actions.add_parser("tls-certificate", help="a self-signed certificate and its key")
-    certificate.add_argument(
-        "--type", choices=("server", "client"), required=True, help="for a server or for a client"
-    )
-    certificate.add_argument(
-        "--hostname",
-        "--cp-hostname",
-        action="append",
-        default=[],
-        metavar="H1,H2",
-        help="a name for which it is valid; repeat for more",
-    )
-    certificate.add_argument(
-        "--key-type", choices=("rsa", "ecdsa"), default="rsa", help="the algorithm of the key"
-    )
-    certificate.add_argument("--key-file", default="key.pem", help="- for standard output")
-    certificate.add_argument("--cert-file", default="cert.pem", help="- for standard output")
-    certificate.set_defaults(handler=guarded(save_certificate))
+@group()
+def generate() -> None:
+    """Create tokens, signing keys and certificates."""
 
 
-def _add_dataplane_token(actions: Any) -> None:
-    dataplane = _token(actions, "dataplane-token", "a token for a data plane proxy", dataplane_token)
-    dataplane.add_argument(
+generate.add_command(tls_certificate)
+
+
+@dataclass(frozen=True)
+class SigningFlags:
+    """How long a token is valid, and what signs it."""
+
+    valid_s: float = flag("--valid-for", type=LIFETIME, required=True, help="e.g. 12h or 30d")
+    signing_key_path: str = flag(
+        "--signing-key-path", type=FILE, default="", help="sign with this key, without the API"
+    )
+    kid: str = flag("--kid", default="", help="that key's id in the control plane's settings")
+
+
+@dataclass(frozen=True)
+class DataplaneFlags:
+    """The proxies for which a token is valid."""
+
+    dataplane_file: str = flag(
         "-f",
         "--dataplane-file",
+        type=FILE,
+        default="",
         metavar="FILE|-",
         help="valid only for this Dataplane: its name, type, labels and tags",
     )
-    dataplane.add_argument(
-        "-v",
-        "--var",
-        action="append",
-        default=[],
-        metavar="NAME=VALUE",
-        help="the value of {{ NAME }} in the file",
+    pairs: Sequence[str] = flag(
+        "-v", "--var", multiple=True, metavar="NAME=VALUE", help="the value of {{ NAME }} in the file"
     )
-    dataplane.add_argument(
-        "--any-name", action="store_true", help="with -f: valid for Dataplanes of any name"
-    )
-    dataplane.add_argument(
+    any_name: bool = flag("--any-name", is_flag=True, help="with -f: valid for Dataplanes of any name")
+    unbound: bool = flag(
         "--unbound",
-        action="store_true",
+        is_flag=True,
         help="as in Kuma: the proxy may claim any service, label and tag that the other flags do not forbid",
     )
-    dataplane.add_argument("--name", default="", help="valid only for the Dataplane with this name")
-    dataplane.add_argument("-m", "--mesh", default="", help="the name of the mesh (default: default)")
-    dataplane.add_argument(
-        "--tag",
-        action="append",
-        default=[],
-        metavar="K=V",
-        help="a tag that the Dataplane may have; repeat for more",
+    name: str = flag(
+        "--name",
+        default="",
+        shell_complete=complete_names("dataplane"),
+        help="valid only for the Dataplane with this name",
     )
-    dataplane.add_argument("--proxy-type", default="", choices=PROXY_TYPES, help="the type of the proxy")
-    dataplane.add_argument(
+    mesh: str = flag("-m", "--mesh", default="", shell_complete=complete_names("mesh"), help=_MESH_HELP)
+    tag: Sequence[str] = flag(
+        "--tag", multiple=True, metavar="K=V", help="a tag that the Dataplane may have; repeat for more"
+    )
+    proxy_type: str | None = flag(
+        "--proxy-type",
+        type=click.Choice([each for each in PROXY_TYPES if each]),
+        help="the type of the proxy",
+    )
+    workload: str = flag(
         "--workload", default="", help="valid only for proxies with this label kuma.io/workload"
     )
-    dataplane.add_argument(
-        "--zone", default="", help="valid only in this zone, and in all zones that run Kuma"
-    )
-
-
-def _add_user_token(actions: Any) -> None:
-    user = _token(actions, "user-token", "a token for a user of the API", user_token)
-    user.add_argument("--name", required=True, help="the name of the user")
-    user.add_argument("--group", action="append", default=[], help="a group of the user; repeat for more")
-    user.add_argument("--role", choices=ready_roles.ROLES, help="limit the user to this role")
-    user.add_argument("-m", "--mesh", default="", help="the mesh of an owner (default: default)")
-    user.add_argument("--service", default="", help="the service of a service-owner")
-
-
-def _add_join_token(actions: Any) -> None:
-    parser = actions.add_parser(
-        "join-token", help="a token that gives new machines dataplane tokens of their own"
-    )
-    add, what = parser.add_argument, parser.add_mutually_exclusive_group(required=True)
-    what.add_argument(
-        "-f",
-        "--dataplane-file",
-        metavar="FILE|-",
-        help="for Dataplanes with this one's type, labels and tags",
-    )
-    what.add_argument("--service", help="for sidecars of this service, as `dp install` creates them")
-    add(
-        "-v",
-        "--var",
-        action="append",
-        default=[],
-        metavar="NAME=VALUE",
-        help="the value of {{ NAME }} in the file",
-    )
-    add("-m", "--mesh", default="", help="the name of the mesh (default: default)")
-    add("--uses", type=int, default=1, metavar="N", help="how many machines may join (default: 1)")
-    add("--name-prefix", metavar="TEXT", help="how the names of their Dataplanes begin (default: SERVICE-)")
-    add("--valid-for", default="1h", metavar="DURATION", help="for how long they may join (default: 1h)")
-    add(
-        "--token-valid-for",
-        default="30d",
-        metavar="DURATION",
-        help="the lifetime of each machine's token, which its proxy renews (default: 30d)",
-    )
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(join_token))
-
-
-def _token(actions: Any, name: str, text: str, handler: Any) -> argparse.ArgumentParser:
-    parser: argparse.ArgumentParser = actions.add_parser(name, help=text)
-    parser.add_argument("--valid-for", required=True, metavar="DURATION", help="e.g. 12h or 30d")
-    parser.add_argument(
-        "--signing-key-path", default="", metavar="FILE", help="sign with this key, without the API"
-    )
-    parser.add_argument("--kid", default="", help="that key's id in the control plane's settings")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handler))
-    return parser
+    zone: str = flag("--zone", default="", help="valid only in this zone, and in all zones that run Kuma")
 
 
 # --- tokens ---------------------------------------------------------------------------------
 
 
-def dataplane_token(args: argparse.Namespace) -> int:
-    body, claims = dataplane_request(args)
-    if args.zone:
-        body, claims = body | {"zone": args.zone}, claims | {IN_ZONE: args.zone}
-    return _print_token(args, "dataplane", body, claims)
+@generate.command()
+@pass_flags(DataplaneFlags)
+@pass_flags(SigningFlags, "signing")
+@output_option()
+@connection_options
+def dataplane_token(
+    flags: DataplaneFlags, signing: SigningFlags, output: str, connection: Connection
+) -> None:
+    """Create a token for a data plane proxy."""
+    body, claims = dataplane_request(flags)
+    if flags.zone:
+        body, claims = body | {"zone": flags.zone}, claims | {IN_ZONE: flags.zone}
+    _print_token(_sign(connection, signing, "dataplane", body, claims), output)
 
 
-def dataplane_request(args: argparse.Namespace) -> tuple[dict[str, Any], dict[str, Any]]:
+def dataplane_request(flags: DataplaneFlags) -> tuple[dict[str, Any], dict[str, Any]]:
     """The body of the request for a dataplane token, and the claims to sign without the API. Raises CommandError."""
-    if args.dataplane_file:
-        return _bound_request(args)
-    if args.any_name or args.var:
+    if flags.dataplane_file:
+        return _bound_request(flags)
+    if flags.any_name or flags.pairs:
         raise CommandError("--any-name and --var: require -f")
-    tags, mesh = _tags(args.tag), args.mesh or DEFAULT_MESH
-    claims = dataplane_claims(args.name, mesh, tags, args.proxy_type or "dataplane", args.workload)
-    if not args.unbound and not names_something(claims):
+    tags, mesh = _tags(flags.tag), flags.mesh or DEFAULT_MESH
+    claims = dataplane_claims(flags.name, mesh, tags, flags.proxy_type or "dataplane", flags.workload)
+    if not flags.unbound and not names_something(claims):
         raise CommandError(
             "name the proxy with -f DATAPLANE_FILE, --name, --workload or --tag; "
             "a token for any proxy of the mesh requires --unbound"
         )
-    body = {"name": args.name, "mesh": mesh, "tags": tags, "type": args.proxy_type}
-    optional = {"workload": args.workload, "unbound": args.unbound}
+    body: dict[str, Any] = {"name": flags.name, "mesh": mesh, "tags": tags, "type": flags.proxy_type or ""}
+    optional = {"workload": flags.workload, "unbound": flags.unbound}
     body |= {field: value for field, value in optional.items() if value}
-    return body, claims | {"Binding": "none" if args.unbound else "claims"}
+    return body, claims | {"Binding": "none" if flags.unbound else "claims"}
 
 
-def _bound_request(args: argparse.Namespace) -> tuple[dict[str, Any], dict[str, Any]]:
-    for flag in ("name", "tag", "proxy_type", "workload", "unbound"):
-        if getattr(args, flag):
-            raise CommandError(f"--{flag.replace('_', '-')}: cannot be combined with -f; change the file")
-    dataplane = _dataplane_in_file(args)
-    claims = bound_claims(dataplane, any_name=args.any_name)
+def _bound_request(flags: DataplaneFlags) -> tuple[dict[str, Any], dict[str, Any]]:
+    for name in ("name", "tag", "proxy_type", "workload", "unbound"):
+        if getattr(flags, name):
+            raise CommandError(f"--{name.replace('_', '-')}: cannot be combined with -f; change the file")
+    dataplane = _dataplane_in_file(flags.dataplane_file, flags.pairs, flags.mesh)
+    claims = bound_claims(dataplane, any_name=flags.any_name)
     if len(json.dumps(claims)) > CLAIMS_BYTES_MAX:
-        raise CommandError(f"-f {args.dataplane_file}: its labels and tags exceed {CLAIMS_BYTES_MAX} bytes")
+        raise CommandError(f"-f {flags.dataplane_file}: its labels and tags exceed {CLAIMS_BYTES_MAX} bytes")
     # Without `mesh`, so that an earlier release refuses the request, and does not issue an unbound token.
-    return {"dataplane": outline(dataplane), "anyName": args.any_name}, claims
+    return {"dataplane": outline(dataplane), "anyName": flags.any_name}, claims
 
 
-def _dataplane_in_file(args: argparse.Namespace) -> Resource:
-    documents = read([args.dataplane_file], variables(args.var))
+def _dataplane_in_file(path: str, pairs: Sequence[str], mesh: str) -> Resource:
+    documents = read([path], variables(pairs))
     if [each.get("type") for each in documents] != ["Dataplane"]:
         raise CommandError(
-            f"-f {args.dataplane_file}: must contain one Dataplane; "
+            f"-f {path}: must contain one Dataplane; "
             "a ZoneIngress or ZoneEgress needs `raftmesh generate zone-token`"
         )
-    document = {"mesh": args.mesh or DEFAULT_MESH} | documents[0]
+    document = {"mesh": mesh or DEFAULT_MESH} | documents[0]
     dataplane = decode_document(0, document)
-    if args.mesh not in ("", dataplane.mesh):
+    if mesh not in ("", dataplane.mesh):
         raise CommandError(f"--mesh: the Dataplane is in mesh {dataplane.mesh!r}; leave the flag out")
     return dataplane
 
 
-def join_token(args: argparse.Namespace) -> int:
-    body: dict[str, Any] = {"mesh": args.mesh or DEFAULT_MESH, "tags": {SERVICE_TAG: [args.service]}}
-    if args.dataplane_file:
-        body = {"dataplane": outline(_dataplane_in_file(args))}
-    elif args.var:
+@generate.command()
+@click.option(
+    "-f",
+    "--dataplane-file",
+    type=FILE,
+    metavar="FILE|-",
+    help="for Dataplanes with this one's type, labels and tags",
+)
+@click.option("--service", help="for sidecars of this service, as `dp install` creates them")
+@var_option
+@mesh_option("", _MESH_HELP)
+@click.option("--uses", default=1, metavar="N", help="how many machines may join (default: 1)")
+@click.option("--name-prefix", help="how the names of their Dataplanes begin (default: SERVICE-)")
+@click.option(
+    "--valid-for", "valid_s", type=LIFETIME, default="1h", help="for how long they may join (default: 1h)"
+)
+@click.option(
+    "--token-valid-for",
+    "token_valid_s",
+    type=LIFETIME,
+    default="30d",
+    help="the lifetime of each machine's token, which its proxy renews (default: 30d)",
+)
+@output_option()
+@connection_options
+def join_token(
+    dataplane_file: str | None,
+    service: str | None,
+    pairs: Sequence[str],
+    mesh: str,
+    uses: int,
+    name_prefix: str | None,
+    valid_s: float,
+    token_valid_s: float,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Create a token that gives new machines dataplane tokens of their own."""
+    exclusive({"--dataplane-file": dataplane_file, "--service": service}, required=True)
+    body: dict[str, Any] = {"mesh": mesh or DEFAULT_MESH, "tags": {SERVICE_TAG: [service]}}
+    if dataplane_file:
+        body = {"dataplane": outline(_dataplane_in_file(dataplane_file, pairs, mesh))}
+    elif pairs:
         raise CommandError("--var: requires -f")
     body |= {
-        "uses": args.uses,
-        "namePrefix": args.name_prefix,
-        "validFor": format_s(_lifetime_s("--valid-for", args.valid_for)),
-        "tokenValidFor": format_s(_lifetime_s("--token-valid-for", args.token_valid_for)),
+        "uses": uses,
+        "namePrefix": name_prefix,
+        "validFor": format_s(valid_s),
+        "tokenValidFor": format_s(token_valid_s),
     }
-    sys.stdout.write(str(client_of(args).call("POST", "/tokens/join", body=body).body))
-    return 0
+    _print_token(str(connection.client().call("POST", "/tokens/join", body=body).body), output)
 
 
-def _lifetime_s(flag: str, text: str) -> float:
-    try:
-        seconds = parse_lifetime_s(text)
-    except ValueError as error:
-        raise CommandError(f"{flag}: {error}") from None
-    if seconds <= 0:
-        raise CommandError(f"{flag}: must be greater than 0")
-    return seconds
-
-
-def zone_token(args: argparse.Namespace) -> int:
-    scope = _parts(args.scope) or list(ZONE_PROXY_TYPES)
+@generate.command()
+@click.option("--zone", default="", shell_complete=complete_names("zone"), help="valid only for this zone")
+@click.option(
+    "--scope",
+    "scopes",
+    multiple=True,
+    help=f"of {', '.join(SCOPES)} (default: {', '.join(ZONE_PROXY_TYPES)})",
+)
+@pass_flags(SigningFlags, "signing")
+@output_option()
+@connection_options
+def zone_token(
+    zone: str, scopes: Sequence[str], signing: SigningFlags, output: str, connection: Connection
+) -> None:
+    """Create a token for the ingresses and egresses of a zone."""
+    scope = _parts(scopes) or list(ZONE_PROXY_TYPES)
     for unknown in (each for each in scope if each not in SCOPES):
         raise CommandError(f"--scope: unknown scope {unknown!r}; allowed: {', '.join(SCOPES)}")
-    return _print_token(args, "zone", {"zone": args.zone, "scope": scope}, zone_claims(args.zone, scope))
+    _print_token(
+        _sign(connection, signing, "zone", {"zone": zone, "scope": scope}, zone_claims(zone, scope)), output
+    )
 
 
-def user_token(args: argparse.Namespace) -> int:
-    groups = _parts(args.group)
-    if bool(args.service) != (args.role == ready_roles.SERVICE_OWNER):
+@generate.command()
+@click.option("--name", required=True, help="the name of the user")
+@click.option("--group", "group_lists", multiple=True, help="a group of the user; repeat for more")
+@click.option("--role", type=click.Choice(ready_roles.ROLES), help="limit the user to this role")
+@mesh_option("", "the mesh of an owner (default: default)")
+@click.option("--service", default="", help="the service of a service-owner")
+@pass_flags(SigningFlags, "signing")
+@output_option()
+@connection_options
+def user_token(
+    name: str,
+    group_lists: Sequence[str],
+    role: str | None,
+    mesh: str,
+    service: str,
+    signing: SigningFlags,
+    output: str,
+    connection: Connection,
+) -> None:
+    """Create a token for a user of the API."""
+    groups = _parts(group_lists)
+    if bool(service) != (role == ready_roles.SERVICE_OWNER):
         raise CommandError("--service and --role service-owner must be given together")
-    if args.mesh and args.role in (None, ready_roles.READ_ONLY):
+    if mesh and role in (None, ready_roles.READ_ONLY):
         raise CommandError(
             "--mesh: only the roles mesh-owner and service-owner are limited to a mesh; set --role"
         )
-    if args.role:
-        groups.append(ready_roles.group_of(args.role, args.mesh or "default", args.service))
+    if role:
+        groups.append(ready_roles.group_of(role, mesh or "default", service))
     for reason in ready_roles.group_errors(groups):
         raise CommandError(f"--group, --role: {reason}")
-    _print_token(args, "user", {"name": args.name, "groups": groups}, user_claims(args.name, groups))
-    if ADMIN_GROUP not in groups and not ready_roles.is_limited(User(args.name, tuple(groups))):
+    _print_token(
+        _sign(connection, signing, "user", {"name": name, "groups": groups}, user_claims(name, groups)),
+        output,
+    )
+    if ADMIN_GROUP not in groups and not ready_roles.is_limited(User(name, tuple(groups))):
         print(f"\n{WITHOUT_ROLE}" if is_terminal(sys.stdout) else WITHOUT_ROLE, file=sys.stderr)
-    return 0
 
 
-def _print_token(
-    args: argparse.Namespace, kind: str, body: Mapping[str, Any], claims: Mapping[str, Any]
-) -> int:
-    """Without a newline, as kumactl prints it: the output is often put straight into a file."""
-    valid_s = _lifetime_s("--valid-for", args.valid_for)
-    if bool(args.signing_key_path) != bool(args.kid):
+def _sign(
+    connection: Connection,
+    signing: SigningFlags,
+    kind: str,
+    body: Mapping[str, Any],
+    claims: Mapping[str, Any],
+) -> str:
+    """Return a token: the claims, signed with a key file, or what the control plane issues for the body."""
+    if bool(signing.signing_key_path) != bool(signing.kid):
         raise CommandError("--signing-key-path and --kid must be given together")
-    if args.signing_key_path:
-        pem = _key_file(args.signing_key_path)
+    if signing.signing_key_path:
+        pem = _key_file(signing.signing_key_path)
         try:
-            token = sign(pem, args.kid, claims, int(time.time()), valid_s)
+            return sign(pem, signing.kid, claims, int(time.time()), signing.valid_s)
         except ValueError as error:
             raise CommandError(
-                f"--signing-key-path {args.signing_key_path}: not a signing key: {error}"
+                f"--signing-key-path {signing.signing_key_path}: not a signing key: {error}"
             ) from None
-    else:
-        answer = client_of(args).call("POST", f"/tokens/{kind}", body={**body, "validFor": format_s(valid_s)})
-        token = str(answer.body)
-    sys.stdout.write(token)
-    return 0
+    request = {**body, "validFor": format_s(signing.valid_s)}
+    return str(connection.client().call("POST", f"/tokens/{kind}", body=request).body)
 
 
-def _parts(given: list[str]) -> list[str]:
+def _print_token(token: str, output: str) -> None:
+    """Print a token without a newline, as kumactl does: the output is often put straight into a file."""
+    sys.stdout.write(token if output == "text" else render({"token": token}, output))
+
+
+def _parts(given: Sequence[str]) -> list[str]:
     return [part for each in given for part in each.split(",") if part]
 
 
-def _tags(given: list[str]) -> dict[str, list[str]]:
+def _tags(given: Sequence[str]) -> dict[str, list[str]]:
     """`--tag a=1,2 --tag a=3`: each tag with all values that are allowed."""
     tags: dict[str, list[str]] = {}
     for pair in given:
@@ -334,20 +345,28 @@ def _tags(given: list[str]) -> dict[str, list[str]]:
 # --- keys -----------------------------------------------------------------------------------
 
 
-def signing_key(args: argparse.Namespace) -> int:
+@generate.command()
+@click.option(
+    "--format",
+    "encoding",
+    type=click.Choice(("pem", "pem-base64")),
+    default="pem-base64",
+    help="the encoding of the key",
+)
+def signing_key(encoding: str) -> None:
+    """Create a key that signs tokens."""
     pem = new_key()
-    sys.stdout.write((pem if args.format == "pem" else base64.b64encode(pem)).decode())
-    return 0
+    sys.stdout.write((pem if encoding == "pem" else base64.b64encode(pem)).decode())
 
 
-def public_key(args: argparse.Namespace) -> int:
+@generate.command()
+@click.option("--signing-key-path", type=FILE, required=True, help="a file with the private key")
+def public_key(signing_key_path: str) -> None:
+    """Print the public key of a signing key."""
     try:
-        sys.stdout.write(public_pem(_key_file(args.signing_key_path)))
+        sys.stdout.write(public_pem(_key_file(signing_key_path)))
     except ValueError as error:
-        raise CommandError(
-            f"--signing-key-path {args.signing_key_path}: not a signing key: {error}"
-        ) from None
-    return 0
+        raise CommandError(f"--signing-key-path {signing_key_path}: not a signing key: {error}") from None
 
 
 def _key_file(path: str) -> bytes:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import argparse
 import sys
 from collections.abc import Iterator
 from typing import Any
 
-from raftmesh.cli.common import client_of, render
-from raftmesh.cli.resources.rollback import confirmed
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.output import confirmed, narration, render, show
+from raftmesh.cli.parameters import TABLE, output_option, yes_option
 
 NAMED_MAX = 5
 _HEADINGS = {
@@ -19,10 +20,14 @@ _HEADINGS = {
 _NOTHING = "nothing is held"
 
 
-def held(args: argparse.Namespace) -> int:
-    plan = client_of(args).call("GET", "/cluster/held").body
-    if args.output != "table":
-        sys.stdout.write(render(plan, args.output))
+@command()
+@output_option(TABLE)
+@connection_options
+def held(output: str, connection: Connection) -> None:
+    """Show the changes that proxies are not sent after a restore."""
+    plan = connection.client().call("GET", "/cluster/held").body
+    if output != "table":
+        sys.stdout.write(render(plan, output))
     elif plan["items"]:
         print(*_lines(plan["items"]), sep="\n")
         print(
@@ -30,24 +35,32 @@ def held(args: argparse.Namespace) -> int:
         )
     else:
         print(_NOTHING)
-    return 0
 
 
-def confirm(args: argparse.Namespace) -> int:
-    client = client_of(args)
+@command()
+@yes_option
+@output_option()
+@connection_options
+def confirm(yes: bool, output: str, connection: Connection) -> int:
+    """Show the held changes, and send them."""
+    client = connection.client()
     items = client.call("GET", "/cluster/held").body["items"]
-    print(*_lines(items) if items else [_NOTHING], sep="\n")
     tokens = sorted({each["token"] for each in items} - {""})
-    if not tokens:
-        return 0
-    if not confirmed(args):
-        return 1
+    with narration(output):
+        print(*_lines(items) if items else [_NOTHING], sep="\n")
+        is_confirmed = bool(tokens) and confirmed(yes)
+    if not is_confirmed:
+        show(output, {"confirmed": 0})
+        return 1 if tokens else 0
     count = client.call("POST", "/cluster/held/confirm", body={"tokens": tokens}).body["confirmed"]
-    print(
+    lines = [
         "confirmed; the changes are sent once proxies have had the time to reconnect, at most 90 s after the start"
-    )
+    ]
     if count < len(tokens):
-        print("some changes were no longer the same, and are not confirmed; see `raftmesh cluster held`")
+        lines.append(
+            "some changes were no longer the same, and are not confirmed; see `raftmesh cluster held`"
+        )
+    show(output, {"confirmed": count}, *lines)
     return 0
 
 

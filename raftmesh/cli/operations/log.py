@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-import argparse
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import click
 import orjson
 
-from raftmesh.cli.common import guarded
+from raftmesh.cli.command import group
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import PATH, output_option
 from raftstore.codec import CodecError, decode_batch
 from raftstore.consensus.entry_types import MEMBERSHIP, NO_OP, Change
 from raftstore.errors import StoreError
@@ -18,45 +21,60 @@ from raftstore.log import Line, dump
 from raftstore.replica import offline_recovery
 from raftstore.types import Delete, DeleteScope, Put
 
-
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `log` with its subcommands."""
-    group = commands.add_parser("log", help="check or print the log of a data directory, offline")
-    actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
-    for name, help_text, handler in (
-        ("verify", "check every byte of log and snapshots", verify_command),
-        ("dump", "print every record of the log as one line of JSON (without values)", dump_command),
-    ):
-        parser = actions.add_parser(name, help=help_text)
-        parser.add_argument("dir", type=Path, metavar="DIR", help="a raft.dataDir")
-        parser.set_defaults(handler=guarded(handler))
+_directory_argument = click.argument("data_dir", type=PATH, metavar="DIR", help="a raft.dataDir")
 
 
-def verify_command(args: argparse.Namespace) -> int:
+@group("log")
+def log_group() -> None:
+    """Check or print the log of a data directory, offline."""
+
+
+@log_group.command("verify")
+@_directory_argument
+@output_option()
+def verify_command(data_dir: Path, output: str) -> None:
+    """Check every byte of the log and the snapshots."""
     try:
-        found = offline_recovery.verify(args.dir)
+        found = offline_recovery.verify(data_dir)
     except StoreError as error:
         raise CommandError(str(error)) from error
+    log, (term, index) = found.log, found.last
+    document = {
+        "nodeId": found.node_id,
+        "cluster": found.cluster_id,
+        "firstIndex": log.first_index,
+        "commitIndex": log.commit_index,
+        "lastEntry": {"index": index, "term": term},
+        "snapshots": [header.index for header in found.snapshots],
+        "tornTail": bool(log.torn),
+        "recovering": found.recovering,
+    }
+    show(output, document, *_verified_lines(found))
+
+
+def _verified_lines(found: offline_recovery.Found) -> Iterator[str]:
     log = found.log
-    print(f"node {found.node_id} of cluster {found.cluster_id}: the data is intact")
+    yield (f"node {found.node_id} of cluster {found.cluster_id}: the data is intact")
     entries = f"entries {log.first_index} to {log.last_index}" if log.last_index else "no entries"
-    print(f"log: {log.segments} segments, {log.records} records, {entries}, committed to {log.commit_index}")
+    yield (f"log: {log.segments} segments, {log.records} records, {entries}, committed to {log.commit_index}")
     term, index = found.last
-    print(f"last entry: {index} of term {term}")
-    print(f"elections: term {log.term}, vote {log.vote or 'none'}")
+    yield (f"last entry: {index} of term {term}")
+    yield (f"elections: term {log.term}, vote {log.vote or 'none'}")
     for header in found.snapshots:
-        print(f"snapshot at {header.index}: {header.records} records, voters {', '.join(header.voters)}")
+        yield (f"snapshot at {header.index}: {header.records} records, voters {', '.join(header.voters)}")
     if log.torn:
-        print(f"torn tail: the last write was interrupted and will be truncated: {log.torn}")
+        yield (f"torn tail: the last write was interrupted and will be truncated: {log.torn}")
     if found.recovering:
-        print("the replica is being rebuilt from its peers, and does not vote until that is complete")
-    return 0
+        yield ("the replica is being rebuilt from its peers, and does not vote until that is complete")
 
 
-def dump_command(args: argparse.Namespace) -> int:
-    directory = args.dir / "wal"
+@log_group.command("dump")
+@_directory_argument
+def dump_command(data_dir: Path) -> None:
+    """Print every record of the log as one line of JSON, without values."""
+    directory = data_dir / "wal"
     if not directory.is_dir():
-        raise CommandError(f"DIR {args.dir}: not a data directory: {directory} does not exist")
+        raise CommandError(f"DIR {data_dir}: not a data directory: {directory} does not exist")
     try:
         for line in dump(directory):
             print(orjson.dumps(_described(line)).decode())
@@ -64,7 +82,6 @@ def dump_command(args: argparse.Namespace) -> int:
     except (StoreError, OSError) as error:
         sys.stdout.flush()
         raise CommandError(str(error)) from error
-    return 0
 
 
 _FIELDS: dict[str, tuple[str, ...]] = {

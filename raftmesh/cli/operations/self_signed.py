@@ -2,34 +2,60 @@
 
 from __future__ import annotations
 
-import argparse
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
+import click
+
 from cp.pki.certificates.x509 import KeyType, self_signed
+from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.parameters import FILE
 from raftstore.private_files import write_private
 
 HOST_CHARS_MAX = 253
 COMMON_NAME_CHARS_MAX = 64
 
 
-def save_certificate(args: argparse.Namespace) -> int:
-    hosts = [part for each in args.hostname for part in each.split(",") if part]
-    if args.type == "server" and not hosts:
+@command()
+@click.option(
+    "--type",
+    "usage",
+    type=click.Choice(("server", "client")),
+    required=True,
+    help="for a server or for a client",
+)
+@click.option(
+    "--hostname",
+    "--cp-hostname",
+    "hostnames",
+    multiple=True,
+    metavar="H1,H2",
+    help="a name for which it is valid; repeat for more",
+)
+@click.option(
+    "--key-type", type=click.Choice(("rsa", "ecdsa")), default="rsa", help="the algorithm of the key"
+)
+@click.option("--key-file", type=FILE, default="key.pem", help="- for standard output")
+@click.option("--cert-file", type=FILE, default="cert.pem", help="- for standard output")
+def tls_certificate(
+    usage: str, hostnames: Sequence[str], key_type: KeyType, key_file: str, cert_file: str
+) -> None:
+    """Create a self-signed certificate and its key."""
+    hosts = [part for each in hostnames for part in each.split(",") if part]
+    if usage == "server" and not hosts:
         raise CommandError("at least one hostname must be given")
     for host in hosts:
         _check(host)
     common = next((host for host in hosts if len(host) <= COMMON_NAME_CHARS_MAX), "raftmesh")
-    key_type: KeyType = "rsa" if args.key_type == "rsa" else "ecdsa"
-    pair = self_signed(common, hosts, time.time(), key_type=key_type, is_client=args.type == "client")
-    _save(args.key_file, pair.key, 0o600)
-    _save(args.cert_file, pair.certificate, 0o644)
-    for what, path in (("Private key", args.key_file), ("Certificate", args.cert_file)):
+    pair = self_signed(common, hosts, time.time(), key_type=key_type, is_client=usage == "client")
+    _save(key_file, pair.key, 0o600)
+    _save(cert_file, pair.certificate, 0o644)
+    for what, path in (("Private key", key_file), ("Certificate", cert_file)):
         if path != "-":
             print(f"{what} saved in {path}")
-    return 0
 
 
 def _check(host: str) -> None:

@@ -5,91 +5,50 @@ Each command goes to any replica: `join`, `status` and `confirm` to either side,
 
 from __future__ import annotations
 
-import argparse
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
 
+import click
+
+from mesh.formats.durations import format_s
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import OUTPUTS, add_connection_flags, all_items, client_of, guarded, render
+from raftmesh.cli.command import group
+from raftmesh.cli.common import Connection, all_items, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import zone_confirm, zone_join, zone_permissions
+from raftmesh.cli.operations.zone_confirm import any_zone_argument, zone_argument
+from raftmesh.cli.operations.zone_permissions import PermissionFlags
+from raftmesh.cli.output import show
+from raftmesh.cli.parameters import LIFETIME, TABLE, output_option, pass_flags
 from raftmesh.cli.tables import age, table
 
 Document = Mapping[str, Any]
 
-TOKEN_VALID_FOR = "8760h"
+TOKEN_VALID_FOR = "365d"
 COLUMNS = ("ZONE", "STATE", "SINCE", "PEER", "VERSION", "SENT", "BEHIND", "RECEIVED", "NOT COPIED", "HELD")
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `zone` with its subcommands."""
-    group = commands.add_parser(
-        "zone", help="connect zones with the global control plane, and see their state"
-    )
-    actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
-    zone_join.register(actions)
-    parser = _action(
-        actions, "status", "show the links between zones and Global, as either side sees them", status
-    )
-    parser.add_argument(
-        "zone", nargs="?", default="", metavar="ZONE", help="only this zone, with all details"
-    )
-    parser = _action(actions, "token", "create a token with which a zone connects to Global", token)
-    _add_zone(parser)
-    parser.add_argument("--valid-for", default=TOKEN_VALID_FOR, help="e.g. 720h (default: a year)")
-    for name, enabled in (("disable", False), ("enable", True)):
-        text = (
-            "offer the services of a zone to others again"
-            if enabled
-            else "stop offering its services to others"
-        )
-        _add_zone(_action(actions, name, text, _switch(enabled=enabled)))
-    text = "forget a zone that has left, with everything that was copied from it"
-    _add_zone(_action(actions, "remove", text, remove))
-    parser = _action(actions, "allow", "change how a zone may connect, and what it gets and may send", allow)
-    _add_zone(parser)
-    zone_permissions.add_flags(parser)
-    for name, text, handler in zone_confirm.COMMANDS:
-        parser = _action(actions, name, text, handler)
-        if name == "confirm":
-            parser.add_argument(
-                "zone", nargs="?", default="", metavar="ZONE", help="only this zone (default: all)"
-            )
-        else:
-            _add_zone(parser)
-        zone_confirm.add_arguments(parser)
+@group("zone")
+def zone_group() -> None:
+    """Connect zones with the global control plane, and show their state."""
 
 
-def _action(
-    actions: argparse._SubParsersAction[argparse.ArgumentParser],
-    name: str,
-    help_text: str,
-    handler: Callable[[argparse.Namespace], int],
-) -> argparse.ArgumentParser:
-    parser = actions.add_parser(name, help=help_text)
-    parser.add_argument("-o", "--output", choices=OUTPUTS, default="table", help="the format of the output")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handler))
-    return parser
+for _command in (
+    zone_join.join,
+    zone_join.leave,
+    zone_confirm.confirm,
+    zone_confirm.take_over,
+    zone_confirm.allow_deletions,
+):
+    zone_group.add_command(_command)
 
 
-def _add_zone(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("zone", type=_name, metavar="ZONE", help="the name of the zone")
-
-
-def _name(text: str) -> str:
-    """Without a name, a token would be valid for every zone."""
-    if not text:
-        raise argparse.ArgumentTypeError("must not be empty")
-    return text
-
-
-def _global(args: argparse.Namespace) -> Client:
+def _global(connection: Connection) -> Client:
     """The API of Global. Raises CommandError for that of a zone, where the command would have no effect."""
-    client = client_of(args)
+    client = connection.client()
     if (mode := client.call("GET", "/config").body.get("mode")) != "global":
         raise CommandError(
             f"this is not a global control plane (mode: {mode}); give the address of Global with --cp-address"
@@ -104,19 +63,26 @@ def _path(zone: str, last: str = "") -> str:
 # --- showing ---------------------------------------------------------------------------------
 
 
-def status(args: argparse.Namespace) -> int:
-    """Exit status 1 if a link needs attention: it is not connected, waits, holds differences or has refusals."""
-    client = client_of(args)
-    links = [client.call("GET", _path(args.zone)).body] if args.zone else all_items(client, "/zone-links")
-    if args.output != "table":
-        sys.stdout.write(render(links[0] if args.zone else links, args.output))
-    elif args.zone:
+@zone_group.command()
+@any_zone_argument("only this zone, with all details")
+@output_option((*TABLE, "name"))
+@connection_options
+def status(zone: str, output: str, connection: Connection) -> int:
+    """Show the links between zones and Global, as either side sees them.
+
+    The exit status is 1 if a link needs attention: it is not connected, waits, holds differences or has refusals.
+    """
+    client = connection.client()
+    links = [client.call("GET", _path(zone)).body] if zone else all_items(client, "/zone-links")
+    if output != "table":
+        show(output, links[0] if zone else links, *(link["zone"] for link in links))
+    elif zone:
         print("\n".join(details(links[0], datetime.now(UTC))))
     elif links:
         sys.stdout.write(table(COLUMNS, [row(link, datetime.now(UTC)) for link in links]))
     else:
         print("there are no links with zones; `raftmesh zone join` connects a zone with Global")
-    for link in links if args.output == "table" else ():
+    for link in links if output == "table" else ():
         for warning in warnings(link):
             print(f"Warning: {link['zone']}: {warning}", file=sys.stderr)
     return 1 if any(not link["connected"] or any(warnings(link)) for link in links) else 0
@@ -201,48 +167,77 @@ def _named(problem: Document) -> str:
 # --- changing --------------------------------------------------------------------------------
 
 
-def token(args: argparse.Namespace) -> int:
-    body = {"zone": args.zone, "scope": ["cp"], "validFor": args.valid_for}
-    signed = str(_global(args).call("POST", "/tokens/zone", body=body).body)
-    return _done(args, {"zone": args.zone, "token": signed}, signed)
+@zone_group.command()
+@zone_argument
+@click.option(
+    "--valid-for", "valid_s", type=LIFETIME, default=TOKEN_VALID_FOR, help="e.g. 30d (default: a year)"
+)
+@output_option(TABLE)
+@connection_options
+def token(zone: str, valid_s: float, output: str, connection: Connection) -> None:
+    """Create a token with which a zone connects to Global."""
+    body = {"zone": zone, "scope": ["cp"], "validFor": format_s(valid_s)}
+    signed = str(_global(connection).call("POST", "/tokens/zone", body=body).body)
+    show(output, {"zone": zone, "token": signed}, signed)
 
 
-def _switch(*, enabled: bool) -> Callable[[argparse.Namespace], int]:
-    def switch(args: argparse.Namespace) -> int:
-        client, path = _global(args), f"/zones/{quote(args.zone, safe='')}"
-        answer = client.call("GET", path, missing_ok=True)
-        if answer.status == 404:
-            raise _unknown(args.zone, client)
-        headers = {"If-Match": answer.headers["ETag"]}
-        client.call("PUT", path, body={**answer.body, "enabled": enabled}, headers=headers)
-        outcome = "others can use its services" if enabled else "others cannot use its services any more"
-        text = f"{args.zone} is {'enabled' if enabled else 'disabled'}: {outcome}"
-        return _done(args, {"zone": args.zone, "enabled": enabled}, text)
-
-    return switch
+@zone_group.command()
+@zone_argument
+@output_option(TABLE)
+@connection_options
+def disable(zone: str, output: str, connection: Connection) -> None:
+    """Stop offering the services of a zone to others."""
+    _switch(_global(connection), zone, output, enabled=False)
 
 
-def remove(args: argparse.Namespace) -> int:
-    client = _global(args)
-    if client.call("DELETE", f"/zones/{quote(args.zone, safe='')}", missing_ok=True).status == 404:
-        raise _unknown(args.zone, client)
-    return _done(args, {"zone": args.zone, "removed": True}, f"{args.zone} is removed")
+@zone_group.command()
+@zone_argument
+@output_option(TABLE)
+@connection_options
+def enable(zone: str, output: str, connection: Connection) -> None:
+    """Offer the services of a zone to others again."""
+    _switch(_global(connection), zone, output, enabled=True)
 
 
-def allow(args: argparse.Namespace) -> int:
-    body = zone_permissions.changes(args)
-    permissions = _global(args).call("PUT", _path(args.zone, "/permissions"), body=body).body
+def _switch(client: Client, zone: str, output: str, *, enabled: bool) -> None:
+    path = f"/zones/{quote(zone, safe='')}"
+    answer = client.call("GET", path, missing_ok=True)
+    if answer.status == 404:
+        raise _unknown(zone, client)
+    headers = {"If-Match": answer.headers["ETag"]}
+    client.call("PUT", path, body={**answer.body, "enabled": enabled}, headers=headers)
+    outcome = "others can use its services" if enabled else "others cannot use its services any more"
+    text = f"{zone} is {'enabled' if enabled else 'disabled'}: {outcome}"
+    show(output, {"zone": zone, "enabled": enabled}, text)
+
+
+@zone_group.command()
+@zone_argument
+@output_option(TABLE)
+@connection_options
+def remove(zone: str, output: str, connection: Connection) -> None:
+    """Forget a zone that has left, with everything that was copied from it."""
+    client = _global(connection)
+    if client.call("DELETE", f"/zones/{quote(zone, safe='')}", missing_ok=True).status == 404:
+        raise _unknown(zone, client)
+    show(output, {"zone": zone, "removed": True}, f"{zone} is removed")
+
+
+@zone_group.command()
+@zone_argument
+@pass_flags(PermissionFlags)
+@output_option(TABLE)
+@connection_options
+def allow(zone: str, flags: PermissionFlags, output: str, connection: Connection) -> None:
+    """Change how a zone may connect, and what it gets and may send."""
+    body = zone_permissions.changes(flags)
+    permissions = _global(connection).call("PUT", _path(zone, "/permissions"), body=body).body
     if permissions["withoutToken"]:
-        print(f"Warning: {zone_permissions.handed_out(args.zone, permissions)}", file=sys.stderr)
-    text = "\n".join([f"zone:        {args.zone}", *zone_permissions.lines(permissions)])
-    return _done(args, {"zone": args.zone, **permissions}, text)
+        print(f"Warning: {zone_permissions.handed_out(zone, permissions)}", file=sys.stderr)
+    text = "\n".join([f"zone:        {zone}", *zone_permissions.lines(permissions)])
+    show(output, {"zone": zone, **permissions}, text)
 
 
 def _unknown(zone: str, client: Client) -> CommandError:
     known = ", ".join(str(each["name"]) for each in all_items(client, "/zones"))
     return CommandError(f"there is no zone {zone}; known: {known or 'none'}")
-
-
-def _done(args: argparse.Namespace, document: Document, text: str) -> int:
-    sys.stdout.write(f"{text}\n" if args.output == "table" else render(document, args.output))
-    return 0

@@ -6,19 +6,31 @@ them fails: all proxies trust both CAs before the differences are released, and 
 
 from __future__ import annotations
 
-import argparse
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from mesh.formats.durations import parse_s
+import click
+
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, client_of, render
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, all_items, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import zone_permissions
-from raftmesh.cli.resources.rollback import add_confirmation_flag, confirmed
+from raftmesh.cli.output import confirmed, narration, show
+from raftmesh.cli.parameters import (
+    DURATION,
+    TABLE,
+    Decorator,
+    Parsed,
+    complete_names,
+    flag,
+    output_option,
+    pass_flags,
+)
 
 if TYPE_CHECKING:
     from raftmesh.cli.identity.returning import Return
@@ -28,13 +40,39 @@ Document = Mapping[str, Any]
 POLL_S = 0.3
 
 
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add what follows the zone."""
-    parser.add_argument("kinds", nargs="*", metavar="KIND", help="only the differences of these kinds")
-    add_confirmation_flag(parser)
-    parser.add_argument("--timeout", default="5m", help="for each step of a change of the CA (default: 5m)")
-    parser.add_argument(
-        "--force", action="store_true", help="change the CA without waiting for proxies; connections may fail"
+def _not_empty(text: str) -> str:
+    """Reject an empty name, with which a token would be valid for every zone."""
+    if not text:
+        raise ValueError("must not be empty")
+    return text
+
+
+zone_argument = click.argument(
+    "zone",
+    type=Parsed("zone", _not_empty, None),
+    shell_complete=complete_names("zone"),
+    help="the name of the zone",
+)
+_kinds_argument = click.argument(
+    "kinds", nargs=-1, metavar="[KIND]...", help="only the differences of these kinds"
+)
+
+
+def any_zone_argument(text: str) -> Decorator:
+    """Add the optional argument ZONE, with this help."""
+    return click.argument("zone", default="", shell_complete=complete_names("zone"), help=text)
+
+
+@dataclass(frozen=True)
+class ConfirmFlags:
+    """How a confirmation proceeds."""
+
+    yes: bool = flag("--yes", is_flag=True, help="do not ask for confirmation")
+    wait_s: float = flag(
+        "--timeout", type=DURATION, default="5m", help="for each step of a change of the CA (default: 5m)"
+    )
+    force: bool = flag(
+        "--force", is_flag=True, help="change the CA without waiting for proxies; connections may fail"
     )
 
 
@@ -73,95 +111,142 @@ def plan_lines(link: Document) -> Iterator[str]:
 # --- the commands ----------------------------------------------------------------------------
 
 
-def confirm(args: argparse.Namespace, *, takes_over: bool = False, asks_for_deletions: bool = True) -> int:
-    """Exit status 1 if the plan has changed, or a step takes too long.
+@command()
+@any_zone_argument("only this zone (default: all)")
+@_kinds_argument
+@pass_flags(ConfirmFlags)
+@output_option(TABLE)
+@connection_options
+def confirm(
+    zone: str, kinds: Sequence[str], flags: ConfirmFlags, output: str, connection: Connection
+) -> None:
+    """Show what is held after a restore, a loss or a takeover, and release it."""
+    with narration(output):
+        zones = _confirm(connection.client(), zone, kinds, flags)
+    show(output, {"confirmed": zones})
+
+
+@command()
+@zone_argument
+@_kinds_argument
+@pass_flags(ConfirmFlags)
+@output_option(TABLE)
+@connection_options
+def take_over(
+    zone: str, kinds: Sequence[str], flags: ConfirmFlags, output: str, connection: Connection
+) -> None:
+    """Do the same as `confirm`, also for a zone that has not connected yet."""
+    with narration(output):
+        zones = _confirm(connection.client(), zone, kinds, flags, takes_over=True)
+    show(output, {"confirmed": zones})
+
+
+@command()
+@zone_argument
+@_kinds_argument
+@pass_flags(ConfirmFlags)
+@output_option(TABLE)
+@connection_options
+def allow_deletions(
+    zone: str, kinds: Sequence[str], flags: ConfirmFlags, output: str, connection: Connection
+) -> None:
+    """Do the same as `confirm`, without a question if only deletions are held."""
+    with narration(output):
+        zones = _confirm(connection.client(), zone, kinds, flags, asks_for_deletions=False)
+    show(output, {"confirmed": zones})
+
+
+def _confirm(
+    client: Client,
+    zone: str,
+    kinds: Sequence[str],
+    flags: ConfirmFlags,
+    *,
+    takes_over: bool = False,
+    asks_for_deletions: bool = True,
+) -> list[str]:
+    """Return the zones that were confirmed. Raises CommandError if the plan has changed, or a step takes too long.
 
     takes_over: also if the zone has not asked for it yet.
     """
-    try:
-        timeout_s = parse_s(args.timeout)
-    except ValueError as error:
-        raise CommandError(f"--timeout: {error}") from None
-    client = client_of(args)
     is_global = client.call("GET", "/config").body.get("mode") == "global"
     if takes_over and not is_global:
         raise CommandError("this is not a global control plane; give the address of Global with --cp-address")
     every = list(all_items(client, "/zone-links"))
-    chosen = [each for each in every if args.zone in ("", each["zone"])]
-    if args.zone and not chosen and not takes_over:
-        raise CommandError(f"there is no zone {args.zone}; see `raftmesh zone status`")
+    chosen = [each for each in every if zone in ("", each["zone"])]
+    if zone and not chosen and not takes_over:
+        raise CommandError(f"there is no zone {zone}; see `raftmesh zone status`")
     holding = [each for each in chosen if any(is_global or side == "here" for side, _ in sides(each))]
     # A zone that waits is only let in by name, unless it merely waits because Global was restored.
-    waiting = [each for each in chosen if each["awaitsTakeover"] and (args.zone or each["connected"])]
-    zones = [args.zone] if takes_over else [each["zone"] for each in waiting]
-    returns = _returns(args, client, every, holding, is_global=is_global)
+    waiting = [each for each in chosen if each["awaitsTakeover"] and (zone or each["connected"])]
+    zones = [zone] if takes_over else [each["zone"] for each in waiting]
+    returns = _returns(client, zone, kinds, every, holding, is_global=is_global, force=flags.force)
     if not holding and not zones and not returns:
-        return _done(args, [], "nothing to confirm")
-    _print_plan(args, client, chosen, zones, returns)
+        print("nothing to confirm")
+        return []
+    _print_plan(client, chosen, zones, returns)
     only_deletes = not zones and not any(
         each.get("changed") for link in holding for _, held in sides(link) for each in held
     )
-    if (asks_for_deletions or not only_deletes) and not confirmed(args):
-        return 0
+    if (asks_for_deletions or not only_deletes) and not confirmed(flags.yes):
+        return []
     for each in returns:
-        each.trust(timeout_s, force=args.force)
-    for zone in zones:
-        client.call("PUT", _path(zone, "/takeover"), body={})
+        each.trust(flags.wait_s, force=flags.force)
+    for name in zones:
+        client.call("PUT", _path(name, "/takeover"), body={})
     for link in holding:
         body = {"plan": link["plan"]} if "plan" in link else {}
         client.call(
             "PUT",
             _path(link["zone"], "/confirmation"),
-            body=body | ({"kinds": args.kinds} if args.kinds else {}),
+            body=body | ({"kinds": kinds} if kinds else {}),
         )
     for each in returns:
-        _await_zones(client, each, 0.0 if args.force else timeout_s)
-        each.finish(timeout_s, force=args.force)
+        _await_zones(client, each, 0.0 if flags.force else flags.wait_s)
+        each.finish(flags.wait_s, force=flags.force)
     names = sorted({*zones, *(link["zone"] for link in holding)})
-    return _done(args, names, f"confirmed: {', '.join(names)}" if names else "done")
+    print(f"confirmed: {', '.join(names)}" if names else "done")
+    return names
 
 
 def _returns(
-    args: argparse.Namespace,
     client: Client,
+    zone: str,
+    kinds: Sequence[str],
     every: Sequence[Document],
     holding: Sequence[Document],
     *,
     is_global: bool,
+    force: bool,
 ) -> list[Return]:
     """The changes of CAs that belong to this confirmation. Raises CommandError if they cannot be done in steps."""
     from raftmesh.cli.identity.returning import (
         returns_of,  # slow to import, and `zone status` does not need it
     )
 
-    if args.kinds and not {"Mesh", "Secret"} & set(args.kinds):
+    if kinds and not {"Mesh", "Secret"} & set(kinds):
         return []
-    named = [each for each in every if each["zone"] == args.zone]
+    named = [each for each in every if each["zone"] == zone]
     if not holding and any(each["awaitsTakeover"] and each["language"] == "events" for each in named):
         return []  # once it is let in, it holds another CA by itself
     if not is_global:
-        if not args.force and any(link.get("roots") and link["connected"] for link in holding):
+        if not force and any(link.get("roots") and link["connected"] for link in holding):
             raise CommandError(
                 "the Mesh or its Secrets are held, so the zone may get another CA than other zones; run this on "
                 "Global, which changes it in steps, or here with --force"
             )
         return []
     found = returns_of(client, every)
-    if args.zone and not args.force and any(each.zones - {args.zone} for each in found):
+    if zone and not force and any(each.zones - {zone} for each in found):
         raise CommandError(
             "other zones hold the same CA; confirm all zones together, or this one with --force"
         )
-    return [] if args.zone and args.force else found
+    return [] if zone and force else found
 
 
 def _print_plan(
-    args: argparse.Namespace,
-    client: Client,
-    links: Sequence[Document],
-    zones: Sequence[str],
-    returns: Sequence[Return],
+    client: Client, links: Sequence[Document], zones: Sequence[str], returns: Sequence[Return]
 ) -> None:
-    out = sys.stdout if args.output == "table" else sys.stderr
     for link in links:
         waits = [f"  {link['awaitsTakeover']}"] if link["awaitsTakeover"] else []
         if waits and link["zone"] in zones:
@@ -169,10 +254,10 @@ def _print_plan(
         elif waits:
             waits.append("  it goes on waiting until it is confirmed by name")
         if lines := [*waits, *plan_lines(link)]:
-            print(f"zone {link['zone']}:", *lines, sep="\n", file=out)
+            print(f"zone {link['zone']}:", *lines, sep="\n")
     for each in returns:
-        print(f"mesh {each.mesh!r}: all zones change to the CA that Global has, in three steps", file=out)
-        print("  if it was retired because it leaked, see docs/zones.md#after-a-restore first", file=out)
+        print(f"mesh {each.mesh!r}: all zones change to the CA that Global has, in three steps")
+        print("  if it was retired because it leaked, see docs/zones.md#after-a-restore first")
     if zones:
         meshes = ", ".join(str(each["name"]) for each in all_items(client, "/meshes")) or "none"
         print(
@@ -203,23 +288,3 @@ def _await_zones(client: Client, change: Return, timeout_s: float) -> None:
 
 def _path(zone: str, last: str) -> str:
     return f"/zone-links/{quote(zone, safe='')}{last}"
-
-
-def _done(args: argparse.Namespace, zones: Sequence[str], text: str) -> int:
-    sys.stdout.write(f"{text}\n" if args.output == "table" else render({"confirmed": zones}, args.output))
-    return 0
-
-
-COMMANDS: tuple[tuple[str, str, Callable[[argparse.Namespace], int]], ...] = (
-    ("confirm", "show what is held after a restore, a loss or a takeover, and release it", confirm),
-    (
-        "take-over",
-        "the same as `confirm`, also for a zone that has not connected yet",
-        lambda args: confirm(args, takes_over=True),
-    ),
-    (
-        "allow-deletions",
-        "the same as `confirm`, without a question if only deletions are held",
-        lambda args: confirm(args, asks_for_deletions=False),
-    ),
-)

@@ -2,65 +2,93 @@
 
 from __future__ import annotations
 
-import argparse
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.parameters import complete_names, exclusive, flag
 
-_SWITCHES = (
-    ("--producer-policies", "producerPolicies", "pass its policies with the role producer on to other zones"),
-    (
-        "--signing-keys",
-        "signingKeys",
-        "send it the private keys for dataplane tokens, which a zone of Kuma needs",
-    ),
-    (
-        "--separate-calls",
-        "separateCalls",
-        "accept its calls over several connections, from an HTTP/2 load balancer",
-    ),
-    ("--local-addresses", "localAddresses", "pass loopback addresses of its ingresses on to other machines"),
-)
+_SWITCHES = {
+    "--producer-policies": "producerPolicies",
+    "--signing-keys": "signingKeys",
+    "--separate-calls": "separateCalls",
+    "--local-addresses": "localAddresses",
+}
 
 
-def add_flags(parser: argparse.ArgumentParser) -> None:
-    """Add a flag for each permission, and one that withdraws it."""
-    group = parser.add_mutually_exclusive_group()
-    text = "accept it by its name and address, e.g. Kuma 2.14; requires --from"
-    group.add_argument("--without-token", action="store_const", const=True, dest="without_token", help=text)
-    text = "require a token again"
-    group.add_argument("--with-token", action="store_const", const=False, dest="without_token", help=text)
-    group = parser.add_mutually_exclusive_group()
-    text = "accept it only from these addresses or networks (repeatable; replaces the list)"
-    group.add_argument("--from", action="append", dest="networks", metavar="CIDR", help=text)
-    text = "accept it from any address, with a token"
-    group.add_argument("--from-anywhere", action="store_const", const=[], dest="networks", help=text)
-    group = parser.add_mutually_exclusive_group()
-    text = "exchange only resources of these meshes (repeatable; replaces the list); the zone deletes other meshes"
-    group.add_argument("--mesh", action="append", dest="meshes", metavar="MESH", help=text)
-    text = "exchange resources of all meshes"
-    group.add_argument("--all-meshes", action="store_const", const=[], dest="meshes", help=text)
-    for flag, _, text in _SWITCHES:
-        parser.add_argument(flag, action=argparse.BooleanOptionalAction, help=text)
-    text = "store at most so many of its resources (default 100000); other zones get at most a tenth of that"
-    parser.add_argument("--max-resources", type=int, metavar="N", help=text)
-    text = "store at most so many bytes of them (default 268435456); other zones get at most a 32nd of that"
-    parser.add_argument("--max-bytes", type=int, metavar="N", help=text)
+def _switch(name: str, text: str) -> Any:
+    return flag(f"--{name}/--no-{name}", default=None, help=text)
 
 
-def changes(args: argparse.Namespace) -> dict[str, Any]:
-    """The fields that the flags change. Raises CommandError."""
-    given = {
-        "withoutToken": args.without_token,
-        "from": args.networks,
-        "meshes": args.meshes,
-        "producerPolicies": args.producer_policies,
-        "signingKeys": args.signing_keys,
-        "separateCalls": args.separate_calls,
-        "localAddresses": args.local_addresses,
-        "maxResources": args.max_resources,
-        "maxBytes": args.max_bytes,
+@dataclass(frozen=True)
+class PermissionFlags:
+    """A flag for each permission, and one that withdraws it. None leaves a permission as it is."""
+
+    without_token: bool = flag(
+        "--without-token",
+        is_flag=True,
+        help="accept it by its name and address, e.g. Kuma 2.14; requires --from",
+    )
+    with_token: bool = flag("--with-token", is_flag=True, help="require a token again")
+    networks: Sequence[str] = flag(
+        "--from",
+        multiple=True,
+        metavar="CIDR",
+        help="accept it only from these addresses or networks (repeatable; replaces the list)",
+    )
+    from_anywhere: bool = flag(
+        "--from-anywhere", is_flag=True, help="accept it from any address, with a token"
+    )
+    meshes: Sequence[str] = flag(
+        "--mesh",
+        multiple=True,
+        metavar="MESH",
+        shell_complete=complete_names("mesh"),
+        help="exchange only resources of these meshes (repeatable; replaces the list); the zone deletes other meshes",
+    )
+    all_meshes: bool = flag("--all-meshes", is_flag=True, help="exchange resources of all meshes")
+    producer_policies: bool | None = _switch(
+        "producer-policies", "pass its policies with the role producer on to other zones"
+    )
+    signing_keys: bool | None = _switch(
+        "signing-keys", "send it the private keys for dataplane tokens, which a zone of Kuma needs"
+    )
+    separate_calls: bool | None = _switch(
+        "separate-calls", "accept its calls over several connections, from an HTTP/2 load balancer"
+    )
+    local_addresses: bool | None = _switch(
+        "local-addresses", "pass loopback addresses of its ingresses on to other machines"
+    )
+    max_resources: int | None = flag(
+        "--max-resources",
+        type=int,
+        metavar="N",
+        help="store at most so many of its resources (default 100000); other zones get at most a tenth of that",
+    )
+    max_bytes: int | None = flag(
+        "--max-bytes",
+        type=int,
+        metavar="N",
+        help="store at most so many bytes of them (default 268435456); other zones get at most a 32nd of that",
+    )
+
+
+def changes(flags: PermissionFlags) -> dict[str, Any]:
+    """Return the fields that the flags change. Raises CommandError."""
+    exclusive({"--without-token": flags.without_token, "--with-token": flags.with_token})
+    exclusive({"--from": flags.networks, "--from-anywhere": flags.from_anywhere})
+    exclusive({"--mesh": flags.meshes, "--all-meshes": flags.all_meshes})
+    given: dict[str, Any] = {
+        "withoutToken": False if flags.with_token else flags.without_token or None,
+        "from": [] if flags.from_anywhere else list(flags.networks) or None,
+        "meshes": [] if flags.all_meshes else list(flags.meshes) or None,
+        "producerPolicies": flags.producer_policies,
+        "signingKeys": flags.signing_keys,
+        "separateCalls": flags.separate_calls,
+        "localAddresses": flags.local_addresses,
+        "maxResources": flags.max_resources,
+        "maxBytes": flags.max_bytes,
     }
     found = {name: value for name, value in given.items() if value is not None}
     if not found:
@@ -79,7 +107,7 @@ def lines(permissions: Mapping[str, Any]) -> Iterator[str]:
     yield f"connects:    {'without' if permissions['withoutToken'] else 'with'} a token, from {networks}"
     yield f"meshes:      {', '.join(permissions['meshes']) or 'all'}"
     yield f"budget:      {permissions['maxResources']} resources, {permissions['maxBytes']} bytes"
-    if allowed := [flag for flag, name, _ in _SWITCHES if permissions[name]]:
+    if allowed := [switch for switch, name in _SWITCHES.items() if permissions[name]]:
         yield f"allowed:     {' '.join(allowed)}"
 
 

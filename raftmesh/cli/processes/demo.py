@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from raftmesh.cli.terminal import write_raw
+from raftmesh.cli.output import write_raw
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-import argparse
 import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import click
 
 from dp.envoy.process import ENVOY_LOG_LEVELS
+from dp.errors import BadInput
 from mesh.formats.booleans import parse_bool
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
-from raftmesh.cli.processes.dp_logging import add_log_flags
+from raftmesh.cli.parameters import FILE, Parsed, duration, flag
 
 # The environment variables that are read, without the prefix RAFTMESH_ or KUMA_.
 VARIABLES = frozenset(
@@ -55,233 +60,243 @@ VARIABLES = frozenset(
 )
 
 
-def add_flags(parser: argparse.ArgumentParser) -> None:
-    """Add all of them."""
-    _add_proxy_flags(parser)
-    _add_envoy_flags(parser)
-    _add_state_flags(parser)
-    _add_service_flags(parser)
-    add_log_flags(parser)
-
-
 def env(name: str, default: str = "") -> str:
     """The value of a variable in VARIABLES."""
     assert name in VARIABLES
     return os.environ.get(f"RAFTMESH_{name}", os.environ.get(f"KUMA_{name}", default))
 
 
-def _boolean(text: str) -> bool:
-    try:
-        return parse_bool(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
+SECONDS = duration(BadInput)
+_BOOLEAN: dict[str, Any] = {
+    "type": Parsed("[bool]", parse_bool, None),
+    "is_flag": False,
+    "flag_value": "true",
+}
 
 
-def _add_proxy_flags(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument
-    add(
+def _flag(*names: str, variables: str = "", **attributes: Any) -> Any:
+    """Declare a flag, by default an optional string. variables: those of VARIABLES that stand for it, by precedence."""
+    assert VARIABLES.issuperset(variables.split())
+    envvar = [f"{prefix}_{name}" for name in variables.split() for prefix in ("RAFTMESH", "KUMA")]
+    return flag(*names, envvar=envvar or None, **{"default": "", **attributes})
+
+
+def _port_flag(*names: str, **attributes: Any) -> Any:
+    return _flag(*names, **{"type": int, "metavar": "PORT", "default": None, **attributes})
+
+
+@dataclass(frozen=True)
+class RunFlags:
+    """The flags of `raftmesh dp run`, but those of its log."""
+
+    cp_addresses: Sequence[str] = flag(
         "--cp-address",
-        action="append",
-        default=[],
+        multiple=True,
         metavar="URL",
         help="the URL of a control plane; repeat for more (default: https://localhost:5678)",
     )
-    add("--name", default=env("DATAPLANE_NAME"), help="name of the proxy (default: from the file)")
-    add("-m", "--mesh", default=env("DATAPLANE_MESH"), help="mesh of the proxy (default: from the file)")
-    add(
+    name: str = _flag("--name", variables="DATAPLANE_NAME", help="name of the proxy (default: from the file)")
+    mesh: str = _flag(
+        "-m", "--mesh", variables="DATAPLANE_MESH", help="mesh of the proxy (default: from the file)"
+    )
+    proxy_type: str = _flag(
         "--proxy-type",
-        default=env("DATAPLANE_PROXY_TYPE", SIDECAR),
-        choices=sorted(KIND_OF_TYPE),
+        variables="DATAPLANE_PROXY_TYPE",
+        type=click.Choice(sorted(KIND_OF_TYPE)),
+        default=SIDECAR,
         help="the type of the proxy",
     )
-    add(
+    dataplane_file: str = _flag(
         "-d",
         "--dataplane-file",
-        default=env("DATAPLANE_RUNTIME_RESOURCE_PATH"),
+        variables="DATAPLANE_RUNTIME_RESOURCE_PATH",
+        type=FILE,
         help="YAML of the Dataplane",
     )
-    add("--dataplane", default=env("DATAPLANE_RUNTIME_RESOURCE"), help="the Dataplane itself, as YAML")
-    add(
+    dataplane: str = _flag(
+        "--dataplane", variables="DATAPLANE_RUNTIME_RESOURCE", help="the Dataplane itself, as YAML"
+    )
+    dataplane_var: Sequence[str] = flag(
         "-v",
         "--dataplane-var",
-        action="append",
-        default=[],
+        multiple=True,
         metavar="NAME=VALUE",
         help="the value of {{ NAME }} in the Dataplane",
     )
-    add(
+    dataplane_token: str = _flag(
         "--dataplane-token",
-        default=env("DATAPLANE_RUNTIME_TOKEN"),
+        variables="DATAPLANE_RUNTIME_TOKEN",
         help="the proxy's token; prefer a file, since other users can see arguments",
     )
-    add(
+    dataplane_token_file: str = _flag(
         "--dataplane-token-file",
-        default=env("DATAPLANE_RUNTIME_TOKEN_PATH"),
+        variables="DATAPLANE_RUNTIME_TOKEN_PATH",
+        type=FILE,
         help="a file with the proxy's token; it may be replaced while the proxy runs",
     )
-    add("--ca-cert-file", default=env("CONTROL_PLANE_CA_CERT_FILE"), help="CA of the control planes (PEM)")
-    add(
+    ca_cert_file: str = _flag(
+        "--ca-cert-file",
+        variables="CONTROL_PLANE_CA_CERT_FILE",
+        type=FILE,
+        help="CA of the control planes (PEM)",
+    )
+    skip_verify: bool = _flag(
         "--skip-verify",
-        nargs="?",
-        const=True,
-        type=_boolean,
-        default=env("CONTROL_PLANE_TLS_SKIP_VERIFY") or False,
-        metavar="BOOL",
+        variables="CONTROL_PLANE_TLS_SKIP_VERIFY",
+        default="false",
         help="do not verify the control planes (tests only)",
+        **_BOOLEAN,
     )
-    add(
+    bind_outbounds: bool = _flag(
         "--bind-outbounds",
-        nargs="?",
-        const=True,
-        type=_boolean,
-        default=env("DATAPLANE_RUNTIME_BIND_OUTBOUNDS") or False,
-        metavar="BOOL",
+        variables="DATAPLANE_RUNTIME_BIND_OUTBOUNDS",
+        default="false",
         help="listen on the virtual IPs of destinations, without redirection; `ipam` must take them from 127.0.0.0/8",
+        **_BOOLEAN,
     )
 
-
-def _add_envoy_flags(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument
-    add(
+    # Envoy
+    binary_path: str = _flag(
         "--binary-path",
-        default=env("DATAPLANE_RUNTIME_BINARY_PATH"),
+        variables="DATAPLANE_RUNTIME_BINARY_PATH",
+        type=FILE,
         help="Envoy (default: the bundled one)",
     )
-    add(
+    access_log_dir: str = flag(
         "--access-log-dir",
-        default=os.environ.get("LOGS_DIRECTORY", "").partition(":")[0],
+        type=FILE,
+        default=lambda: os.environ.get("LOGS_DIRECTORY", "").partition(":")[0],
         help="the directory in which policies may write logs (default: systemd's LogsDirectory, else none)",
     )
-    add(
+    work_dir: str = _flag(
         "--work-dir",
         "--config-dir",
-        default=env("DATAPLANE_RUNTIME_WORK_DIR") or env("DATAPLANE_RUNTIME_CONFIG_DIR"),
+        variables="DATAPLANE_RUNTIME_WORK_DIR DATAPLANE_RUNTIME_CONFIG_DIR",
+        type=FILE,
         help="a private directory for Envoy's bootstrap, sockets and log (default: a temporary one)",
     )
-    add(
+    concurrency: int | None = _flag(
         "--concurrency",
-        type=int,
-        default=env("DATAPLANE_RUNTIME_CONCURRENCY") or None,
-        help="worker threads of Envoy (default: by the CPUs available)",
-    )
-    add(
-        "--admin-port",
+        variables="DATAPLANE_RUNTIME_CONCURRENCY",
         type=int,
         default=None,
-        metavar="PORT",
+        help="worker threads of Envoy (default: by the CPUs available)",
+    )
+    admin_port: int | None = _port_flag(
+        "--admin-port",
         help="the port at which control planes reach Envoy's admin API (mutual TLS); 0: none (default: a free port)",
     )
-    add(
+    drain_time_s: float | None = _flag(
         "--drain-time",
-        default=env("DATAPLANE_DRAIN_TIME"),
+        variables="DATAPLANE_DRAIN_TIME",
+        type=SECONDS,
+        default=None,
         help="how long open connections may finish (default: 30s; none after Ctrl-C)",
     )
-    add(
+    envoy_log_level: str = _flag(
         "--envoy-log-level",
-        default=env("DATAPLANE_RUNTIME_ENVOY_LOG_LEVEL", "info"),
-        choices=ENVOY_LOG_LEVELS,
+        variables="DATAPLANE_RUNTIME_ENVOY_LOG_LEVEL",
+        type=click.Choice(ENVOY_LOG_LEVELS),
+        default="info",
         help="what Envoy logs (default: info)",
     )
-    add(
+    keep_envoy: bool = flag(
         "--keep-envoy",
-        action="store_true",
+        is_flag=True,
         help="if this runner is killed, Envoy goes on, and the next runner takes it over",
     )
-    add(
+    envoy_component_log_level: str = _flag(
         "--envoy-component-log-level",
-        default=env("DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL"),
+        variables="DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL",
         help="the same for parts of Envoy, e.g. upstream:debug,rbac:debug",
     )
-    add(
+    bootstrap_timeout_s: float = _flag(
         "--bootstrap-timeout",
-        default=env("CONTROL_PLANE_RETRY_MAX_DURATION", "5m"),
-        help="how long to retry until a control plane answers (default: 5m)",
+        variables="CONTROL_PLANE_RETRY_MAX_DURATION",
+        type=SECONDS,
+        default="5m",
+        help="how long to retry until a control plane responds (default: 5m)",
     )
 
-
-def _add_state_flags(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
+    # What is kept on disk
+    join_token_file: str = _flag(
         "--join-token-file",
-        metavar="FILE",
+        type=FILE,
         help="instead of a token: a join token, with which the proxy obtains one of its own at its first start",
     )
-    parser.add_argument(
+    state_dir: str = _flag(
         "--state-dir",
+        type=FILE,
         metavar="DIR",
         help="where the renewed token is kept (default: --cache-dir, $STATE_DIRECTORY, or beside the token file)",
     )
-    parser.add_argument(
+    cache_dir: str = _flag(
         "--cache-dir",
+        type=FILE,
         metavar="DIR",
         help="keep the last configuration and certificate there, encrypted, to start without a control plane",
     )
-    parser.add_argument(
+    cache_key_file: str = _flag(
         "--cache-key-file",
-        metavar="FILE",
+        type=FILE,
         help="32 or more random bytes that encrypt it, with this machine's ID (default: created in DIR)",
     )
 
-
-def _add_service_flags(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument
-    add("--transparent-proxy", action="store_true", help="this host's traffic is redirected to the proxy")
-    add(
+    # Services of the runner
+    transparent_proxy: bool = flag(
+        "--transparent-proxy", is_flag=True, help="this host's traffic is redirected to the proxy"
+    )
+    transparent_proxy_config: Sequence[str] = flag(
         "--transparent-proxy-config",
-        action="append",
-        default=[],
-        type=lambda path: "/dev/stdin" if path == "-" else path,
-        metavar="FILE",
+        type=FILE,
+        multiple=True,
         help="the settings of `raftmesh install transparent-proxy`; - for standard input",
     )
-    add(
+    dns_enabled: bool = _flag(
         "--dns-enabled",
-        nargs="?",
-        const="true",
-        type=lambda text: str(_boolean(text)).lower(),
-        default=env("DNS_ENABLED") or "true",
+        variables="DNS_ENABLED",
+        default="true",
         help="answer DNS queries if traffic is redirected (default: true)",
+        **_BOOLEAN,
     )
-    add(
+    dns_port: int | None = _port_flag(
         "--dns-port",
         "--dns-proxy-port",
-        type=int,
-        default=env("DNS_PROXY_PORT") or env("DNS_CORE_DNS_PORT") or None,
-        metavar="PORT",
+        variables="DNS_PROXY_PORT DNS_CORE_DNS_PORT",
         help="the port of the DNS server (default: where the rules lead, else 15053)",
     )
-    add(
+    readiness_port: int | None = _port_flag(
         "--readiness-port",
-        type=int,
-        default=env("READINESS_PORT") or None,
-        metavar="PORT",
+        variables="READINESS_PORT",
         help="the port of /ready; 0: none (default: 9902, or a free port if another proxy has it)",
     )
-    add(
+    application_probe_proxy_port: int = _port_flag(
         "--application-probe-proxy-port",
-        type=int,
-        default=env("APPLICATION_PROBE_PROXY_PORT", "0"),
-        metavar="PORT",
+        variables="APPLICATION_PROBE_PROXY_PORT",
+        default=0,
         help="where orchestrators check the application: /PORT/PATH, /tcp/PORT, /grpc/PORT (default: 0, none)",
     )
-    add(
+    access_log_size: int = flag(
         "--access-log-size",
-        type=int,
         default=100,
         metavar="MB",
         help="move a larger file of access logs to FILE.1; 0: never, e.g. with logrotate (default: 100)",
     )
-    add(
+    metrics_cert_path: str = _flag(
         "--metrics-cert-path",
-        default=env("DATAPLANE_RUNTIME_METRICS_CERT_PATH"),
+        variables="DATAPLANE_RUNTIME_METRICS_CERT_PATH",
+        type=FILE,
         help="for scrapes with TLS",
     )
-    add(
+    metrics_key_path: str = _flag(
         "--metrics-key-path",
-        default=env("DATAPLANE_RUNTIME_METRICS_KEY_PATH"),
+        variables="DATAPLANE_RUNTIME_METRICS_KEY_PATH",
+        type=FILE,
         help="the key of --metrics-cert-path",
     )
-    add(
+    spire_socket: str = _flag(
         "--spire-socket",
-        default=env("DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH"),
+        variables="DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH",
+        type=FILE,
         help="of the SPIRE agent, for a MeshIdentity of type Spire (default: /tmp/spire-agent/public/api.sock)",
     )

@@ -1,25 +1,31 @@
 """`raftmesh dp install`, `uninstall` and `wait`: a proxy as a service of this host.
 
-What they need is imported when they run: `raftmesh dp run` has the same parser, and must start fast and stay small.
+What they need is imported when they run: `raftmesh dp run` imports this module, and must start fast and stay small.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import sys
 import time
-from collections.abc import Iterable
-from dataclasses import replace
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dp.errors import BadInput, RunnerError
+import click
+
+from dp.errors import BadInput
 from dp.http.client import Address, Failed, request
 from dp.options import TOKEN_FILE_BYTES_MAX, Options, check_addresses, read_limited, token_in_file
 from mesh.errors import Invalid
-from mesh.formats.durations import parse_s
+from mesh.formats.durations import format_s
+from raftmesh.cli.command import command
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import Progress, show
+from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
+from raftmesh.cli.processes.dp_flags import SECONDS
 
 if TYPE_CHECKING:
     from dp.host.service import Installation
@@ -31,114 +37,107 @@ ANSWER_S = 5.0
 CONTROL_PLANE_PORTS = (5676, 5678, 5680, 5681, 5682, 5683, 5685)
 
 
-def register(actions: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add the subcommands of `raftmesh dp`."""
-    add = actions.add_parser("install", help="install a proxy for a service of this host (systemd)")
-    add.add_argument("service", help="the name of the service in the mesh")
-    add.add_argument("--port", type=int, required=True, help="the port on which the service listens")
-    add.add_argument("--protocol", default="http", help="http (default), http2, grpc, tcp, kafka")
-    add.add_argument(
+@dataclass(frozen=True)
+class InstallFlags:
+    """The proxy of a service of this host."""
+
+    port: int = flag("--port", type=int, required=True, help="the port on which the service listens")
+    protocol: str = flag("--protocol", default="http", help="http (default), http2, grpc, tcp, kafka")
+    cp_addresses: Sequence[str] = flag(
         "--cp-address",
-        action="append",
+        multiple=True,
         required=True,
         metavar="URL",
         help="port 5678 of a replica; repeat for more",
     )
-    token = add.add_mutually_exclusive_group(required=True)
-    token.add_argument("--token-file", help="a token for this proxy (raftmesh generate dataplane-token)")
-    token.add_argument(
-        "--join-token-file", help="a join token for its service (raftmesh generate join-token)"
-    )
-    add.add_argument("--ca-cert-file", default="", help="CA of the control planes (PEM)")
-    add.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
-    add.add_argument("--name", default="", help="name of the proxy (default: SERVICE-HOST)")
-    add.add_argument(
-        "--address",
+    token_file: str = flag(
+        "--token-file",
+        type=FILE,
         default="",
-        help="this host's address for other proxies (default: found)",
+        help="a token for this proxy (raftmesh generate dataplane-token)",
     )
-    add.add_argument("--exclude-inbound-ports", default="", help="besides 22, such as 9100,9182")
-    add.add_argument("--exclude-outbound-ports", default="", help="not redirected, such as 5432")
-    add.add_argument("--no-cache", action="store_true", help="keep no configuration or certificate on disk")
-    add.set_defaults(handler=_install)
-    gone = actions.add_parser("uninstall", help="remove what `raftmesh dp install` has installed")
-    gone.set_defaults(handler=_uninstall)
-    wait = actions.add_parser("wait", help="wait until the proxy of this host is ready")
-    wait.add_argument(
-        "--url",
-        default=f"http://localhost:{READINESS_PORT}/ready",
-        help="its readiness (default: %(default)s)",
+    join_token_file: str = flag(
+        "--join-token-file",
+        type=FILE,
+        default="",
+        help="instead, a join token for its service (raftmesh generate join-token)",
     )
-    wait.add_argument("--timeout", default="180s", help="how long to wait (default: %(default)s)")
-    wait.add_argument(
-        "--check-frequency", default="200ms", help="the pause between checks (default: %(default)s)"
+    ca_cert_file: str = flag("--ca-cert-file", type=FILE, default="", help="CA of the control planes (PEM)")
+    mesh: str = flag("-m", "--mesh", default="default", help="the name of the mesh")
+    name: str = flag("--name", default="", help="name of the proxy (default: SERVICE-HOST)")
+    address: str = flag(
+        "--address", default="", help="this host's address for other proxies (default: found)"
     )
-    wait.add_argument(
-        "--request-timeout", default="1s", help="the timeout of one check (default: %(default)s)"
+    exclude_inbound_ports: str = flag(
+        "--exclude-inbound-ports", default="", help="besides 22, such as 9100,9182"
     )
-    wait.add_argument(
-        "--unix-socket", default="", metavar="PATH", help="ask this socket for /ready instead of --url"
+    exclude_outbound_ports: str = flag(
+        "--exclude-outbound-ports", default="", help="not redirected, such as 5432"
     )
-    wait.add_argument("--pid", type=int, default=0, help="end, too, if this process has ended")
-    wait.set_defaults(handler=_wait)
+    no_cache: bool = flag("--no-cache", is_flag=True, help="keep no configuration or certificate on disk")
 
 
-def _install(args: argparse.Namespace) -> int:
+@command()
+@click.argument("service", help="the name of the service in the mesh")
+@pass_flags(InstallFlags)
+@output_option()
+def install(service: str, flags: InstallFlags, output: str) -> None:
+    """Install a proxy for a service of this host (systemd)."""
     from dp.host.checks import check_control_plane, check_owned_by_root, check_program
     from dp.host.service import check_other, create_user, remove, start, systemctl_path, write_files
     from dp.transparent_proxy.installation import DEFAULT_USER, user_id
 
+    exclusive({"--token-file": flags.token_file, "--join-token-file": flags.join_token_file}, required=True)
+    _require_root()
+    systemctl_path()
+    installation = installation_from(service, flags)
+    check_owned_by_root(installation.program)
+    is_there = check_other(installation)
+    installation = replace(installation, token=token_to_install(installation, flags.join_token_file))
+    check_control_plane(options_of(installation))
+    create_user()
+    check_program(installation.program, user_id(DEFAULT_USER))
+    write_files(installation)
     try:
-        _require_root()
-        systemctl_path()
-        installation = installation_from(args)
-        check_owned_by_root(installation.program)
-        is_there = check_other(installation)
-        installation = replace(installation, token=token_to_install(installation, args.join_token_file or ""))
-        check_control_plane(options_of(installation))
-        create_user()
-        check_program(installation.program, user_id(DEFAULT_USER))
-        write_files(installation)
-        try:
-            start()
-        except BaseException:
-            if not is_there:
-                remove()
-            raise
-    except RunnerError as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return error.exit_code
-    print(
+        start()
+    except BaseException:
+        if not is_there:
+            remove()
+        raise
+    show(
+        output,
+        installation.dataplane,
         f"{installation.dataplane['name']} is in the mesh. See it with `systemctl status raftmesh-dp`, remove it with "
-        f"`{installation.program} dp uninstall`"
+        f"`{installation.program} dp uninstall`",
     )
-    return 0
 
 
-def installation_from(args: argparse.Namespace) -> Installation:
+def installation_from(service: str, flags: InstallFlags) -> Installation:
     """What is to be installed. Raises BadInput."""
     from dp.host.checks import is_loopback, route_to
     from dp.host.service import Installation
     from dp.transparent_proxy.settings import merged
     from mesh.documents.codec import decode, to_document
 
-    addresses = check_addresses(args.cp_address)
+    addresses = check_addresses(flags.cp_addresses)
     ca_cert = (
-        read_limited(args.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file") if args.ca_cert_file else None
+        read_limited(flags.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file")
+        if flags.ca_cert_file
+        else None
     )
-    token = token_in_file(args.token_file, "--token-file", may_be_pipe=True) if args.token_file else ""
+    token = token_in_file(flags.token_file, "--token-file", may_be_pipe=True) if flags.token_file else ""
     routes = [route_to(address) for address in addresses]
-    address = args.address or routes[0].own
+    address = flags.address or routes[0].own
     if is_loopback(address):
         raise BadInput(
             f"--address: name this host's address for other proxies, as {address} only works on this host"
         )
-    tags = {"kuma.io/service": args.service, "kuma.io/protocol": args.protocol}
+    tags = {"kuma.io/service": service, "kuma.io/protocol": flags.protocol}
     document = {
         "type": "Dataplane",
-        "mesh": args.mesh,
-        "name": args.name or f"{args.service}-{os.uname().nodename.partition('.')[0].lower()}",
-        "networking": {"address": address, "inbound": [{"port": args.port, "tags": tags}]},
+        "mesh": flags.mesh,
+        "name": flags.name or f"{service}-{os.uname().nodename.partition('.')[0].lower()}",
+        "networking": {"address": address, "inbound": [{"port": flags.port, "tags": tags}]},
     }
     try:
         dataplane = to_document(decode(document))
@@ -148,8 +147,8 @@ def installation_from(args: argparse.Namespace) -> Installation:
     own = CONTROL_PLANE_PORTS if any(route.is_here for route in routes) else ()
     redirect = {
         "dns": {"enabled": True, "tcp": True},
-        "inbound": {"excludePorts": _ports(args.exclude_inbound_ports, own), "protectPorts": [args.port]},
-        "outbound": {"excludePorts": _ports(args.exclude_outbound_ports, own)},
+        "inbound": {"excludePorts": _ports(flags.exclude_inbound_ports, own), "protectPorts": [flags.port]},
+        "outbound": {"excludePorts": _ports(flags.exclude_outbound_ports, own)},
     }
     return Installation(
         program=str(Path(sys.argv[0]).absolute()),
@@ -158,7 +157,7 @@ def installation_from(args: argparse.Namespace) -> Installation:
         token=token,
         ca_cert=ca_cert,
         redirection=merged([{"redirect": redirect}]),
-        has_cache=not args.no_cache,
+        has_cache=not flags.no_cache,
     )
 
 
@@ -207,16 +206,15 @@ def _require_root() -> None:
         raise BadInput("this needs root privileges; run it with sudo")
 
 
-def _uninstall(args: argparse.Namespace) -> int:
+@command()
+@output_option()
+def uninstall(output: str) -> None:
+    """Remove what `raftmesh dp install` has installed."""
     from dp.host.service import remove
 
-    try:
-        _require_root()
-        print("the proxy was removed" if remove() else "there is no proxy")
-    except RunnerError as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return error.exit_code
-    return 0
+    _require_root()
+    is_removed = bool(remove())
+    show(output, {"removed": is_removed}, "the proxy was removed" if is_removed else "there is no proxy")
 
 
 def _local(url: str) -> tuple[Address, str]:
@@ -228,35 +226,46 @@ def _local(url: str) -> tuple[Address, str]:
     return Address(port=int(port)), f"/{path}"
 
 
-def _seconds(flag: str, text: str) -> float:
-    try:
-        return max(parse_s(text), 0.0)
-    except ValueError as error:
-        raise BadInput(f"{flag}: {error}") from None
-
-
-def _wait(args: argparse.Namespace) -> int:
-    """Exit with 0 once the proxy answers with 200."""
-    try:
-        address, path = (Address(path=args.unix_socket), "/ready") if args.unix_socket else _local(args.url)
-        deadline = time.monotonic() + _seconds("--timeout", args.timeout)
-        pause_s = max(_seconds("--check-frequency", args.check_frequency), PAUSE_MIN_S)
-        request_s = _seconds("--request-timeout", args.request_timeout) or deadline - time.monotonic()
-    except BadInput as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return error.exit_code
-    reason = ""
-    while time.monotonic() < deadline:
-        if args.pid and not Path(f"/proc/{args.pid}").exists():
-            print(f"Error: the proxy, process {args.pid}, has ended; see its log", file=sys.stderr)
-            return 1
-        try:
-            answer = request(address, "GET", path, timeout_s=request_s)
-            if answer.status == 200:
-                return 0
-            reason = answer.text.strip()
-        except Failed as error:
-            reason = str(error)
-        time.sleep(pause_s)
-    print(f"Error: the proxy is not ready after {args.timeout}: {reason}; see its log", file=sys.stderr)
-    return 1
+@command()
+@click.option(
+    "--url", default=f"http://localhost:{READINESS_PORT}/ready", show_default=True, help="its readiness"
+)
+@click.option(
+    "--timeout", "timeout_s", type=SECONDS, default="180s", show_default=True, help="how long to wait"
+)
+@click.option(
+    "--check-frequency",
+    "pause_s",
+    type=SECONDS,
+    default="200ms",
+    show_default=True,
+    help="the pause between checks",
+)
+@click.option(
+    "--request-timeout",
+    "request_s",
+    type=SECONDS,
+    default="1s",
+    show_default=True,
+    help="the timeout of one check",
+)
+@click.option("--unix-socket", type=FILE, default="", help="ask this socket for /ready instead of --url")
+@click.option("--pid", default=0, help="end, too, if this process has ended")
+def wait(url: str, timeout_s: float, pause_s: float, request_s: float, unix_socket: str, pid: int) -> None:
+    """Wait until the proxy of this host is ready."""
+    address, path = (Address(path=unix_socket), "/ready") if unix_socket else _local(url)
+    deadline, reason = time.monotonic() + timeout_s, ""
+    with Progress() as progress:
+        while time.monotonic() < deadline:
+            if pid and not Path(f"/proc/{pid}").exists():
+                raise CommandError(f"the proxy, process {pid}, has ended; see its log")
+            try:
+                response = request(address, "GET", path, timeout_s=request_s or timeout_s)
+                if response.status == 200:
+                    return
+                reason = response.text.strip()
+            except Failed as error:
+                reason = str(error)
+            progress.show(f"waiting for the proxy: {reason}")
+            time.sleep(max(pause_s, PAUSE_MIN_S))
+    raise CommandError(f"the proxy is not ready after {format_s(timeout_s)}: {reason}; see its log")

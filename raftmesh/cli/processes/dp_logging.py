@@ -2,73 +2,78 @@
 
 from __future__ import annotations
 
-import argparse
 import logging
 import os
 import sys
+from dataclasses import dataclass
+
+import click
 
 from dp.errors import BadInput
+from raftmesh.cli.parameters import FILE, flag
 
 _LEVELS = {"off": logging.CRITICAL + 1, "info": logging.INFO, "debug": logging.DEBUG}
 _SIZE_MB, _FILES = 100, 1_000
 
 
-def add_log_flags(parser: argparse.ArgumentParser) -> None:
-    """Add the flags that `start_logging` reads."""
-    add = parser.add_argument
-    add(
+@dataclass(frozen=True)
+class LogFlags:
+    """The flags of the runner's log."""
+
+    log_level: str = flag(
         "--log-level",
-        choices=_LEVELS,
+        type=click.Choice(tuple(_LEVELS)),
         default="info",
         help="what the runner logs; for Envoy see --envoy-log-level (default: info)",
     )
-    add("--log-output-path", default="", metavar="FILE", help="the runner's log (default: standard error)")
-    add(
+    log_output_path: str = flag(
+        "--log-output-path", type=FILE, default="", help="the runner's log (default: standard error)"
+    )
+    log_max_size: int = flag(
         "--log-max-size",
-        type=int,
         default=_SIZE_MB,
         metavar="MB",
-        help="move a larger log to FILE.1 (default: %(default)s)",
+        show_default=True,
+        help="move a larger log to FILE.1",
     )
-    add(
+    log_max_retained_files: int = flag(
         "--log-max-retained-files",
-        type=int,
         default=_FILES,
         metavar="COUNT",
-        help="how many old logs are kept (default: %(default)s)",
+        show_default=True,
+        help="how many old logs are kept",
     )
 
 
-def start_logging(args: argparse.Namespace) -> None:
+def start_logging(flags: LogFlags) -> None:
     """Configure the log of this process. Raises BadInput."""
-    level = _LEVELS[args.log_level]
+    level = _LEVELS[flags.log_level]
     # Libraries never log at the debug level: those for HTTP/2 would print headers, and with them the token.
     logging.basicConfig(
         level=max(level, logging.INFO),
         format="%(asctime)s %(levelname)s %(message)s",
-        handlers=[_handler(args)],
+        handlers=[_handler(flags)],
     )
     if level == logging.DEBUG:
         logging.getLogger("raftmesh.dp").setLevel(level)
 
 
-def _handler(args: argparse.Namespace) -> logging.Handler:
-    if args.log_max_size < 0 or args.log_max_retained_files < 0:
+def _handler(flags: LogFlags) -> logging.Handler:
+    if flags.log_max_size < 0 or flags.log_max_retained_files < 0:
         raise BadInput("--log-max-size and --log-max-retained-files: must not be negative")
-    if not args.log_output_path:
+    if not flags.log_output_path:
         handler: logging.Handler = logging.StreamHandler(sys.stderr)
     else:
-        handler = _file_handler(args)
-    handler.setLevel(_LEVELS[args.log_level])
+        handler = _file_handler(flags)
+    handler.setLevel(_LEVELS[flags.log_level])
     return handler
 
 
-def _file_handler(args: argparse.Namespace) -> logging.Handler:
-
+def _file_handler(flags: LogFlags) -> logging.Handler:
     from logging.handlers import RotatingFileHandler  # it imports much, and few runners need it
 
-    path = os.path.abspath(args.log_output_path)
-    size_bytes, count = (args.log_max_size or _SIZE_MB) << 20, args.log_max_retained_files or _FILES
+    path = os.path.abspath(flags.log_output_path)
+    size_bytes, count = (flags.log_max_size or _SIZE_MB) << 20, flags.log_max_retained_files or _FILES
     try:
         os.makedirs(os.path.dirname(path), exist_ok=True)
         return RotatingFileHandler(path, maxBytes=size_bytes, backupCount=count)

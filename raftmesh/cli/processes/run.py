@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import logging
@@ -11,6 +10,7 @@ import resource
 import sys
 from pathlib import Path
 
+import click
 import uvloop
 
 from cp.pki.certificates.server_tls import server_files
@@ -20,6 +20,8 @@ from cp.process.supervisor import supervise
 from cp.runtime.settings.loader import ConfigError, load
 from cp.runtime.settings.ports import StoreUnusable, Unusable, check_free, listeners
 from cp.runtime.settings.schema import Config
+from raftmesh.cli.command import group
+from raftmesh.cli.parameters import PATH
 from raftstore.errors import StoreError
 from raftstore.net.certificates import check_node
 from raftstore.replica.offline_recovery import prepare_rebuild
@@ -27,34 +29,32 @@ from raftstore.replica.offline_recovery import prepare_rebuild
 log = logging.getLogger(__name__)
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `cp` with its subcommands."""
-    group = commands.add_parser("cp", help="run the control plane")
-    actions = group.add_subparsers(dest="action", required=True, metavar="ACTION")
-    parser = actions.add_parser("run", help="run one replica of the control plane")
-    parser.add_argument("-c", "--config", "--config-file", type=Path, help="settings in YAML")
-    parser.add_argument(
-        "--log-level", choices=("debug", "info", "warning", "error"), help="overrides log.level"
-    )
-    parser.add_argument(
-        "--recover-from-peers",
-        action="store_true",
-        help="if the data is corrupt or missing, set it aside and rebuild it from the other replicas",
-    )
-    parser.set_defaults(handler=handle)
+@group()
+def cp() -> None:
+    """Run the control plane."""
 
 
-def handle(arguments: argparse.Namespace) -> int:
-    """Run until a signal. Each problem that prevents it is one line on standard error."""
+@cp.command()
+@click.option("-c", "--config", "--config-file", "config", type=PATH, help="settings in YAML")
+@click.option(
+    "--log-level", type=click.Choice(("debug", "info", "warning", "error")), help="overrides log.level"
+)
+@click.option(
+    "--recover-from-peers",
+    is_flag=True,
+    help="if the data is corrupt or missing, set it aside and rebuild it from the other replicas",
+)
+def run(config: Path | None, log_level: str | None, recover_from_peers: bool) -> int:
+    """Run one replica of the control plane."""
     environ = dict(os.environ)
-    if arguments.log_level:
-        environ["RAFTMESH_LOG_LEVEL"] = arguments.log_level
+    if log_level:
+        environ["RAFTMESH_LOG_LEVEL"] = log_level
     try:
-        loaded = load(arguments.config, environ)
+        loaded = load(config, environ)
         configure(loaded.config.log, "cp")
         for warning in loaded.warnings:
             log.warning("%s", warning)
-        if arguments.recover_from_peers:
+        if recover_from_peers:
             _prepare_rebuild(loaded.config)
         _run(loaded.config)
     except ConfigError as error:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import argparse
 import logging
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+
+import click
 
 from dp.errors import BadInput, RunnerError
 from dp.options import read_limited
@@ -25,7 +26,9 @@ from dp.transparent_proxy.installation import (
 )
 from dp.transparent_proxy.settings import Settings, from_environment, merged, put, read_file
 from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
-from raftmesh.cli.observability import install as observability
+from raftmesh.cli.command import group
+from raftmesh.cli.observability import install as monitoring
+from raftmesh.cli.parameters import FILE, Function
 from raftmesh.cli.processes import system_files
 
 FILE_BYTES_MAX = 1 << 20
@@ -39,6 +42,11 @@ class _Flag(NamedTuple):
     help: str
     is_switch: bool = False
     is_list: bool = False
+
+    @property
+    def parameter(self) -> str:
+        """The name under which a command gets its value."""
+        return self.name.removeprefix("--").replace("-", "_")
 
 
 FLAGS: Final = (
@@ -144,54 +152,38 @@ FLAGS: Final = (
 )
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    """Add `install` and `uninstall`."""
-    for name, text, handler in (
-        ("install", "redirect this host's traffic to its proxy", _install),
-        ("uninstall", "stop redirecting this host's traffic to its proxy", _uninstall),
-    ):
-        several = "set up systemd units, man pages, monitoring, or redirection"
-        group = commands.add_parser(name, help=several if name == "install" else text)
-        actions = group.add_subparsers(dest="what", required=True, metavar="WHAT")
-        parser = actions.add_parser("transparent-proxy", help=text)
-        parser.set_defaults(handler=handler)
-        parser.add_argument(
-            "--config", action="append", default=[], metavar="FILE", help="settings; - for standard input"
+def _setting_options(function: Function) -> Function:
+    """Add --config and FLAGS. A switch may have a value, as in kumactl: `--redirect-dns=false`."""
+    for each in reversed(FLAGS):
+        switch: dict[str, Any] = (
+            {"is_flag": False, "flag_value": "true", "metavar": "[BOOL]"} if each.is_switch else {}
         )
-        for flag in FLAGS:
-            _add(parser, flag)
-        if name == "install":
-            observability.add_to(actions)
-            system_files.add_to(actions)
-            parser.add_argument(
-                "--require-proxy",
-                action="store_true",
-                help="fail, and change nothing, unless the proxy accepts connections",
-            )
-            parser.add_argument(
-                "--if-changed", action="store_true", help="do nothing if these settings are installed already"
-            )
-        else:
-            parser.add_argument(
-                "--if-unused", action="store_true", help="do nothing while the proxy accepts connections"
-            )
+        function = click.option(each.name, each.parameter, multiple=each.is_list, help=each.help, **switch)(
+            function
+        )
+    text = "settings; - for standard input"
+    return click.option("--config", "paths", type=FILE, multiple=True, metavar="FILE", help=text)(function)
 
 
-def _add(parser: argparse.ArgumentParser, flag: _Flag) -> None:
-    help_text = flag.help.replace("%", "%%")
-    if flag.is_switch:
-        # `--redirect-dns=false`, too, as in kumactl.
-        parser.add_argument(flag.name, dest=flag.path, nargs="?", const="true", help=help_text)
-    elif flag.is_list:
-        parser.add_argument(flag.name, dest=flag.path, action="append", help=help_text)
-    else:
-        parser.add_argument(flag.name, dest=flag.path, help=help_text)
+@group("install")
+def install_group() -> None:
+    """Set up systemd units, man pages, monitoring, or redirection."""
 
 
-def settings_from(args: argparse.Namespace, environ: Mapping[str, str]) -> Settings:
-    """The settings of all sources. Raises BadInput."""
+install_group.add_command(monitoring.observability)
+install_group.add_command(system_files.systemd)
+install_group.add_command(system_files.man)
+
+
+@group("uninstall")
+def uninstall_group() -> None:
+    """Stop redirecting this host's traffic to its proxy."""
+
+
+def settings_from(paths: Sequence[str], given: Mapping[str, Any], environ: Mapping[str, str]) -> Settings:
+    """Merge the settings of files, variables and flags. given: the values of FLAGS. Raises BadInput."""
     documents: list[dict[str, Any]] = []
-    for path in args.config:
+    for path in paths:
         text = (
             sys.stdin.read(FILE_BYTES_MAX)
             if path == "-"
@@ -200,11 +192,11 @@ def settings_from(args: argparse.Namespace, environ: Mapping[str, str]) -> Setti
         documents.append(read_file(text, path))
     documents.append(from_environment(environ))
     flags: dict[str, Any] = {}
-    for flag in FLAGS:
-        value = getattr(args, flag.path)
-        if value is not None:
-            is_split = flag.is_list and not flag.path.endswith("UIDs")
-            put(flags, flag.path.split("."), ",".join(value) if is_split else value)
+    for each in FLAGS:
+        if (value := given[each.parameter]) not in (None, ()):
+            if each.is_list:
+                value = list(value) if each.path.endswith("UIDs") else ",".join(value)
+            put(flags, each.path.split("."), value)
     dns = flags.get("redirect", {}).get("dns", {})
     if dns.get("enabled") == dns.get("captureAll") == "true":
         raise BadInput("--redirect-dns: excludes --redirect-all-dns-traffic; name one of them")
@@ -219,21 +211,15 @@ def _start_logging(settings: Settings) -> None:
     logging.basicConfig(level=level, format="%(message)s", stream=sys.stderr)
 
 
-def _handled(command: Callable[[], None]) -> int:
-    try:
-        command()
-    except RunnerError as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return error.exit_code
-    return 0
-
-
-def _install(args: argparse.Namespace) -> int:
-    return _handled(
-        lambda: run_install(
-            settings_from(args, os.environ), require_proxy=args.require_proxy, if_changed=args.if_changed
-        )
-    )
+@install_group.command("transparent-proxy")
+@_setting_options
+@click.option(
+    "--require-proxy", is_flag=True, help="fail, and change nothing, unless the proxy accepts connections"
+)
+@click.option("--if-changed", is_flag=True, help="do nothing if these settings are installed already")
+def install_redirection(paths: Sequence[str], require_proxy: bool, if_changed: bool, **given: Any) -> None:
+    """Redirect this host's traffic to its proxy."""
+    run_install(settings_from(paths, given, os.environ), require_proxy=require_proxy, if_changed=if_changed)
 
 
 def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: bool = False) -> None:
@@ -261,21 +247,22 @@ def run_install(settings: Settings, *, require_proxy: bool = False, if_changed: 
     print("transparent proxy setup completed successfully")
 
 
-def _uninstall(args: argparse.Namespace) -> int:
-    def remove() -> None:
-        settings = settings_from(args, os.environ)
-        _start_logging(settings)
-        if settings.dry_run:
-            print("dry run: the redirection would be removed; nothing was changed")
-            return
-        _require_root()
-        if args.if_unused and _is_used(settings):
-            print("the proxy accepts connections, so the redirection stays")
-            return
-        found = uninstall(settings)
-        print("the redirection was removed" if found else "there was no redirection")
-
-    return _handled(remove)
+@uninstall_group.command("transparent-proxy")
+@_setting_options
+@click.option("--if-unused", is_flag=True, help="do nothing while the proxy accepts connections")
+def uninstall_redirection(paths: Sequence[str], if_unused: bool, **given: Any) -> None:
+    """Stop redirecting this host's traffic to its proxy."""
+    settings = settings_from(paths, given, os.environ)
+    _start_logging(settings)
+    if settings.dry_run:
+        print("dry run: the redirection would be removed; nothing was changed")
+        return
+    _require_root()
+    if if_unused and _is_used(settings):
+        print("the proxy accepts connections, so the redirection stays")
+        return
+    found = uninstall(settings)
+    print("the redirection was removed" if found else "there was no redirection")
 
 
 def _is_used(settings: Settings) -> bool:

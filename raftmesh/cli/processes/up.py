@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import os
 import signal
@@ -12,8 +11,13 @@ from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any
 
+import click
+
 from dp.ports import free_ports
 from mesh.concurrency import race
+from raftmesh.cli.command import command
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.parameters import FILE
 from raftmesh.cli.processes import demo, zone_demo
 from raftmesh.cli.processes.demo import Demo
 from raftmesh.demo.cluster import ZONE_PORTS
@@ -26,46 +30,48 @@ ZONES_MAX = 5
 Body = Callable[[], Coroutine[Any, Any, int]]
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser(
-        "up", help="run a demo on this machine: control planes, services and their Envoys"
+@command()
+@click.option("--script", is_flag=True, help="run the demo unattended; exit status 0 or 1")
+@click.option(
+    "--dir",
+    "given_directory",
+    type=FILE,
+    default="",
+    help="the directory for its files (default: one under /tmp)",
+)
+@click.option("--ports", type=click.Choice(("fixed", "auto")), help="Kuma's ports, or free ones")
+@click.option(
+    "--zones",
+    "zones_count",
+    type=click.IntRange(2, ZONES_MAX),
+    metavar="N",
+    help="run a global control plane with so many zones, and traffic between them",
+)
+def up(script: bool, given_directory: str, ports: str | None, zones_count: int | None) -> int:
+    """Run a demo on this machine: control planes, services and their Envoys."""
+    is_fixed = ports == "fixed" or (ports is None and not script)
+    directory = (
+        Path(given_directory) if given_directory else default_directory("fixed" if is_fixed else "auto")
     )
-    parser.add_argument("--script", action="store_true", help="run the demo unattended; exit status 0 or 1")
-    parser.add_argument("--dir", default="", help="the directory for its files (default: one under /tmp)")
-    parser.add_argument("--ports", choices=("fixed", "auto"), default=None, help="Kuma's ports, or free ones")
-    parser.add_argument(
-        "--zones",
-        type=int,
-        choices=range(2, ZONES_MAX + 1),
-        default=None,
-        help="run a global control plane with so many zones, and traffic between them",
-    )
-    parser.set_defaults(handler=handle)
-
-
-def handle(args: argparse.Namespace) -> int:
-    is_fixed = args.ports == "fixed" or (args.ports is None and not args.script)
-    directory = Path(args.dir) if args.dir else default_directory("fixed" if is_fixed else "auto")
     try:
-        mesh, body = _demo(args, directory.absolute(), is_fixed=is_fixed)
-        return asyncio.run(_run(mesh, body, script=args.script))
+        mesh, body = _demo(directory.absolute(), zones_count, script=script, is_fixed=is_fixed)
+        return asyncio.run(_run(mesh, body, script=script))
     except (UpError, ScenarioFailed) as error:
-        print(f"Error: {error}", file=sys.stderr)
-        return 1
+        raise CommandError(str(error)) from None
 
 
-def _demo(args: argparse.Namespace, directory: Path, *, is_fixed: bool) -> tuple[Demo, Body]:
+def _demo(directory: Path, zones_count: int | None, *, script: bool, is_fixed: bool) -> tuple[Demo, Body]:
     """The mesh that the arguments ask for, and what is done with it. Raises UpError."""
 
     def ports(count: int, replicas: Sequence[Sequence[int]]) -> list[int]:
         return fixed_ports(count, replicas) if is_fixed else free_ports(count)
 
-    if args.zones is None:
+    if zones_count is None:
         mesh = LocalMesh(directory, ports=ports(LocalMesh.PORTS, [ZONE_PORTS] * 3))
-        return mesh, lambda: demo.run_script(mesh) if args.script else demo.run_until_stopped(mesh)
-    found = ports(LocalZones.ports_count(args.zones), LocalZones.known_ports(args.zones))
-    zones = LocalZones(directory, ports=found, zones=args.zones)
-    return zones, lambda: zone_demo.run_script(zones) if args.script else zone_demo.run_until_stopped(zones)
+        return mesh, lambda: demo.run_script(mesh) if script else demo.run_until_stopped(mesh)
+    found = ports(LocalZones.ports_count(zones_count), LocalZones.known_ports(zones_count))
+    zones = LocalZones(directory, ports=found, zones=zones_count)
+    return zones, lambda: zone_demo.run_script(zones) if script else zone_demo.run_until_stopped(zones)
 
 
 def default_directory(ports: str) -> Path:

@@ -6,9 +6,11 @@ a pipe; what they would change is printed between them, in comments.
 
 from __future__ import annotations
 
-import argparse
 import sys
+from collections.abc import Sequence
 from typing import Any
+
+import click
 
 from cp.limits import REASON_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 from cp.net.headers import REASON_HEADER
@@ -18,70 +20,78 @@ from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import add_connection_flags, all_items, client_of, guarded, kind_of, path_of, render
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, all_items, connection_options, kind_of, path_of
 from raftmesh.cli.errors import CommandError, Unreachable
 from raftmesh.cli.names import copy_name
+from raftmesh.cli.output import render
+from raftmesh.cli.parameters import complete_kinds, complete_names, mesh_option, reason_option
 from raftmesh.cli.resources.batches import batches
-from raftmesh.cli.resources.documents import add_document_flags, resources_of
+from raftmesh.cli.resources.documents import file_option, resources_of, var_option
 from raftmesh.cli.resources.plan import Answer, dry_run, proxy_lines, resource_lines, results_lines
-from raftmesh.cli.resources.preconditions import add_if_match, add_if_none_match, conditions, version_of
-from raftmesh.cli.resources.prune import add_prune_flags, pruned
+from raftmesh.cli.resources.preconditions import (
+    conditions,
+    expected,
+    if_match_option,
+    if_none_match_option,
+    version_of,
+)
+from raftmesh.cli.resources.prune import pruned, selector_option
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("apply", help="create or update resources, all or none")
-    add_document_flags(parser)
-    parser.add_argument("--dry-run", action="store_true", help="print the resources instead of writing them")
-    add_prune_flags(parser)
-    add_if_match(parser)
-    add_if_none_match(parser)
-    parser.add_argument(
-        "--in-batches",
-        action="store_true",
-        help=f"write more than {TRANSACTION_DOCUMENTS_MAX} documents in several transactions, each all or none",
-    )
-    add_reason_flag(parser)
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle_apply))
-
-    parser = commands.add_parser("delete", help="delete a resource")
-    parser.add_argument("type", metavar="TYPE", help="a kind, such as meshtimeout")
-    parser.add_argument("name", metavar="NAME", nargs="?", help="the name of the resource")
-    parser.add_argument(
-        "--silent",
-        action="store_true",
-        help="in place of NAME: all proxies of this type that are silent, also those whose removal is held",
-    )
-    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
-    add_if_match(parser)
-    add_reason_flag(parser)
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle_delete))
-
-
-def handle_apply(args: argparse.Namespace) -> int:
-    """Write all documents in one transaction, so that an invalid one changes nothing."""
-    if args.selector and not args.prune:
+@command()
+@file_option
+@var_option
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="print the resources instead of writing them")
+@click.option(
+    "--prune", is_flag=True, help="delete resources that have the labels of -l and are not in the documents"
+)
+@selector_option
+@if_match_option
+@if_none_match_option
+@click.option(
+    "--in-batches",
+    is_flag=True,
+    help=f"write more than {TRANSACTION_DOCUMENTS_MAX} documents in several transactions, each all or none",
+)
+@reason_option
+@connection_options
+def apply(
+    files: Sequence[str],
+    pairs: Sequence[str],
+    is_dry_run: bool,
+    prune: bool,
+    selector: Sequence[str],
+    if_match: str,
+    if_none_match: str | None,
+    in_batches: bool,
+    reason: str,
+    connection: Connection,
+) -> int:
+    """Create or update resources, all or none."""
+    if selector and not prune:
         raise CommandError("-l: requires --prune")
-    given, client = _written(resources_of(args)), client_of(args)
+    given, client = _written(resources_of(files, pairs)), connection.client()
     resources = [resource for resource, _ in given]
-    operations = conditions([{"op": "put", "resource": document} for _, document in given], args)
-    if len(operations) > TRANSACTION_DOCUMENTS_MAX and not args.in_batches:
+    operations = conditions(
+        [{"op": "put", "resource": document} for _, document in given], expected(if_match, if_none_match)
+    )
+    if len(operations) > TRANSACTION_DOCUMENTS_MAX and not in_batches:
         raise CommandError(
             f"{len(operations)} documents: more than the {TRANSACTION_DOCUMENTS_MAX} of one transaction. "
             "Use --in-batches to write several transactions, each all or none"
         )
-    if args.dry_run and not args.prune:
+    if is_dry_run and not prune:
         return _show(resources, _planned(client, operations))
-    if args.prune:
-        operations += pruned(client, resources, args.selector)
-    if args.dry_run:
+    if prune:
+        operations += pruned(client, resources, selector)
+    if is_dry_run:
         return _show(resources, dry_run(client, operations))
     for operation in operations:
         if operation["op"] == "delete":
             print(f"to be pruned: {_named(operation)}")
-    for batch in batches(operations) if args.in_batches else [operations]:
-        for result in transact(client, batch, args.reason):
+    for batch in batches(operations) if in_batches else [operations]:
+        for result in transact(client, batch, reason):
             for warning in result.get("warnings") or []:
                 print(f"Warning: {warning}", file=sys.stderr)
             print(f"resource {_named(result)} {str(result['outcome']).capitalize()}")
@@ -132,10 +142,6 @@ def transact(client: Client, operations: list[dict[str, Any]], reason: str) -> l
     return list(answer.body["results"])
 
 
-def add_reason_flag(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--reason", default="", help="the reason for the change; recorded in the history")
-
-
 def reason_headers(reason: str) -> dict[str, str]:
     """The header for --reason. Raises CommandError if a header cannot hold it."""
     if not reason:
@@ -145,41 +151,63 @@ def reason_headers(reason: str) -> dict[str, str]:
     return {REASON_HEADER: reason}
 
 
-def handle_delete(args: argparse.Namespace) -> int:
-    kind = kind_of(args.type)
-    if args.silent:
-        return _delete_silent(kind, args)
-    if args.name is None:
+@command()
+@click.argument(
+    "kind_name", metavar="TYPE", shell_complete=complete_kinds, help="a kind, such as meshtimeout"
+)
+@click.argument("name", required=False, shell_complete=complete_names(), help="the name of the resource")
+@click.option(
+    "--silent",
+    is_flag=True,
+    help="in place of NAME: all proxies of this type that are silent, also those whose removal is held",
+)
+@mesh_option()
+@if_match_option
+@reason_option
+@connection_options
+def delete(
+    kind_name: str,
+    name: str | None,
+    silent: bool,
+    mesh: str,
+    if_match: str,
+    reason: str,
+    connection: Connection,
+) -> int:
+    """Delete a resource."""
+    kind = kind_of(kind_name)
+    if silent:
+        if name is not None or if_match:
+            raise CommandError("--silent: cannot be combined with NAME or --if-match")
+        return _delete_silent(connection.client(), kind, mesh if kind.scope == "mesh" else "", reason)
+    if name is None:
         raise CommandError("NAME: is required, unless --silent is given")
-    headers = reason_headers(args.reason)
-    if args.if_match:
-        headers["If-Match"] = f'"{version_of(args.if_match, "--if-match")}"'
-    client = client_of(args)
-    answer = client.call("DELETE", path_of(kind, args.mesh, args.name), headers=headers, missing_ok=True)
-    if answer.status == 404 and (copy := copy_name(client, kind, args.mesh, args.name)) != args.name:
-        if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{args.name}-"):
+    headers = reason_headers(reason)
+    if if_match:
+        headers["If-Match"] = f'"{version_of(if_match, "--if-match")}"'
+    client = connection.client()
+    answer = client.call("DELETE", path_of(kind, mesh, name), headers=headers, missing_ok=True)
+    if answer.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
+        if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{name}-"):
             remedy = f'to delete the copy from another cluster, name it "{copy}"'
-            raise CommandError(f'there is no {kind.name} with name "{args.name}"; {remedy}')
-        answer = client.call("DELETE", path_of(kind, args.mesh, copy), headers=headers, missing_ok=True)
+            raise CommandError(f'there is no {kind.name} with name "{name}"; {remedy}')
+        answer = client.call("DELETE", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
     if answer.status == 404:
-        raise CommandError(f'there is no {kind.name} with name "{args.name}"')
-    print(f'deleted {kind.name} "{args.name}"')
+        raise CommandError(f'there is no {kind.name} with name "{name}"')
+    print(f'deleted {kind.name} "{name}"')
     return 0
 
 
-def _delete_silent(kind: Kind, args: argparse.Namespace) -> int:
+def _delete_silent(client: Client, kind: Kind, mesh: str, reason: str) -> int:
     """Delete the proxies whose insights say that they are silent."""
     if kind.name not in INSIGHT_OF_KIND:
         raise CommandError(f"--silent: applies only to {', '.join(INSIGHT_OF_KIND)}")
-    if args.name is not None or args.if_match:
-        raise CommandError("--silent: cannot be combined with NAME or --if-match")
-    client, mesh = client_of(args), args.mesh if kind.scope == "mesh" else ""
     stored = {each["name"] for each in all_items(client, path_of(kind, mesh))}
     insights = map(decode, all_items(client, path_of(KINDS[INSIGHT_OF_KIND[kind.name]], mesh)))
     names = [each.name for each in insights if each.spec.is_silent and each.name in stored]
     operations = [{"op": "delete", "type": kind.name, "mesh": mesh, "name": name} for name in names]
     for batch in batches(operations) if operations else ():
-        for result in transact(client, batch, args.reason):
+        for result in transact(client, batch, reason):
             print(f'deleted {kind.name} "{result["name"]}"')
     if not names:
         print(f"no {kind.name} is silent")

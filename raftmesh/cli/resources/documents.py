@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-import argparse
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import click
+
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.formats.yaml_loader import YamlError, load_all
 from mesh.resource import Resource
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.parameters import FILE
 
 FILE_BYTES_MAX = 64 << 20
 VALUES_MAX = 10_000_000  # of one file: an export of some 300,000 Dataplanes
@@ -29,32 +31,31 @@ class Unreadable(CommandError):
     """A source cannot be read, so it is unknown whether its documents are valid."""
 
 
-def add_document_flags(parser: argparse.ArgumentParser) -> None:
-    """Add -f and -v to a command that reads documents."""
-    parser.add_argument(
-        "-f",
-        "--file",
-        action="append",
-        default=[],
-        metavar="FILE|DIR|URL|-",
-        help="where to read documents from; repeat for more (default: standard input)",
-    )
-    parser.add_argument(
-        "-v",
-        "--var",
-        action="append",
-        default=[],
-        metavar="NAME=VALUE",
-        help="the value of {{ NAME }} in the documents",
-    )
+file_option = click.option(
+    "-f",
+    "--file",
+    "files",
+    type=FILE,
+    multiple=True,
+    metavar="FILE|DIR|URL|-",
+    help="where to read documents from; repeat for more (default: standard input)",
+)
+var_option = click.option(
+    "-v",
+    "--var",
+    "pairs",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="the value of {{ NAME }} in the documents",
+)
 
 
-def resources_of(args: argparse.Namespace) -> list[tuple[Resource, dict[str, Any]]]:
+def resources_of(files: Sequence[str], pairs: Sequence[str]) -> list[tuple[Resource, dict[str, Any]]]:
     """The resources that the flags name, each with its document. Raises CommandError.
 
     Send the document: the control plane warns about unknown fields, which the resource does not have.
     """
-    documents = read(args.file or ["-"], variables(args.var))
+    documents = read(files or ["-"], variables(pairs))
     return [(decode_document(n, document), document) for n, document in enumerate(documents)]
 
 

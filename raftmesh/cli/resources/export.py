@@ -10,10 +10,11 @@ CA of a mesh instead of one that the zone generated (`builtin` becomes `provided
 
 from __future__ import annotations
 
-import argparse
 import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
+
+import click
 
 from cp.net.headers import INDEX_HEADER
 from mesh.documents.codec import decode, to_kubernetes
@@ -21,10 +22,12 @@ from mesh.errors import BadRequest, Invalid
 from mesh.registry import KINDS, Kind
 from mesh.resource import ORIGIN
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import add_connection_flags, all_items, client_of, guarded, render, served_kinds
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, all_items, connection_options, served_kinds
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import Progress, render
+from raftmesh.cli.parameters import at_option
 from raftmesh.cli.resources.get import resource_yaml
-from raftmesh.cli.terminal import Progress
 
 Document = dict[str, Any]
 PROFILES = ("all", "federation", "federation-with-policies", "no-dataplanes")
@@ -50,38 +53,34 @@ class Chosen(NamedTuple):
     unknown: list[str]
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("export", help="print all resources, so that they can be applied again")
-    add = parser.add_argument
-    add("-p", "--profile", default="federation", metavar="PROFILE", help=f"of {', '.join(PROFILES)}")
-    add("-f", "--format", default="universal", metavar="FORMAT", help=f"of {', '.join(FORMATS)}")
-    add(
-        "-a",
-        "--include-admin",
-        action="store_true",
-        help="include secrets; the federation profiles always do",
-    )
-    add("-n", "--system-namespace", default="kuma-system", help="with --format kubernetes")
-    add("--at", default="", metavar="INDEX|TIME", help="export the state at that log index or time")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
-
-
-def handle(args: argparse.Namespace) -> int:
-    for name, allowed in (("profile", PROFILES), ("format", FORMATS)):
-        if getattr(args, name) not in allowed:
-            raise CommandError(f'invalid {name}: "{getattr(args, name)}". Allowed: {", ".join(allowed)}')
-    client = client_of(args)
+@command()
+@click.option("-p", "--profile", default="federation", metavar="PROFILE", help=f"of {', '.join(PROFILES)}")
+@click.option(
+    "-f", "--format", "form", default="universal", metavar="FORMAT", help=f"of {', '.join(FORMATS)}"
+)
+@click.option(
+    "-a", "--include-admin", is_flag=True, help="include secrets; the federation profiles always do"
+)
+@click.option("-n", "--system-namespace", default="kuma-system", help="with --format kubernetes")
+@at_option
+@connection_options
+def export(
+    profile: str, form: str, include_admin: bool, system_namespace: str, at: str, connection: Connection
+) -> None:
+    """Print all resources, so that they can be applied again."""
+    for name, value, allowed in (("profile", profile, PROFILES), ("format", form, FORMATS)):
+        if value not in allowed:
+            raise CommandError(f'invalid {name}: "{value}". Allowed: {", ".join(allowed)}')
+    client = connection.client()
     print(_header(client.call("GET", "/").body))
-    chosen = choose(client.call("GET", "/_resources").body, args.profile, args.include_admin)
+    chosen = choose(client.call("GET", "/_resources").body, profile, include_admin)
     if chosen.unknown:
         warning = f"not exported, since this command does not know the types: {', '.join(chosen.unknown)}"
         print(f"# {warning}")
         print(f"WARNING: {warning}", file=sys.stderr)
-    documents = read(client, chosen.kinds, args.at)
-    for document in arranged(documents, args.profile):
-        sys.stdout.write(f"---\n{_text(document, args)}")
-    return 0
+    documents = read(client, chosen.kinds, at)
+    for document in arranged(documents, profile):
+        sys.stdout.write(f"---\n{_text(document, form, system_namespace)}")
 
 
 def _header(index: Any) -> str:
@@ -178,12 +177,12 @@ def _provided(mesh: str, mtls: Document, secrets: set[tuple[str, str]]) -> Docum
     return mtls | {"backends": backends} | ({"skipValidation": True} if provided else {})
 
 
-def _text(document: Document, args: argparse.Namespace) -> str:
+def _text(document: Document, form: str, system_namespace: str) -> str:
     kind = KINDS[document["type"]]
-    if args.format == "universal":
+    if form == "universal":
         return resource_yaml(kind, document)
     try:
-        manifest = to_kubernetes(decode(document), args.system_namespace)
+        manifest = to_kubernetes(decode(document), system_namespace)
     except (Invalid, BadRequest) as error:
         raise CommandError(f'{kind.name} "{document["name"]}" has no Kubernetes form: {error}') from None
     return render(manifest, "yaml")

@@ -2,29 +2,34 @@
 
 from __future__ import annotations
 
-import argparse
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
+import click
+
 from mesh.registry import Kind
-from raftmesh.cli.common import (
-    OUTPUTS,
-    add_at_flag,
-    add_connection_flags,
-    client_of,
-    guarded,
-    kind_of,
-    path_of,
-    render,
-)
+from raftmesh.cli.client import Client
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options, kind_of, path_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import NAMESPACE, ORIGIN_COLUMNS, copy_name, label_of
+from raftmesh.cli.output import is_terminal, render
+from raftmesh.cli.parameters import (
+    TABLE,
+    at_option,
+    complete_kinds,
+    complete_names,
+    flag,
+    mesh_option,
+    output_option,
+    pass_flags,
+)
 from raftmesh.cli.resources.preconditions import version_of
 from raftmesh.cli.tables import age, table
-from raftmesh.cli.terminal import is_terminal
 
 NOT_MODIFIED = 304
 _TABLES = ("table", "wide")
@@ -32,58 +37,68 @@ Document = Mapping[str, Any]
 Column = tuple[str, Callable[[Document], str]]
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("get", help="show resources")
-    parser.add_argument("type", metavar="TYPE", help="a kind, e.g. meshes, mesh, dataplanes, meshtimeout")
-    parser.add_argument(
-        "name", metavar="NAME", nargs="?", default="", help="the name of one resource (default: all)"
-    )
-    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
-    parser.add_argument(
-        "-o",
-        "--output",
-        choices=(*OUTPUTS, "wide", "etag"),
-        default="table",
-        help="wide adds display names, namespaces and zones; etag prints the version of one resource",
-    )
-    parser.add_argument(
+@dataclass(frozen=True)
+class GetFlags:
+    """Which version or page to show."""
+
+    if_none_match: str = flag(
         "--if-none-match",
         default="",
         metavar="VERSION",
         help="only if the resource has another version by now",
     )
-    parser.add_argument("--size", type=int, default=None, help="how many resources at most")
-    parser.add_argument("--offset", default="", help="skip so many resources")
-    add_at_flag(parser)
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
+    size: int | None = flag("--size", type=int, help="how many resources at most")
+    offset: str = flag("--offset", default="", help="skip so many resources")
 
 
-def handle(args: argparse.Namespace) -> int:
-    kind = kind_of(args.type)
-    sys.stdout.write(_get_one(args, kind) if args.name else _get_page(args, kind))
-    return 0
+@command()
+@click.argument(
+    "kind_name",
+    metavar="TYPE",
+    shell_complete=complete_kinds,
+    help="a kind, e.g. meshes, mesh, dataplanes, meshtimeout",
+)
+@click.argument(
+    "name", default="", shell_complete=complete_names(), help="the name of one resource (default: all)"
+)
+@mesh_option()
+@output_option(
+    (*TABLE, "wide", "etag"),
+    "wide adds display names, namespaces and zones; etag prints the version of one resource",
+)
+@pass_flags(GetFlags)
+@at_option
+@connection_options
+def get(
+    kind_name: str, name: str, mesh: str, output: str, flags: GetFlags, at: str, connection: Connection
+) -> None:
+    """Show resources."""
+    kind, client = kind_of(kind_name), connection.client(at=at)
+    sys.stdout.write(
+        _get_one(client, kind, mesh, name, output, flags)
+        if name
+        else _get_page(client, kind, mesh, output, flags)
+    )
 
 
-def _get_one(args: argparse.Namespace, kind: Kind) -> str:
+def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, flags: GetFlags) -> str:
     headers = {}
-    if args.if_none_match:
-        headers["If-None-Match"] = f'"{version_of(args.if_none_match, "--if-none-match")}"'
-    client = client_of(args, at=args.at)
-    answer = client.call("GET", path_of(kind, args.mesh, args.name), headers=headers, missing_ok=True)
-    if answer.status == 404 and (copy := copy_name(client, kind, args.mesh, args.name)) != args.name:
-        answer = client.call("GET", path_of(kind, args.mesh, copy), headers=headers, missing_ok=True)
+    if flags.if_none_match:
+        headers["If-None-Match"] = f'"{version_of(flags.if_none_match, "--if-none-match")}"'
+    answer = client.call("GET", path_of(kind, mesh, name), headers=headers, missing_ok=True)
+    if answer.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
+        answer = client.call("GET", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
     if answer.status == NOT_MODIFIED:
-        print(f"{kind.name} {args.name!r} is still at version {args.if_none_match}", file=sys.stderr)
+        print(f"{kind.name} {name!r} is still at version {flags.if_none_match}", file=sys.stderr)
         return ""
-    if args.output == "etag" and answer.status == 200:
+    if output == "etag" and answer.status == 200:
         return answer.headers["ETag"].strip('"') + "\n"
     if answer.status == 404:
-        where = f" in {args.mesh} mesh" if kind.scope == "mesh" else ""
-        raise CommandError(f"No resources found{where}: there is no {kind.name} with name {args.name!r}")
-    if args.output in _TABLES:
-        return listing(kind, [answer.body], datetime.now(UTC), is_wide=_is_wide(args, [answer.body]))
-    return resource_yaml(kind, answer.body) if args.output == "yaml" else render(answer.body, args.output)
+        where = f" in {mesh} mesh" if kind.scope == "mesh" else ""
+        raise CommandError(f"No resources found{where}: there is no {kind.name} with name {name!r}")
+    if output in _TABLES:
+        return listing(kind, [answer.body], datetime.now(UTC), is_wide=_is_wide(output, [answer.body]))
+    return resource_yaml(kind, answer.body) if output == "yaml" else render(answer.body, output)
 
 
 _HEAD = frozenset({"creationTime", "kri", "labels", "mesh", "modificationTime", "name", "type"})
@@ -98,27 +113,27 @@ def resource_yaml(kind: Kind, document: Document) -> str:
     return render(head, "yaml") + (render(spec, "yaml") if spec else "")
 
 
-def _get_page(args: argparse.Namespace, kind: Kind) -> str:
-    if args.output == "etag" or args.if_none_match:
+def _get_page(client: Client, kind: Kind, mesh: str, output: str, flags: GetFlags) -> str:
+    if output == "etag" or flags.if_none_match:
         raise CommandError("-o etag and --if-none-match: require the NAME of one resource")
     params = {}
-    if args.size is not None:
-        params["size"] = str(args.size)
-    if args.offset:
-        params["offset"] = args.offset
-    page = client_of(args, at=args.at).call("GET", path_of(kind, args.mesh), params=params).body
-    if args.output not in _TABLES:
-        return render(page, args.output)
-    text = listing(kind, page["items"], datetime.now(UTC), is_wide=_is_wide(args, page["items"]))
+    if flags.size is not None:
+        params["size"] = str(flags.size)
+    if flags.offset:
+        params["offset"] = flags.offset
+    page = client.call("GET", path_of(kind, mesh), params=params).body
+    if output not in _TABLES:
+        return render(page, output)
+    text = listing(kind, page["items"], datetime.now(UTC), is_wide=_is_wide(output, page["items"]))
     if page.get("next"):
         offset = str(page["next"]).partition("offset=")[2].partition("&")[0]
         text += f"\nRerun command with --offset={offset} argument to retrieve more resources\n"
     return text
 
 
-def _is_wide(args: argparse.Namespace, documents: Sequence[Document]) -> bool:
+def _is_wide(output: str, documents: Sequence[Document]) -> bool:
     """Scripts get kumactl's columns unless they ask for more."""
-    return args.output == "wide" or (
+    return output == "wide" or (
         is_terminal(sys.stdout) and any(label_of(each, NAMESPACE) for each in documents)
     )
 

@@ -6,88 +6,85 @@ The history is the audit log. As text it is newest first; as JSON lines it is ol
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import sys
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any
 
+import click
 import orjson
 
 from cp.net.headers import OLDEST_HEADER
 from cp.write.field_diff import of_document
 from mesh.registry import Kind
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import (
-    add_connection_flags,
-    client_of,
-    control_plane_of,
-    guarded,
-    kind_of,
-    path_of,
-    render,
-)
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options, kind_of, path_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.following import Follower
 from raftmesh.cli.names import stored_name
+from raftmesh.cli.output import print_coloured, printable, render
+from raftmesh.cli.parameters import (
+    MOMENT,
+    complete_kinds,
+    complete_names,
+    flag,
+    mesh_option,
+    output_option,
+    pass_flags,
+)
 from raftmesh.cli.resources.field_diff import field_diff
-from raftmesh.cli.terminal import print_coloured, printable
-
-MOMENT = "INDEX|TIME"
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("history", help="show who changed what, when and why: the audit log")
-    add = parser.add_argument
-    add("type", metavar="KIND", nargs="?", default="", help="a kind, such as meshtimeout")
-    add("name", metavar="NAME", nargs="?", default="", help="the name of the resource")
-    add("-m", "--mesh", default="", help="(default: default, for one resource; else all)")
-    add("--all", action="store_true", help="the history of all resources")
-    add("-o", "--output", choices=("text", "json", "jsonl"), default="text", help="the format of the output")
-    add("--since", default="", metavar=MOMENT, help="only changes after that log index or time")
-    add(
-        "--at",
-        "--until",
-        dest="at",
-        default="",
-        metavar=MOMENT,
-        help="only changes up to that log index or time",
+@dataclass(frozen=True)
+class HistoryFlags:
+    """Which events to show."""
+
+    everything: bool = flag("--all", is_flag=True, help="the history of all resources")
+    since: str = flag("--since", type=MOMENT, default="", help="only changes after that log index or time")
+    at: str = flag(
+        "--at", "--until", type=MOMENT, default="", help="only changes up to that log index or time"
     )
-    add("--actor", default="", help="only changes by this user")
-    add("--follow", action="store_true", help="continue with new changes until interrupted")
-    add("--count", type=int, default=0, metavar="N", help="stop after N events")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle_history))
-    parser = commands.add_parser(
-        "diff", help="show what changed in a resource between two log indexes or times"
-    )
-    parser.add_argument("type", metavar="KIND", help="a kind, such as meshtimeout")
-    parser.add_argument("name", metavar="NAME", help="the name of the resource")
-    parser.add_argument("-m", "--mesh", default="default", help="the name of the mesh")
-    parser.add_argument(
-        "--from", "--at", dest="since", required=True, metavar=MOMENT, help="a log index or time"
-    )
-    parser.add_argument("--to", default="", metavar=MOMENT, help="(default: now)")
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle_diff))
+    actor: str = flag("--actor", default="", help="only changes by this user")
+    follow: bool = flag("--follow", is_flag=True, help="continue with new changes until interrupted")
+    count: int = flag("--count", default=0, metavar="N", help="stop after N events")
 
 
-def handle_history(args: argparse.Namespace) -> int:
-    """Print events: newest first as text or JSON, oldest first as JSON lines and with --follow."""
-    params = _filters(args) | {"include": "changes"}
-    if args.at:
-        params["at"] = args.at
-    if args.follow:
-        if args.at or args.output == "json":
+@command()
+@click.argument(
+    "kind_name",
+    metavar="[KIND]",
+    default="",
+    shell_complete=complete_kinds,
+    help="a kind, such as meshtimeout",
+)
+@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@mesh_option("", "(default: default, for one resource; else all)")
+@output_option(("text", "json", "jsonl"))
+@pass_flags(HistoryFlags)
+@connection_options
+def history(
+    kind_name: str, name: str, mesh: str, output: str, flags: HistoryFlags, connection: Connection
+) -> int:
+    """Show who changed what, when and why: the audit log.
+
+    Events are newest first as text or JSON, and oldest first as JSON lines and with --follow.
+    """
+    params = _filters(connection, kind_name, name, mesh, flags) | {"include": "changes"}
+    if flags.at:
+        params["at"] = flags.at
+    if flags.follow:
+        if flags.at or output == "json":
             raise CommandError("--follow: cannot be used with --at or -o json")
-        asyncio.run(_follow(args, params))
+        asyncio.run(_follow(connection, params, output, flags.count))
         return 0
-    if args.output == "jsonl":
-        return _export(args, params)
-    events = list(_newest_first(client_of(args), params, args.count))
-    if not events and args.name:
-        raise CommandError(f'there is no change of {params["type"]} "{args.name}" in the history')
-    if args.output == "json":
+    if output == "jsonl":
+        return _export(connection, params, flags)
+    events = list(_newest_first(connection.client(), params, flags.count))
+    if not events and name:
+        raise CommandError(f'there is no change of {params["type"]} "{name}" in the history')
+    if output == "json":
         sys.stdout.write(render(events, "json"))
     else:
         for event in events:
@@ -95,20 +92,21 @@ def handle_history(args: argparse.Namespace) -> int:
     return 0
 
 
-def _filters(args: argparse.Namespace) -> dict[str, str]:
-    if bool(args.type) == args.all:
+def _filters(
+    connection: Connection, kind_name: str, name: str, mesh: str, flags: HistoryFlags
+) -> dict[str, str]:
+    if bool(kind_name) == flags.everything:
         raise CommandError("KIND: required; use --all for the history of all resources")
     found: dict[str, str] = {}
-    name = args.name
-    if args.type:
-        kind = kind_of(args.type)
-        name = stored_name(client_of(args, at=args.at), kind, args.mesh or "default", name)
+    if kind_name:
+        kind = kind_of(kind_name)
+        name = stored_name(connection.client(at=flags.at), kind, mesh or "default", name)
         found["type"] = kind.name
-        if kind.scope == "mesh" and (args.mesh or args.name):
-            found["mesh"] = args.mesh or "default"
-    elif args.mesh:
-        found["mesh"] = args.mesh
-    given = {"name": name, "since": args.since, "actor": args.actor}
+        if kind.scope == "mesh" and (mesh or name):
+            found["mesh"] = mesh or "default"
+    elif mesh:
+        found["mesh"] = mesh
+    given = {"name": name, "since": flags.since, "actor": flags.actor}
     return found | {key: value for key, value in given.items() if value}
 
 
@@ -139,44 +137,53 @@ def print_event(event: dict[str, Any]) -> None:
         print_coloured(line)
 
 
-def _export(args: argparse.Namespace, params: dict[str, str]) -> int:
-    answer = client_of(args).call("GET", "/history", params=params | {"format": "jsonl"})
+def _export(connection: Connection, params: dict[str, str], flags: HistoryFlags) -> int:
+    answer = connection.client().call("GET", "/history", params=params | {"format": "jsonl"})
     # The client has decoded a response of a single line
     text = answer.body if isinstance(answer.body, str) else orjson.dumps(answer.body).decode() + "\n"
     lines = text.splitlines(keepends=True)
-    sys.stdout.write("".join(lines[: args.count or None]))
+    sys.stdout.write("".join(lines[: flags.count or None]))
     oldest = answer.headers.get(OLDEST_HEADER, "0")
-    if not args.since and oldest != "0":
+    if not flags.since and oldest != "0":
         print(f"Warning: changes before index {oldest} were compacted", file=sys.stderr)
     return 0
 
 
-async def _follow(args: argparse.Namespace, params: dict[str, str]) -> None:
+async def _follow(connection: Connection, params: dict[str, str], output: str, count: int) -> None:
     printed = 0
-    async for message in Follower(control_plane_of(args), "/history", params).messages():
+    async for message in Follower(connection.control_plane(), "/history", params).messages():
         for event in orjson.loads(message.data)["events"]:
-            if args.output == "text":
+            if output == "text":
                 print_event(event)
             else:
                 print(orjson.dumps(event).decode())
             sys.stdout.flush()
             printed += 1
-            if printed == args.count:
+            if printed == count:
                 return
 
 
-def handle_diff(args: argparse.Namespace) -> int:
-    kind, client = kind_of(args.type), client_of(args)
-    name = stored_name(client_of(args, at=args.to), kind, args.mesh, args.name)
-    after = document_at(client, kind, args.mesh, name, args.to)
+@command()
+@click.argument(
+    "kind_name", metavar="KIND", shell_complete=complete_kinds, help="a kind, such as meshtimeout"
+)
+@click.argument("name", shell_complete=complete_names(), help="the name of the resource")
+@mesh_option()
+@click.option("--from", "--at", "since", type=MOMENT, required=True, help="a log index or time")
+@click.option("--to", type=MOMENT, default="", help="(default: now)")
+@connection_options
+def diff(kind_name: str, name: str, mesh: str, since: str, to: str, connection: Connection) -> None:
+    """Show what changed in a resource between two log indexes or times."""
+    kind, client = kind_of(kind_name), connection.client()
+    stored = stored_name(connection.client(at=to), kind, mesh, name)
+    after = document_at(client, kind, mesh, stored, to)
     if after is None:
-        name = stored_name(client_of(args, at=args.since), kind, args.mesh, args.name)
-    before = document_at(client, kind, args.mesh, name, args.since)
+        stored = stored_name(connection.client(at=since), kind, mesh, name)
+    before = document_at(client, kind, mesh, stored, since)
     if before is None and after is None:
-        raise CommandError(f'there was no {kind.name} with name "{args.name}" at either point')
+        raise CommandError(f'there was no {kind.name} with name "{name}" at either point')
     for line in field_diff(before, after):
         print_coloured(line)
-    return 0
 
 
 def document_at(client: Client, kind: Kind, mesh: str, name: str, at: str) -> Any:

@@ -10,11 +10,11 @@ read, or the arguments are invalid.
 
 from __future__ import annotations
 
-import argparse
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+import click
 import orjson
 
 from cp.problems import Problem
@@ -28,8 +28,10 @@ from mesh.errors import BadRequest, Invalid
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.resources.documents import Unreadable, add_document_flags, read, variables
+from raftmesh.cli.parameters import output_option
+from raftmesh.cli.resources.documents import Unreadable, file_option, read, var_option, variables
 
 VALID, INVALID, UNREADABLE = 0, 1, 2
 
@@ -44,46 +46,41 @@ class Finding(NamedTuple):
     warnings: tuple[str, ...]
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("lint", help="check documents without a control plane")
-    add_document_flags(parser)
-    parser.add_argument("--strict", action="store_true", help="treat warnings as errors")
-    parser.add_argument(
-        "--mode",
-        choices=("zone", "global"),
-        default="zone",
-        help="the mode of the control plane (default: zone)",
-    )
-    parser.add_argument("--zone", default="", help="the zone of the control plane (default: default)")
-    parser.add_argument(
-        "-o", "--output", choices=("text", "json"), default="text", help="the format of the output"
-    )
-    parser.set_defaults(handler=handle)
-
-
-def handle(args: argparse.Namespace) -> int:
-    """Print all faults of all documents, grouped by document."""
+@command()
+@file_option
+@var_option
+@click.option("--strict", is_flag=True, help="treat warnings as errors")
+@click.option(
+    "--mode",
+    type=click.Choice(("zone", "global")),
+    default="zone",
+    help="the mode of the control plane (default: zone)",
+)
+@click.option("--zone", default="", help="the zone of the control plane (default: default)")
+@output_option(("text", "json"))
+def lint(files: Sequence[str], pairs: Sequence[str], strict: bool, mode: str, zone: str, output: str) -> int:
+    """Check documents without a control plane."""
     try:
-        documents = read(args.file or ["-"], variables(args.var))
+        documents = read(files or ["-"], variables(pairs))
     except CommandError as error:
         print(f"Error: {error}", file=sys.stderr)
         return UNREADABLE if isinstance(error, Unreadable) else INVALID
-    found = findings(documents, _config(args))
+    found = findings(documents, _config(mode, zone))
     failed = sum(bool(each.title) for each in found)
     warned = sum(bool(each.warnings) for each in found)
-    if args.output == "json":
+    if output == "json":
         sys.stdout.write(orjson.dumps([_document(each) for each in found]).decode() + "\n")
     else:
         for each in found:
             _print(each)
         print(f"{len(documents)} checked, {failed} invalid, {warned} with warnings")
-    return INVALID if failed or (args.strict and warned) else VALID
+    return INVALID if failed or (strict and warned) else VALID
 
 
-def _config(args: argparse.Namespace) -> Config:
+def _config(mode: str, zone: str) -> Config:
     """Default settings with that mode and zone."""
-    zone = {"KUMA_MULTIZONE_ZONE_NAME": args.zone} if args.zone else {}
-    return load(None, {"KUMA_MODE": args.mode, **zone}).config
+    named = {"KUMA_MULTIZONE_ZONE_NAME": zone} if zone else {}
+    return load(None, {"KUMA_MODE": mode, **named}).config
 
 
 def findings(documents: Sequence[Mapping[str, Any]], config: Config) -> list[Finding]:

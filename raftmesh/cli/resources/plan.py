@@ -12,16 +12,18 @@ which Envoy resources of which proxies would change.
 
 from __future__ import annotations
 
-import argparse
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
+
+import click
 
 from cp.write.field_diff import of_document
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import add_connection_flags, client_of, guarded
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.resources.documents import add_document_flags, resources_of
-from raftmesh.cli.terminal import print_coloured
+from raftmesh.cli.output import print_coloured
+from raftmesh.cli.resources.documents import file_option, resources_of, var_option
 
 Operation = dict[str, Any]
 Answer = Mapping[str, Any]
@@ -32,22 +34,18 @@ _VERBS = {"created": "create", "updated": "update", "deleted": "delete", "unchan
 _SIGNS = {"add": "+", "change": "~", "remove": "-"}
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("plan", help="show what apply would change: resources and proxies")
-    add_document_flags(parser)
-    parser.add_argument(
-        "--exit-code", action="store_true", help=f"exit with status {CHANGES} if something would change"
-    )
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
-
-
-def handle(args: argparse.Namespace) -> int:
-    operations = [{"op": "put", "resource": document} for _, document in resources_of(args)]
-    answer = dry_run(client_of(args), operations)
+@command()
+@file_option
+@var_option
+@click.option("--exit-code", is_flag=True, help=f"exit with status {CHANGES} if something would change")
+@connection_options
+def plan(files: Sequence[str], pairs: Sequence[str], exit_code: bool, connection: Connection) -> int:
+    """Show what apply would change: resources and proxies."""
+    operations = [{"op": "put", "resource": document} for _, document in resources_of(files, pairs)]
+    answer = dry_run(connection.client(), operations)
     show(answer)
     changes = any(each["outcome"] != "unchanged" for each in answer["results"])
-    return CHANGES if args.exit_code and changes else 0
+    return CHANGES if exit_code and changes else 0
 
 
 def dry_run(client: Client, operations: list[Operation]) -> Answer:

@@ -9,35 +9,34 @@ The version of a resource is the log index at which it was last written; the ETa
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Mapping
 from typing import Any
+
+import click
 
 from raftmesh.cli.errors import CommandError
 
 ABSENT = 0  # the version of a resource that does not exist
 
 
-def add_if_match(parser: argparse.ArgumentParser) -> None:
-    """Add --if-match to a command that writes or deletes one resource."""
-    text = "only if the resource still has this version (see get -o etag)"
-    parser.add_argument("--if-match", default="", metavar="VERSION", help=text)
+if_match_option = click.option(
+    "--if-match",
+    default="",
+    metavar="VERSION",
+    help="only if the resource still has this version (see get -o etag)",
+)
+if_none_match_option = click.option(
+    "--if-none-match", type=click.Choice(("*",)), help="only if the resource does not exist yet"
+)
 
 
-def add_if_none_match(parser: argparse.ArgumentParser) -> None:
-    """Add --if-none-match to a command that may create a resource."""
-    parser.add_argument(
-        "--if-none-match", default="", choices=("*",), help="only if the resource does not exist yet"
-    )
-
-
-def expected(args: argparse.Namespace) -> Mapping[str, int]:
+def expected(if_match: str, if_none_match: str | None) -> Mapping[str, int]:
     """The precondition of an operation: `{"ifVersion": n}`, or {}. Raises CommandError."""
-    if args.if_match and getattr(args, "if_none_match", ""):
+    if if_match and if_none_match:
         raise CommandError("--if-match and --if-none-match exclude each other")
-    if getattr(args, "if_none_match", ""):
+    if if_none_match:
         return {"ifVersion": ABSENT}
-    return {"ifVersion": version_of(args.if_match, "--if-match")} if args.if_match else {}
+    return {"ifVersion": version_of(if_match, "--if-match")} if if_match else {}
 
 
 def version_of(text: str, flag: str) -> int:
@@ -48,9 +47,8 @@ def version_of(text: str, flag: str) -> int:
     return int(bare)
 
 
-def conditions(operations: list[dict[str, Any]], args: argparse.Namespace) -> list[dict[str, Any]]:
+def conditions(operations: list[dict[str, Any]], wanted: Mapping[str, int]) -> list[dict[str, Any]]:
     """Add the precondition of the flags to the operation; only one document can have one. Raises CommandError."""
-    wanted = expected(args)
     if wanted and len(operations) != 1:
         raise CommandError(
             f"--if-match and --if-none-match: require exactly one document, got {len(operations)}"

@@ -7,9 +7,10 @@ on the condition that the resource has not changed since it was listed.
 
 from __future__ import annotations
 
-import argparse
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
+
+import click
 
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
@@ -20,24 +21,13 @@ from raftmesh.cli.errors import CommandError
 Labels = Mapping[str, str]
 
 
-def add_prune_flags(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--prune",
-        action="store_true",
-        help="delete resources that have the labels of -l and are not in the documents",
-    )
-    add_selector_flag(parser)
-
-
-def add_selector_flag(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "-l",
-        "--selector",
-        action="append",
-        default=[],
-        metavar="LABEL=VALUE",
-        help="a label that resources must have; repeat for more",
-    )
+selector_option = click.option(
+    "-l",
+    "--selector",
+    multiple=True,
+    metavar="LABEL=VALUE",
+    help="a label that resources must have; repeat for more",
+)
 
 
 def labels_of(selector: Iterable[str]) -> dict[str, str]:
@@ -56,7 +46,7 @@ def has_labels(document: Mapping[str, Any], labels: Labels) -> bool:
     return all(found.get(name) == value for name, value in labels.items())
 
 
-def pruned(client: Client, resources: list[Resource], selector: list[str]) -> list[dict[str, Any]]:
+def pruned(client: Client, resources: list[Resource], selector: Sequence[str]) -> list[dict[str, Any]]:
     """The deletions, meshes last since deleting one deletes its resources. Raises CommandError."""
     labels = labels_of(selector)
     if not labels:

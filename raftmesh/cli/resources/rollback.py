@@ -7,67 +7,82 @@ resource has not changed since the plan. The control plane decides what is writt
 
 from __future__ import annotations
 
-import argparse
-import sys
+from collections.abc import Sequence
 
-from raftmesh.cli.common import add_connection_flags, client_of, guarded, kind_of
+import click
+
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options, kind_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import stored_name
-from raftmesh.cli.resources.apply import add_reason_flag, transact
+from raftmesh.cli.output import confirmed
+from raftmesh.cli.parameters import (
+    MOMENT,
+    complete_kinds,
+    complete_names,
+    mesh_option,
+    reason_option,
+    yes_option,
+)
+from raftmesh.cli.resources.apply import transact
 from raftmesh.cli.resources.plan import dry_run, show
-from raftmesh.cli.resources.prune import add_selector_flag, labels_of
+from raftmesh.cli.resources.prune import labels_of, selector_option
 
 
-def register(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
-    parser = commands.add_parser("rollback", help="restore resources to their state at a log index or time")
-    parser.add_argument("type", metavar="KIND", nargs="?", default="", help="a kind, such as meshtimeout")
-    parser.add_argument("name", metavar="NAME", nargs="?", default="", help="(default: all of the kind)")
-    parser.add_argument("--to", required=True, metavar="INDEX|TIME", help="the log index or time to restore")
-    parser.add_argument("-m", "--mesh", default="", help="without KIND: the Mesh and all its resources")
-    add_selector_flag(parser)
-    parser.add_argument("--all", action="store_true", help="all resources of all meshes")
-    add_confirmation_flag(parser)
-    add_reason_flag(parser)
-    add_connection_flags(parser)
-    parser.set_defaults(handler=guarded(handle))
-
-
-def add_confirmation_flag(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--yes", action="store_true", help="do not ask for confirmation")
-
-
-def confirmed(args: argparse.Namespace) -> bool:
-    """Whether to write: by --yes, or by the answer to a question on a terminal."""
-    if args.yes:
-        return True
-    if sys.stdin.isatty() and sys.stdout.isatty():
-        return input("Write this? [y/N] ").strip().lower() in ("y", "yes")
-    print("nothing was written; repeat with --yes to write")
-    return False
-
-
-def _query(args: argparse.Namespace) -> dict[str, str]:
-    labels = ",".join(f"{name}={value}" for name, value in labels_of(args.selector).items())
-    query = {"to": args.to, "name": args.name, "mesh": args.mesh, "labels": labels}
-    if args.type:
-        kind = kind_of(args.type)
-        query |= {"type": kind.name, "mesh": (args.mesh or "default") if kind.scope == "mesh" else ""}
-        query["name"] = stored_name(client_of(args), kind, query["mesh"], args.name)
+def _query(
+    connection: Connection, kind_name: str, name: str, mesh: str, selector: Sequence[str], to: str
+) -> dict[str, str]:
+    labels = ",".join(f"{name}={value}" for name, value in labels_of(selector).items())
+    query = {"to": to, "name": name, "mesh": mesh, "labels": labels}
+    if kind_name:
+        kind = kind_of(kind_name)
+        query |= {"type": kind.name, "mesh": (mesh or "default") if kind.scope == "mesh" else ""}
+        query["name"] = stored_name(connection.client(), kind, query["mesh"], name)
     return {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
 
 
-def handle(args: argparse.Namespace) -> int:
-    if not (args.type or args.mesh or args.selector or args.all):
+@command()
+@click.argument(
+    "kind_name",
+    metavar="[KIND]",
+    default="",
+    shell_complete=complete_kinds,
+    help="a kind, such as meshtimeout",
+)
+@click.argument("name", default="", shell_complete=complete_names(), help="(default: all of the kind)")
+@click.option(
+    "--to", type=MOMENT, required=True, help="the log index or time to restore, or how long ago (5m)"
+)
+@mesh_option("", "without KIND: the Mesh and all its resources")
+@selector_option
+@click.option("--all", "everything", is_flag=True, help="all resources of all meshes")
+@yes_option
+@reason_option
+@connection_options
+def rollback(
+    kind_name: str,
+    name: str,
+    to: str,
+    mesh: str,
+    selector: Sequence[str],
+    everything: bool,
+    yes: bool,
+    reason: str,
+    connection: Connection,
+) -> None:
+    """Restore resources to their state at a log index or time."""
+    if not (kind_name or mesh or selector or everything):
         raise CommandError("KIND: required, or --mesh, -l label=value or --all")
-    client = client_of(args)
-    found = client.call("GET", "/history/rollback", params=_query(args)).body
+    client = connection.client()
+    found = client.call(
+        "GET", "/history/rollback", params=_query(connection, kind_name, name, mesh, selector, to)
+    ).body
     if not (operations := found["operations"]):
-        print(f"nothing to do: nothing differs from {args.to}")
-        return 0
+        print(f"nothing to do: nothing differs from {to}")
+        return
     show(dry_run(client, operations))
     for warning in found["warnings"]:
         print(f"warning: {warning}")
-    if confirmed(args):
-        done = transact(client, operations, args.reason or f"rollback to {args.to}")
+    if confirmed(yes):
+        done = transact(client, operations, reason or f"rollback to {to}")
         print(f"rolled back: {len(done)}")
-    return 0

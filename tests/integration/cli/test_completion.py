@@ -1,55 +1,82 @@
-"""The completion script: in a real bash, and what the scripts of all shells are made of."""
+"""Shell completion: commands, flags, their values, kinds, and the names that the control plane has."""
 
 from __future__ import annotations
 
+import os
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
+from aiohttp import web
 
-from raftmesh.cli import COMMANDS, build_parser
-from raftmesh.cli.completion import fish, places
-from tests.support.cli.running import Cli
+from raftmesh.cli import COMPLETION_VARIABLE
+from tests.support.cli.running import Cli, Host
+from tests.support.cp.worker import Api
 
-ASKED = (
-    ("raftmesh roll", "rollback"),
-    ("raftmesh get meshtimeo", "meshtimeout meshtimeouts"),
-    ("raftmesh -m", ""),
-    ("raftmesh config control-planes re", "remove"),
-    ("raftmesh config control-planes add --ca", "--ca-cert-file"),
-    ("raftmesh get -m some --si", "--size"),
-    ("raftmesh inspect zonein", "zoneingress zoneingresses"),
-    ("raftmesh completion f", "fish"),
-    ("raftmesh apply -f ./", ""),
+
+async def completions(cli: Cli, line: str) -> str:
+    """Return what bash is offered at the end of a line; nothing else may be printed."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(COMPLETION_VARIABLE, "bash_complete")
+        patch.setenv("COMP_WORDS", f"raftmesh {line}")
+        patch.setenv("COMP_CWORD", str(len(line.split(" "))))
+        ran = await cli()
+    assert (ran.status, ran.err) == (0, "")
+    return " ".join(each.removeprefix("plain,") for each in ran.out.split())
+
+
+@pytest.mark.parametrize(
+    ("line", "offered"),
+    [
+        ("roll", "rollback"),
+        ("get meshtimeo", "meshtimeout meshtimeouts"),
+        ("config control-planes re", "remove"),
+        ("config control-planes add --ca", "--ca-cert-file"),
+        ("get -m some --si", "--size"),
+        ("cluster members -o ", "table json yaml name"),
+        ("inspect zonein", "zoneingress zoneingresses"),
+        ("completion f", "fish"),
+        ("apply -f ./", "file,./"),
+        ("get --cp-address http://127.0.0.1:1 mesh ", ""),
+        ("get --api-timeout soon --no-config nokind ", ""),
+    ],
 )
+async def test_commands_kinds_flags_and_values(cli: Cli, line: str, offered: str) -> None:
+    assert await completions(cli, line) == offered
 
 
-async def test_bash_completes_commands_kinds_and_flags(cli: Cli) -> None:
+async def test_names_of_resources_and_meshes(api: Api, cli: Cli) -> None:
+    for name in ("shop", "shelf", "fish"):
+        await api.mesh(name)
+    assert await completions(cli, f"get --cp-address {api.base} mesh sh") == "shelf shop"
+    assert await completions(cli, f"top --cp-address {api.base} --mesh f") == "fish"
+
+
+async def test_only_plain_names_of_the_chosen_mesh_reach_the_shell(cli: Cli, host: Host) -> None:
+    async def handle(request: web.Request) -> web.Response:
+        assert request.path == "/meshes/shop/dataplanes"
+        return web.json_response({"items": [{"name": name} for name in ("web-1", "a b", "*", "a\nb")]})
+
+    assert await completions(cli, f"doctor --cp-address {await host(handle)} -m shop dataplane ") == "web-1"
+
+
+async def test_names_of_contexts(cli: Cli, tmp_path: Path) -> None:
+    file = f"--config-file {tmp_path / 'config'}"
+    await cli(*f"config control-planes add --name prod --address http://a --skip-check {file}".split())
+    assert await completions(cli, f"get {file} --context ") == "prod"
+
+
+async def test_the_script_works_in_bash(cli: Cli) -> None:
     script = (await cli("completion", "bash")).out
-    for line, _ in ASKED:
-        script += (
-            f'\nCOMP_WORDS=({line}); COMP_CWORD={len(line.split()) - 1}; _raftmesh; echo "${{COMPREPLY[*]}}"'
-        )
-    ran = subprocess.run(["bash", "-u"], input=script, capture_output=True, text=True, timeout=60, check=True)
-    assert ran.stderr == ""
-    assert ran.stdout.splitlines() == [expected for _, expected in ASKED]
-
-
-def test_every_command_is_a_place_and_has_its_flags() -> None:
-    found = {place.path: place for place in places(build_parser())}
-    assert {path[0] for path in found if path} == {name for name, _ in COMMANDS}
-    assert set(found[()].words) == {name for name, _ in COMMANDS}
-    assert "--reason" in found[("apply",)].flags
-    assert {"meshes", "mesh"} <= set(found[("get",)].words)
-
-
-def test_fish_has_a_line_for_each_flag_and_for_the_words_of_each_place() -> None:
-    found = list(places(build_parser("version")))
-    lines = fish(found).splitlines()
-    assert "complete -c raftmesh -n '__raftmesh_at \" version\"' -l detailed" in lines
-    assert 'complete -c raftmesh -n \'__raftmesh_at ""\' -f -a "version"' in lines
+    script += (
+        'COMP_WORDS=(raftmesh roll); COMP_CWORD=1; _raftmesh_completion raftmesh; echo "${COMPREPLY[*]}"'
+    )
+    environ = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    ran = subprocess.run(["bash"], input=script, capture_output=True, text=True, timeout=60, env=environ)
+    assert (ran.stdout, ran.stderr) == ("rollback\n", "")
 
 
 @pytest.mark.parametrize("shell", ["zsh", "fish"])
 async def test_other_shells_get_a_script_of_their_own(cli: Cli, shell: str) -> None:
-    begin = {"zsh": "(( $+functions[compdef] ))", "fish": "function __raftmesh_at"}
-    assert (await cli("completion", shell)).out.startswith(begin[shell])
+    assert f"{COMPLETION_VARIABLE}={shell}_complete" in (await cli("completion", shell)).out

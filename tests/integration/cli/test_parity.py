@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
+from cp.version import version
 from mesh.registry import KINDS
-from raftmesh.cli import COMMANDS, build_parser
+from raftmesh.cli import COMMANDS, main
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 
@@ -15,15 +17,13 @@ KUMACTL = ("apply", "completion", "config", "delete", "export", "generate", "get
 
 
 def test_every_command_of_kumactl_is_there() -> None:
-    assert set(KUMACTL) <= {name for name, _ in COMMANDS}
+    assert set(KUMACTL) <= COMMANDS.keys()
 
 
-@pytest.mark.parametrize("command", [name for name, _ in COMMANDS])
+@pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_tells_how_it_is_used(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
-        build_parser(command).parse_args([command, "--help"])
-    assert ended.value.code == 0
-    assert capsys.readouterr().out.startswith(f"usage: raftmesh {command}")
+    assert main([command, "--help"]) == 0
+    assert capsys.readouterr().out.startswith(f"Usage: raftmesh {command}")
 
 
 async def test_versions_of_both_ends(api: Api, cli: Cli) -> None:
@@ -102,3 +102,23 @@ async def test_nobody_there_is_told_in_the_words_of_the_system(cli: Cli, address
     for command in (("get", "meshes"), ("watch",), ("cluster", "members")):
         ran = await cli(*command, "--cp-address", address)
         assert (ran.status, ran.err.endswith(said)) == (1, True), ran.err
+
+
+@pytest.mark.parametrize(
+    ("command", "key", "value"),
+    [
+        ("version", "server", {"version": version(), "product": "Kuma", "productVersion": "2.14.3"}),
+        ("mesh status", "mtls", None),
+        ("mesh skip-proxies", "skipped", []),
+        ("mesh rotate-ca --abort", "outcome", "unchanged"),
+        ("cluster confirm", "confirmed", 0),
+        ("zone confirm", "confirmed", []),
+    ],
+)
+async def test_json_is_all_that_standard_output_gets(
+    api: Api, cli: Cli, command: str, key: str, value: object
+) -> None:
+    await api.mesh()
+    ran = await cli(*command.split(), "-o", "json", api=api)
+    assert ran.status == 0, ran.err
+    assert json.loads(ran.out)[key] == value

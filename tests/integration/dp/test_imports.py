@@ -9,6 +9,6 @@ NEEDLESS = (
 
 
 def test_a_runner_imports_only_what_every_proxy_needs() -> None:
-    program = "import sys; from raftmesh.cli import build_parser; build_parser('dp'); print(*sys.modules)"
+    program = "import sys; from raftmesh.cli import root; root.commands['dp']; print(*sys.modules)"
     imported = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert set(NEEDLESS.split()) & set(imported.stdout.split()) == set()

@@ -484,13 +484,10 @@ async def test_three_replicas_start_from_one_backup(cluster: LocalMesh, api: Api
     for name in names:
         await succeed("cert", "node", name, "--dir", tls)
         data = str(machines.directory(name) / "data")
-        voters = [flag for voter in names for flag in ("--voter", voter)]
-        await succeed(
-            *("restore", str(file), "--data-dir", data, "--node-id", name, "--tls-dir", tls, *voters)
-        )
         peers = [f"{peer}={address}" for peer, address in addresses.items() if peer != name]
         raft = {"nodeId": name, "dataDir": data, "tlsDir": tls, "listen": addresses[name], "peers": peers}
         started.append(machines.make(name, raft))
+        await succeed("restore", str(file), "--config", str(started[-1].config_path))
     for replica in started:
         await replica.process.start()
     await ready(api, started)

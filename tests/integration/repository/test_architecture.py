@@ -59,6 +59,11 @@ def test_nobody_imports_pickle() -> None:
     assert offenders == []
 
 
+def test_the_product_parses_arguments_only_with_click() -> None:
+    product = (path for path in modules() if not path.is_relative_to(ROOT / "chaos"))
+    assert [str(path) for path in product if imported(path) & {"argparse", "optparse", "getopt"}] == []
+
+
 def test_mesh_is_pure() -> None:
     impure = {"asyncio", "time", "random", "socket", "os", "threading", "subprocess", "aiohttp", "uvloop"}
     offenders = {

@@ -5,10 +5,13 @@ from __future__ import annotations
 import re
 import shlex
 
-import pytest
+import click
 
-from raftmesh.cli import COMMANDS, build_parser
+from dp.errors import RunnerError
+from raftmesh.cli import COMMANDS
+from raftmesh.cli.errors import CommandError
 from raftmesh.cli.kuma.arguments import translate
+from tests.support.cli.arguments import parse
 
 _ENDS = re.compile(r"\s(?:\||>>?|<|&&|\|\|)\s.*|;.*|\s(?:#|<<).*")
 
@@ -18,14 +21,17 @@ def arguments(command: str) -> list[str]:
     return shlex.split(_ENDS.sub("", command).replace("[", " ").replace("]", " "))[1:]
 
 
-def fault(command: str, capsys: pytest.CaptureFixture[str]) -> str:
+def fault(command: str) -> str:
     """What the parser has against a command line, "" for nothing."""
     given = translate(arguments(command), {}).arguments
-    if not given or given[0] not in {name for name, _ in COMMANDS}:
+    if not given or given[0] not in COMMANDS:
         return f"unknown command {given[:1]}"
     try:
-        _, left = build_parser(given[0]).parse_known_args(given)
-    except SystemExit as ended:
-        return "" if ended.code == 0 else capsys.readouterr().err.splitlines()[0]
-    left = [each for each in left if each != "…"]
-    return f"unknown: {left}" if left else ""
+        parse(*arguments(command))
+    except (click.exceptions.Exit, click.exceptions.NoArgsIsHelpError):
+        return ""
+    except click.UsageError as error:
+        return "" if error.message == "unexpected argument: …" else error.format_message()
+    except (CommandError, RunnerError) as error:
+        return "" if re.search(r"invalid duration '([A-Z]+|…)'", str(error)) else str(error)
+    return ""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from raftmesh.cli.common import render
+from raftmesh.cli.output import render
 
 
 @pytest.mark.parametrize(

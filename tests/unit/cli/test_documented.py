@@ -20,7 +20,7 @@ DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str
 _INLINE = re.compile(r"`(?:[\w.\"$/=-]+=\S+ )*(raftmesh [^`]+)`")
 _SUBSTITUTED = re.compile(r"^.*[<$]\((raftmesh [^)]+)\).*$")
 _BLOCK = re.compile(r"^(?: {4,}|```.*)")
-REQUIRED = "the following arguments are required"
+REQUIRED = "Missing "
 
 
 def shown(document: Path) -> Iterator[tuple[str, bool]]:
@@ -41,25 +41,25 @@ def shown(document: Path) -> Iterator[tuple[str, bool]]:
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_command_lines_are_understood(document: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_lines_are_understood(document: Path) -> None:
     faults = {}
     for command, is_whole in shown(document):
-        found = fault(command, capsys)
+        found = fault(command)
         if found and (is_whole or REQUIRED not in found):
             faults[command] = found
     assert faults == {}
 
 
-def test_the_reader_finds_commands_and_the_faults_in_them(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_reader_finds_commands_and_the_faults_in_them() -> None:
     lines = list(shown(ROOT / "docs" / "cli.md"))
     assert len(lines) > 40 and any(whole for _, whole in lines)
     assert arguments("raftmesh get [KIND [NAME]] -o yaml | head # x") == ["get", "KIND", "NAME", "-o", "yaml"]
-    assert fault("raftmesh rollback --to 4 --forever", capsys) == "unknown: ['--forever']"
-    assert fault("raftmesh rol", capsys) == "unknown command ['rol']"
-    assert REQUIRED in fault("raftmesh rollback", capsys)
+    assert fault("raftmesh rollback --to 4 --forever").startswith("No such option '--forever'.")
+    assert fault("raftmesh rol") == "unknown command ['rol']"
+    assert REQUIRED in fault("raftmesh rollback")
 
 
-@pytest.mark.parametrize("command", [name for name, _ in COMMANDS])
+@pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_is_documented(command: str) -> None:
     told = {arguments(line)[0] for document in DOCUMENTS for line, _ in shown(document) if arguments(line)}
     assert command in told

@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
-import argparse
+import copy
 import dis
 import importlib
+import inspect
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from itertools import pairwise
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-import pytest
+import click
 
-from raftmesh.cli import COMMANDS, build_parser
+from raftmesh.cli import root
+from raftmesh.cli.manual.commands import walk
 from raftmesh.cli.processes import transparent_proxy
 
 # Each is a setting; tests/unit/cli/processes/test_transparent_proxy.py changes them all.
-OF_REDIRECTION = frozenset(flag.path for flag in transparent_proxy.FLAGS)
+OF_REDIRECTION = frozenset(flag.parameter for flag in transparent_proxy.FLAGS)
+# The names of the variables that hold a dataclass of flags.
+HOLDERS = (("flags",), ("signing",), ("part",), ("connection",))
 
 
 def reads_of(handler: Any) -> set[str]:
-    """What is read as `args.NAME` or `getattr(args, NAME)` by a function and by the code that it refers to."""
+    """What is read as `flags.NAME` or `getattr(flags, NAME)` by a function and by the code that it refers to."""
     reads: set[str] = set()
     pending, seen = [handler], {}
     while pending:
@@ -32,11 +36,14 @@ def reads_of(handler: Any) -> set[str]:
         if isinstance(value, Mapping | tuple | list):
             pending += value.values() if isinstance(value, Mapping) else value
         elif isinstance(value, type) and value.__module__.startswith("raftmesh.cli"):
-            pending += [getattr(member, "fget", member) for member in vars(value).values()]
+            pending += [getattr(member, "fget", member) for member in vars(value).values()] + list(
+                value.__bases__
+            )
         elif isinstance(value, FunctionType) and value.__module__.startswith("raftmesh.cli"):
             pending += [cell.cell_contents for cell in value.__closure__ or ()]
             for code in _nested(value.__code__):
-                reads |= _reads(code)
+                is_method = value.__qualname__.partition(".")[0].endswith(("Flags", "Connection"))
+                reads |= _reads(code, (*HOLDERS, ("self",)) if is_method else HOLDERS)
                 pending += _referred_to(code, value.__globals__)
     return reads
 
@@ -48,14 +55,13 @@ def _nested(code: CodeType) -> Iterator[CodeType]:
             yield from _nested(constant)
 
 
-def _reads(code: CodeType) -> set[str]:
+def _reads(code: CodeType, holders: tuple[tuple[str], ...]) -> set[str]:
     steps = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
     reads = {
         then.argval
         for first, then in pairwise(steps)
         # Newer Pythons load two variables with one instruction.
-        if (first.argval[-1:] if isinstance(first.argval, tuple) else (first.argval,))
-        in (("args",), ("arguments",))
+        if (first.argval[-1:] if isinstance(first.argval, tuple) else (first.argval,)) in holders
         and then.opname == "LOAD_ATTR"
     }
     if "getattr" in code.co_names:
@@ -78,26 +84,37 @@ def _referred_to(code: CodeType, namespace: Mapping[str, Any]) -> list[Any]:
     ]
 
 
-def unread(parser: argparse.ArgumentParser) -> Iterator[str]:
-    """The arguments of a command and of its subcommands that their handlers do not read."""
-    reads = reads_of(parser.get_default("handler")) | OF_REDIRECTION | {"help"}
-    for action in parser._actions:
-        if isinstance(action, argparse._SubParsersAction):
-            for subcommand in action.choices.values():
-                yield from unread(subcommand)
-        elif action.dest not in reads and (action.choices is None or len(list(action.choices)) > 1):
-            yield f"{parser.prog}: {action.dest}"
+def unread(command: click.Command) -> list[str]:
+    """The parameters of a command that neither its function nor the code that it refers to reads."""
+    reads = reads_of(command.callback) | OF_REDIRECTION
+    function = inspect.unwrap(command.callback)
+    own = inspect.signature(function).parameters.keys()
+    steps = (step for code in _nested(function.__code__) for step in dis.get_instructions(code))
+    loads = (step.argval for step in steps if "LOAD_FAST" in step.opname or step.opname == "LOAD_DEREF")
+    loaded = {name for each in loads for name in (each if isinstance(each, tuple) else (each,))}
+    names = [param.name for param in command.params if param.expose_value]
+    return [name for name in names if name not in (loaded if name in own else reads)]
 
 
-@pytest.mark.parametrize("command", [name for name, _ in COMMANDS])
-def test_each_argument_is_read(command: str) -> None:
-    assert list(unread(build_parser(command))) == []
+def test_each_argument_is_read() -> None:
+    assert {each.command_path: names for each in walk() if (names := unread(each.command))} == {}
 
 
-@pytest.mark.parametrize("name", ["path", "silent"])
-def test_an_unread_flag_is_found(name: str) -> None:
-    """`path` is a common attribute, and `delete`, in the same module, reads `args.silent`."""
-    parser = build_parser("apply")
-    (commands,) = (action for action in parser._actions if isinstance(action, argparse._SubParsersAction))
-    commands.choices["apply"].add_argument(f"--{name}")
-    assert list(unread(parser)) == [f"raftmesh apply: {name}"]
+def test_an_unread_flag_is_found() -> None:
+    @click.command()
+    @click.option("--used")
+    @click.option("--unused")
+    def example(used: str, unused: str) -> None:
+        print(used)
+
+    assert unread(example) == ["unused"]
+    inspecting = copy.copy(root.commands["inspect"])
+    inspecting.params = [*inspecting.params, click.Option(["--path"])]  # a common attribute
+    assert unread(inspecting) == ["path"]
+
+
+def test_no_two_parameters_share_a_name() -> None:
+    """Two dataclasses of one command would get one value."""
+    for each in walk():
+        names = [param.name for param in each.command.params]
+        assert len(set(names)) == len(names), each.command_path

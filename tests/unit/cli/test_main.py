@@ -11,21 +11,17 @@ from raftmesh.cli import main
 @pytest.mark.parametrize(
     ("arguments", "shown"),
     [
-        ([], "usage: raftmesh [-h]"),
-        (["help"], "usage: raftmesh [-h]"),
-        (["help", "get"], "usage: raftmesh get"),
+        ([], "Usage: raftmesh [OPTIONS] COMMAND"),
+        (["help"], "Usage: raftmesh [OPTIONS] COMMAND"),
+        (["help", "get"], "Usage: raftmesh get"),
         (["--version"], f"raftmesh {version()}"),
     ],
 )
 def test_who_asks_is_told(arguments: list[str], shown: str, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
-        main(arguments)
-    assert ended.value.code == 0
+    assert main(arguments) == 0
     assert capsys.readouterr().out.startswith(shown)
 
 
 def test_help_of_what_is_no_command(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
-        main(["help", "gett"])
-    assert ended.value.code == 2
+    assert main(["help", "gett"]) == 2
     assert "did you mean get?" in capsys.readouterr().err

@@ -1,11 +1,10 @@
-"""What is as_kumactl of wrong arguments: one line, in kumactl's words, and exit status 2."""
+"""Invalid arguments: one line, in kumactl's words, and exit status 2."""
 
 from __future__ import annotations
 
 import pytest
 
 from raftmesh.cli import main
-from raftmesh.cli.parsing import as_kumactl
 
 HELP = "Run '{} --help' for usage.\n"
 
@@ -17,6 +16,15 @@ HELP = "Run '{} --help' for usage.\n"
         (["xyzzy"], 'unknown command "xyzzy" for "raftmesh"', "raftmesh"),
         (["get", "meshes", "--nope=1"], "unknown flag: --nope", "raftmesh get"),
         (["get", "mesh", "a", "b"], "unexpected argument: b", "raftmesh get"),
+        (["doctor", "--quie"], "unknown flag: --quie; did you mean --quiet?", "raftmesh doctor"),
+        (["top", "--forever"], "unknown flag: --forever", "raftmesh top"),
+        (["top", "-o=xml"], "--output: 'xml' is not one of 'table', 'json', 'yaml'.", "raftmesh top"),
+        (["top", "--window"], "Option '--window' requires an argument.", "raftmesh top"),
+        (
+            ["revoke", "user-token", "--name=a", "--id=b"],
+            "--name and --id exclude each other",
+            "raftmesh revoke user-token",
+        ),
         (["get"], "the following arguments are required: TYPE", "raftmesh get"),
         (
             ["config", "control"],
@@ -28,9 +36,7 @@ HELP = "Run '{} --help' for usage.\n"
 def test_a_wrong_argument_is_one_error_and_a_remedy(
     arguments: list[str], message: str, command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(SystemExit) as ended:
-        main(arguments)
-    assert ended.value.code == 2
+    assert main(arguments) == 2
     captured = capsys.readouterr()
     assert (captured.out, captured.err) == ("", f"Error: {message}\n{HELP.format(command)}")
 
@@ -41,18 +47,5 @@ def test_a_wrong_argument_is_one_error_and_a_remedy(
 def test_a_group_without_a_command_prints_its_help(
     group: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(SystemExit) as ended:
-        main(group)
-    assert ended.value.code == 0
-    assert capsys.readouterr().out.startswith(f"usage: {' '.join(['raftmesh', *group])} [-h]")
-
-
-@pytest.mark.parametrize("known", ["'get', 'delete'", "get, delete"])
-def test_choices_are_read_as_any_python_writes_them(known: str) -> None:
-    message = f"argument COMMAND: invalid choice: 'delte' (choose from {known})"
-    assert as_kumactl(message, "raftmesh") == 'unknown command "delte" for "raftmesh"; did you mean delete?'
-
-
-def test_other_messages_stay() -> None:
-    message = "argument -o/--output: invalid choice: 'xml' (choose from 'table', 'yaml')"
-    assert as_kumactl(message, "raftmesh get") == message
+    assert main(group) == 0
+    assert capsys.readouterr().out.startswith(f"Usage: {' '.join(['raftmesh', *group])} [OPTIONS] COMMAND")

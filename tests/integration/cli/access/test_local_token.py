@@ -21,12 +21,12 @@ from aiohttp import web
 from cp.auth.login import local_token
 from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
-from raftmesh.cli import build_parser
-from raftmesh.cli.common import control_plane_of
+from raftmesh.cli.common import Connection
 from raftmesh.demo import client
 from raftmesh.demo.cluster import Cluster
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
+from tests.support.cli.arguments import parse_flags
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import ApiFactory
 
@@ -335,8 +335,7 @@ async def test_a_token_in_plain_text_causes_a_warning(
 
 def test_a_token_in_the_environment_replaces_the_local_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTMESH_CP_TOKEN", "of a reader")
-    args = build_parser("get").parse_args(["get", "meshes", "--no-config"])
-    assert control_plane_of(args).token == "of a reader"
+    assert parse_flags(Connection, "get", "meshes", "--no-config").control_plane().token == "of a reader"
 
 
 async def test_a_context_finds_its_ca_from_any_directory(

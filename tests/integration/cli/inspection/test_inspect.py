@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from raftmesh.cli import build_parser
+from raftmesh.cli import main
 from raftmesh.cli.inspection.inspect import _tags
 from raftmesh.cli.inspection.inspect_tables import TABLES
 from tests.support.cli.resources.apply import WEB, timeout, write
@@ -144,8 +144,7 @@ def test_tags_filter_a_list() -> None:
 def test_what_cannot_be_inspected(
     arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    parsed = build_parser("inspect").parse_args(["inspect", *arguments, "--no-config"])
-    assert parsed.handler(parsed) == 1
+    assert main(["inspect", *arguments, "--no-config"]) == 1
     assert message in capsys.readouterr().err
 
 

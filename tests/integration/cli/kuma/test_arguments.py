@@ -11,11 +11,13 @@ import pytest
 from dp.control_plane import bootstrap_request
 from dp.errors import BadInput
 from dp.options import Options
-from raftmesh.cli import build_parser, main
+from raftmesh.cli import main
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.operations.generate import _tags
 from raftmesh.cli.processes.dp import options_from
+from raftmesh.cli.processes.dp_flags import RunFlags
 from raftmesh.cli.processes.dp_variables import with_variables
+from tests.support.cli.arguments import parse_flags
 
 
 @pytest.mark.parametrize(
@@ -88,8 +90,7 @@ def test_lint_names_the_missing_variable(tmp_path: Path, capsys: pytest.CaptureF
 
 
 def options(*flags: str) -> Options:
-    arguments = translate(["dp", "run", "--name", "web", *flags], {}).arguments
-    return with_variables(options_from(build_parser("dp").parse_args(arguments)))
+    return with_variables(options_from(parse_flags(RunFlags, "dp", "run", "--name", "web", *flags)))
 
 
 def test_variables_reach_the_control_plane(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import argparse
 import os
-from functools import cache
 from pathlib import Path
 
 import pytest
@@ -12,13 +10,13 @@ import pytest
 from dp.transparent_proxy.settings import from_environment
 from mesh.kinds.removed import removed_kind
 from mesh.registry import kind_by_arg
-from raftmesh.cli import build_parser
 from raftmesh.cli.inspection.inspect import inspectable
 from raftmesh.cli.kuma import verdicts
 from raftmesh.cli.kuma.arguments import Refused, translate
 from raftmesh.cli.kuma.recorded import KUMA_DP, KUMACTL, PATH, SWITCH, VARIABLE, Entry, commands, entries_of
 from raftmesh.cli.processes.dp_flags import VARIABLES
 from scripts import record_kuma_flags
+from tests.support.cli.arguments import parse
 
 LEAVES = [
     name
@@ -50,7 +48,6 @@ VALUES = {
     "generate tls-certificate --type": "client",
     "--type": "stats",
 }
-_parser = cache(build_parser)
 
 
 def words_of(command: str) -> list[str]:
@@ -61,14 +58,17 @@ def words_of(command: str) -> list[str]:
 def spellings(command: str, entry: Entry) -> list[list[str]]:
     if entry.type == SWITCH:
         return [[name + end] for name in (entry.name, entry.short) if name for end in ("", "=1", "=False")]
-    value = VALUES.get(f"{command.partition(' ')[2]} {entry.name}") or VALUES.get(entry.name, "1")
+    value = VALUES.get(f"{command.partition(' ')[2]} {entry.name}") or VALUES.get(
+        entry.name, "1s" if entry.type == "duration" else "1"
+    )
     short = [[entry.short, value], [entry.short + value]] if entry.short else []
     return [[entry.name, value], [f"{entry.name}={value}"], *short]
 
 
-def parsed(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
-    translated, warnings = translate(arguments, {})
-    return _parser(translated[0]).parse_args(translated), warnings
+def warnings_of(arguments: list[str]) -> list[str]:
+    """Return the warnings about a command line, which must be valid."""
+    parse(*arguments)
+    return translate(arguments, {}).warnings
 
 
 @pytest.mark.parametrize("program", [KUMACTL, KUMA_DP])
@@ -81,7 +81,7 @@ def test_each_flag_is_accepted_in_each_form_and_place(program: str) -> None:
                 translate(words, {})
             continue
         entries = tuple(entry for entry in entries_of(command).values() if entry.type != VARIABLE)
-        parsed([*words, *required])
+        warnings_of([*words, *required])
         if words[0] in ("get", "inspect") and (words[0], entries) in seen:
             continue
         seen.add((words[0], entries))
@@ -94,7 +94,7 @@ def test_each_flag_is_accepted_in_each_form_and_place(program: str) -> None:
                         with pytest.raises(Refused, match=f"{entry.name}: is not supported: "):
                             translate(arguments, {})
                     else:
-                        assert bool(parsed(arguments)[1]) == (outcome == "no effect" and not is_off), (
+                        assert bool(warnings_of(arguments)) == (outcome == "no effect" and not is_off), (
                             arguments
                         )
 

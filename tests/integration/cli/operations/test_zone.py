@@ -126,7 +126,6 @@ async def test_commands_for_global_name_it_in_a_zone(api: Api, cli: Cli, command
     assert ran.status == 1 and "not a global control plane (mode: zone)" in ran.err
 
 
-async def test_a_token_needs_the_name_of_its_zone(cli: Cli, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit, match="2"):
-        await cli("zone", "token", "")
-    assert "ZONE: must not be empty" in capsys.readouterr().err
+async def test_a_token_needs_the_name_of_its_zone(cli: Cli) -> None:
+    ran = await cli("zone", "token", "")
+    assert ran.status == 2 and "ZONE: must not be empty" in ran.err

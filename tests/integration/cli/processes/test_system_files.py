@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from dp.host import units
-from raftmesh.cli import build_parser, main
-from raftmesh.cli.manual.commands import describe
+from raftmesh.cli import COMMANDS, main
+from raftmesh.cli.manual.commands import walk
 from tests.support.cli.documented import fault
 
 PROGRAM = "/usr/bin/true"
@@ -31,7 +31,7 @@ def install(directory: Path, *flags: str) -> int:
     return main(["install", "systemd", "--dir", str(directory), "--program", PROGRAM, *flags])
 
 
-def test_systemd_accepts_all_units(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_systemd_accepts_all_units(tmp_path: Path) -> None:
     assert install(tmp_path / "etc") == 0
     folder = tmp_path / "etc/systemd/system"
     (folder / "raftmesh-dp.service").write_text(
@@ -43,7 +43,7 @@ def test_systemd_accepts_all_units(tmp_path: Path, capsys: pytest.CaptureFixture
     for name in ("raftmesh-cp.service", "raftmesh-proxy@.service"):
         output_of("systemd-analyze", "security", "--offline=yes", "--threshold=30", folder / name)
         (arguments,) = re.findall(f"ExecStart={PROGRAM}(.*)", (folder / name).read_text().replace("\\\n", ""))
-        assert fault(f"raftmesh{arguments}", capsys) == ""
+        assert fault(f"raftmesh{arguments}") == ""
 
 
 def test_an_edited_unit_is_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -68,10 +68,9 @@ def test_man_pages_have_every_flag_and_no_fault(tmp_path: Path) -> None:
 
     assert main(["install", "man", "--dir", str(tmp_path)]) == 0
     overview = page("raftmesh")
-    for command in describe(build_parser()).subcommands:
-        assert f"raftmesh-{command.word}(1)" in overview
-        text = page(f"raftmesh-{command.word}")
-        assert [
-            written for each in command.walk() for written, _ in each.arguments if written not in text
-        ] == []
+    assert all(f"raftmesh-{name}(1)" in overview for name in COMMANDS)
+    for each in walk():
+        text = page(each.command_path.replace(" ", "-"))
+        flags = [name for param in each.command.params for name in param.opts if name.startswith("-")]
+        assert [name for name in flags if name not in text] == []
     assert 'raftmesh apply -f timeout.yaml --reason "slow peers"' in overview

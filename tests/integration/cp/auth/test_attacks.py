@@ -59,7 +59,8 @@ def attacks(client: str, valid: str) -> Iterator[tuple[str, str, str]]:
     yield "no token", "not-a-token", "not valid"
     for other, (other_keys, other_claims) in CLIENTS.items():
         if other_keys != keys:
-            yield f"token of a {other}", sign(PEMS[other_keys], "1", other_claims, now, 600), SIGNATURE
+            reason = f"{SIGNATURE}; this is a user token" if other == "user" else SIGNATURE
+            yield f"token of a {other}", sign(PEMS[other_keys], "1", other_claims, now, 600), reason
             yield f"claims of a {other}", sign(pem, "1", other_claims, now, 600), "another type"
     for changed, reason in OF_OTHERS[client]:
         yield str(changed), sign(pem, "1", claims | changed, now, 600), reason

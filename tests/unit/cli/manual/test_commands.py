@@ -6,24 +6,23 @@ import re
 
 import pytest
 
-from raftmesh.cli import COMMANDS, build_parser, main
-from raftmesh.cli.manual.commands import describe
+from raftmesh.cli import COMMANDS, main
+from raftmesh.cli.manual.commands import walk
 from raftmesh.cli.manual.examples import examples_of
 from tests.support.cli.documented import fault
 
-NAMES = [name for name, _ in COMMANDS]
+NAMES = list(COMMANDS)
 
 
 def help_of(capsys: pytest.CaptureFixture[str], *command: str) -> str:
-    with pytest.raises(SystemExit):
-        main([*command, "--help"])
+    assert main([*command, "--help"]) == 0
     return capsys.readouterr().out
 
 
 def test_every_command_is_in_one_group(capsys: pytest.CaptureFixture[str]) -> None:
     groups, examples = help_of(capsys).split("\nExamples:\n")
-    listed = re.findall(r"^  (\w\S*) ", groups, re.MULTILINE)
-    assert sorted(listed) == sorted(NAMES), "see GROUPS in raftmesh/cli/manual/commands.py"
+    listed = re.findall(r"^  ([a-z]\S*) ", groups, re.MULTILINE)
+    assert sorted(listed) == sorted(NAMES)
     assert "\nHistory:\n  history " in groups and "\n  raftmesh doctor\n" in examples
 
 
@@ -33,7 +32,7 @@ def test_a_command_shows_examples_that_are_understood(name: str, capsys: pytest.
     assert examples, "add one to raftmesh/cli/manual/examples.py"
     for line, comment in examples:
         assert f"  # {comment}\n  {line}\n" in text
-        assert fault(line, capsys) == "", line
+        assert fault(line) == "", line
 
 
 def test_a_subcommand_shows_only_its_own_examples(capsys: pytest.CaptureFixture[str]) -> None:
@@ -41,6 +40,8 @@ def test_a_subcommand_shows_only_its_own_examples(capsys: pytest.CaptureFixture[
     assert "raftmesh cert ca --dir tls" in text and "cert node" not in text
 
 
-def test_every_argument_has_help() -> None:
-    commands = describe(build_parser()).walk()
-    assert [(each.name, written) for each in commands for written, text in each.arguments if not text] == []
+def test_every_command_and_argument_has_help() -> None:
+    assert [each.command_path for each in walk() if not each.command.short_help] == []
+    assert [
+        (each.command_path, param.name) for each in walk() for param in each.command.params if not param.help
+    ] == []

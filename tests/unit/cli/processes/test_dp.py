@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from dp.errors import BadInput
-from raftmesh.cli import build_parser
+from raftmesh.cli import main
 from raftmesh.cli.processes.dp import VARIABLES, options_from, variables_without_effect
+from raftmesh.cli.processes.dp_flags import RunFlags
+from tests.support.cli.arguments import parse_flags
 
 
 @pytest.mark.parametrize(("mode", "warned"), [(0o600, False), (0o640, True), (0o644, True)])
@@ -19,7 +21,7 @@ def test_a_token_that_others_can_read_is_told(
     token.write_text("secret\n")
     token.chmod(mode)
     arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1", "--dataplane-token-file"]
-    options = options_from(build_parser("dp").parse_args([*arguments, str(token)]))
+    options = options_from(parse_flags(RunFlags, *arguments, str(token)))
     assert options.token == "secret"
     assert (f"chmod 600 {token}" in caplog.text) == warned
 
@@ -31,7 +33,7 @@ def test_only_who_asks_for_it_waits_for_connections_after_ctrl_c(
     given: list[str], asked: bool, seconds: float
 ) -> None:
     arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1", *given]
-    options = options_from(build_parser("dp").parse_args(arguments))
+    options = options_from(parse_flags(RunFlags, *arguments))
     assert (options.drain_time_set, options.drain_time_s) == (asked, seconds)
 
 
@@ -47,24 +49,25 @@ def test_variables_have_an_effect_or_are_named(monkeypatch: pytest.MonkeyPatch) 
     }
     for name, value in environ.items():
         monkeypatch.setenv(name, value)
-    options = options_from(build_parser("dp").parse_args(["dp", "run"]))
+    options = options_from(parse_flags(RunFlags, "dp", "run"))
     assert (options.name, options.cp_addresses, options.concurrency) == ("web", ("https://a:1",), 3)
     assert options.ca_cert == b"certificate"
     assert variables_without_effect(environ) == ["KUMA_DNS_COREDNS_PORT"]
     assert variables_without_effect({f"RAFTMESH_{name}": "" for name in VARIABLES}) == []
 
 
-def test_a_variable_with_an_invalid_choice_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_variable_with_an_invalid_choice_is_refused(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setenv("KUMA_DATAPLANE_PROXY_TYPE", "gateway")
-    arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1"]
-    with pytest.raises(BadInput, match="--proxy-type 'gateway': must be one of dataplane"):
-        options_from(build_parser("dp").parse_args(arguments))
+    assert main(["dp", "run", "--name", "web", "--cp-address", "https://a:1"]) == BadInput.exit_code
+    assert "KUMA_DATAPLANE_PROXY_TYPE: 'gateway' is not one of 'dataplane'" in capsys.readouterr().err
 
 
 def test_the_directory_for_logs_holds_nothing_else(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def directory(*flags: str) -> str:
         arguments = ["dp", "run", "--name", "web", "--cp-address", "https://a:1", *flags]
-        return options_from(build_parser("dp").parse_args(arguments)).access_log_dir
+        return options_from(parse_flags(RunFlags, *arguments)).access_log_dir
 
     monkeypatch.setenv("LOGS_DIRECTORY", str(tmp_path))
     assert directory() == str(tmp_path)

@@ -6,8 +6,8 @@ import pytest
 
 from dp.errors import BadInput
 from dp.transparent_proxy.settings import Settings, merged
-from raftmesh.cli import build_parser
 from raftmesh.cli.processes.transparent_proxy import FLAGS, settings_from
+from tests.support.cli.arguments import parse
 
 VALUES = {
     "--kuma-dp-user": "1001",
@@ -23,8 +23,8 @@ VALUES = {
 
 
 def settings(*arguments: str) -> Settings:
-    args = build_parser("install").parse_args(["install", "transparent-proxy", *arguments])
-    return settings_from(args, {})
+    params = parse("install", "transparent-proxy", *arguments)
+    return settings_from(params["paths"], params, {})
 
 
 @pytest.mark.parametrize("flag", FLAGS, ids=lambda flag: flag.name)

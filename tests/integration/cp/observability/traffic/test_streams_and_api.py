@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -49,7 +50,9 @@ async def stream(api: Api, tmp_path: Path) -> AsyncIterator[Open]:
         yield opened
 
 
-async def test_reports_count_for_the_proxy_of_the_token(api: Api, stream: Open, cli: Cli) -> None:
+async def test_reports_count_for_the_proxy_of_the_token(
+    api: Api, stream: Open, cli: Cli, tmp_path: Path
+) -> None:
     assert await (await stream(token("another"))).code() == grpc.StatusCode.UNAUTHENTICATED
     assert "no proxy has reported" in (await cli("suggest", "permissions", api=api)).err
     call = await stream(token("web"))
@@ -62,6 +65,9 @@ async def test_reports_count_for_the_proxy_of_the_token(api: Api, stream: Open, 
     assert "mesh_traffic_connections_total{" in (await api.get("/metrics")).text
     assert (await cli("suggest", "reachable-backends", api=api)).status == 0
     assert (await cli("suggest", "reachable-backends", "--strict", api=api)).status == 1
+    with (tmp_path / "both").open("w") as file, redirect_stdout(file), redirect_stderr(file):
+        await cli("suggest", "reachable-backends", api=api)
+    assert (tmp_path / "both").read_text().count("Fits the calls") == 1
 
 
 async def test_a_stream_ends_with_its_token(api: Api, stream: Open) -> None:

@@ -14,10 +14,11 @@ from typing import TextIO
 import pytest
 import yaml
 
-from raftmesh.cli import main, version
-from raftmesh.cli.common import render
+from raftmesh.cli import main
+from raftmesh.cli.doctor.findings import Finding, print_fitted
+from raftmesh.cli.output import Progress, filtered_output, print_coloured, render
 from raftmesh.cli.tables import table
-from raftmesh.cli.terminal import Progress, filtered_output, print_coloured
+from raftmesh.cli.version import print_version
 
 
 @pytest.fixture
@@ -83,11 +84,11 @@ def test_a_cell_is_one_line_without_control_characters() -> None:
 def test_no_command_prints_control_characters(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def handle(args: object) -> None:
+    def handle(**params: object) -> None:
         print(FOREIGN)
         print(FOREIGN, file=sys.stderr)
 
-    monkeypatch.setattr(version, "register", lambda to: to.add_parser("version").set_defaults(handler=handle))
+    monkeypatch.setattr(print_version, "callback", handle)
     assert main(["version"]) == 0
     assert set(capsys.readouterr()) == {r"a\u001b[1m\u000d\u009b\u202eb" + "\n"}
 
@@ -98,3 +99,33 @@ def test_documents_keep_their_values(value: str, capsys: pytest.CaptureFixture[s
         with filtered_output():
             print(render({"key": value}, output))
         assert load(capsys.readouterr().out) == {"key": value}
+
+
+def test_doctor_fits_a_terminal(terminal: tuple[TextIO, int]) -> None:
+    stream, seen = terminal
+    message = "cp-1 does not reach cp-3; " + "check its process and the network " * 6
+    findings = [
+        Finding("cp-1", "replicas", "error", message),
+        *(Finding("cp-1", name, "ok", "all is well " * 30) for name in ("disk", "clock")),
+    ]
+    with contextlib.redirect_stdout(stream), filtered_output():
+        print_fitted(findings, 100, folds_ok=True)
+    stream.flush()
+    shown = b""
+    while not shown.endswith(b"warnings\r\n"):
+        shown += os.read(seen, 1000)
+    passed, failed, *wrapped, totals = shown.decode().splitlines()
+    assert passed == "\033[32mok\033[0m       cp-1: disk, clock"
+    assert failed == "\033[31merror\033[0m    cp-1: replicas"
+    assert max(map(len, wrapped)) <= 100 and " ".join(wrapped).split() == message.split()
+    assert totals == "1 errors, 0 warnings"
+
+
+@pytest.mark.parametrize("command", ["version", "dp version"])
+def test_only_scripts_get_the_version_of_kuma(
+    command: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftmesh.cli.version._server_versions", lambda connection: None)
+    assert main(command.split()) == 0 and "Kuma" in capsys.readouterr().out
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    assert main(command.split()) == 0 and "Kuma" not in capsys.readouterr().out

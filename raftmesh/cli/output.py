@@ -1,4 +1,4 @@
-"""What commands write to a terminal: text without control characters, colours and progress.
+"""What commands print: results in each format, colours, progress and questions.
 
 Much of what a command prints comes from proxies, zones and other users, who must not control the terminal. So all
 output of a command passes through `printable` (see `filtered_output`), and only `write_raw` writes escape sequences.
@@ -16,9 +16,15 @@ import sys
 from collections.abc import Iterator
 from typing import Any, TextIO, cast
 
-_COLOURS: dict[str, str] = {"+": "32", "-": "31", "~": "33"}
-_VERBS: dict[str, str] = {"create": "32", "add": "32", "delete": "31", "remove": "31", "update": "33"}
-_WIDTH = 100
+import click
+
+# The colour of a line of a plan or a diff, by its first word.
+_COLOURS = {
+    **dict.fromkeys(("+", "create", "add"), "green"),
+    **dict.fromkeys(("-", "delete", "remove"), "red"),
+    **dict.fromkeys(("~", "update", "warning:"), "yellow"),
+}
+_DOCUMENT_FORMATS = ("json", "yaml")
 # Control characters, separators of lines, and those that change the direction of text.
 _CONTROLS = r"\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069"
 _IN_TEXT, _IN_LINE = re.compile(f"[{_CONTROLS}]"), re.compile(rf"[\t\n{_CONTROLS}]")
@@ -65,18 +71,52 @@ def is_terminal(stream: TextIO) -> bool:
     return stream.isatty()
 
 
-def has_colour(stream: TextIO) -> bool:
-    return is_terminal(stream) and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+def styled(text: str, colour: str) -> str:
+    """Return printable text for `write_raw`, in one of click's colours if standard output shows colours."""
+    has_colours = (
+        is_terminal(sys.stdout) and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+    )
+    text = printable(text, multiline=True)
+    return click.style(text, fg=colour) if colour and has_colours else text
 
 
 def print_coloured(line: str) -> None:
-    """Print a line of a plan or a diff, coloured by its first word if standard output shows colours."""
-    words = line.split(maxsplit=1)
-    code = (_COLOURS | _VERBS).get(words[0], "") if words else ""
-    if code and has_colour(sys.stdout):
-        write_raw(f"\033[{code}m{printable(line, multiline=True)}\033[0m\n")
+    """Print a line of a plan or a diff, coloured by its first word."""
+    write_raw(styled(line, _COLOURS.get(line.lstrip().partition(" ")[0], "")) + "\n")
+
+
+def render(document: Any, output: str) -> str:
+    """Return indented JSON, or YAML with sorted keys. Imports are late, because the runner needs neither."""
+    if output == "json":
+        import orjson
+
+        return orjson.dumps(document, option=orjson.OPT_INDENT_2).decode() + "\n"
+    from raftmesh.cli.yaml_output import dump
+
+    return dump(document)
+
+
+def show(output: str, document: Any, *lines: str) -> None:
+    """Print the result of a command: the document for `-o json` and `-o yaml`, otherwise the lines."""
+    if output in _DOCUMENT_FORMATS:
+        sys.stdout.write(render(document, output))
     else:
-        print(line)
+        sys.stdout.write("".join(line.removesuffix("\n") + "\n" for line in lines))
+
+
+def narration(output: str) -> contextlib.AbstractContextManager[object]:
+    """Send what the block prints to standard error if standard output is reserved for a document."""
+    return contextlib.redirect_stdout(sys.stderr if output in _DOCUMENT_FORMATS else sys.stdout)
+
+
+def confirmed(yes: bool) -> bool:
+    """Return whether to write: by --yes, or by the reply to a question on a terminal."""
+    if yes:
+        return True
+    if sys.stdin.isatty() and sys.stdout.isatty():
+        return input("Write this? [y/N] ").strip().lower() in ("y", "yes")
+    print("nothing was written; repeat with --yes to write")
+    return False
 
 
 class Progress:
@@ -90,10 +130,10 @@ class Progress:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._shown:
-            write_raw("\r\033[K", self._stream)
+        self.show("")
 
     def show(self, text: str) -> None:
-        """Replace the line by what is being done now."""
+        """Replace the line by what is being done now; "" removes it."""
         if self._shown:
-            write_raw(f"\r\033[K{printable(text)[:_WIDTH]}", self._stream)
+            columns = os.get_terminal_size(self._stream.fileno()).columns or 80  # a wrapped line would stay
+            write_raw(f"\r\033[K{printable(text)[: columns - 1]}", self._stream)

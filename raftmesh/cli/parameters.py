@@ -1,0 +1,179 @@
+"""Types of arguments, the options that many commands share, and dataclasses of flags.
+
+The runner imports this module, so whatever needs the API is imported when a shell asks for completions.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import time
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from mesh.formats.durations import parse_lifetime_s
+from raftmesh.cli.command import name_of
+from raftmesh.cli.errors import CommandError
+
+T = TypeVar("T")
+Function = Callable[..., Any]
+Decorator = Callable[[Function], Function]
+Completer = Callable[[click.Context, click.Parameter, str], list[str]]
+
+# --- types -----------------------------------------------------------------------------------
+
+
+class Parsed(click.ParamType[T]):
+    """The type of a value that a function parses.
+
+    Args:
+        name: The placeholder in the help.
+        parse: Raises ValueError with the reason.
+        error: What the command then fails with; None for a usage error.
+    """
+
+    def __init__(
+        self, name: str, parse: Callable[[str], T], error: type[Exception] | None = CommandError
+    ) -> None:
+        self.name, self._parse, self._error = name, parse, error
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> T:
+        try:
+            return self._parse(value)
+        except ValueError as error:
+            if self._error is None or param is None:
+                self.fail(str(error), param, ctx)
+            raise self._error(f"{name_of(param)}: {error}") from None
+
+
+def _parse_duration_s(text: str) -> float:
+    try:
+        return parse_lifetime_s(text)
+    except ValueError as error:
+        reason, examples, _ = str(error).partition("; examples: ")
+        raise ValueError(reason + (examples and f"{examples}10s, 5m, 1h30m, 30d")) from None
+
+
+def _parse_lifetime_s(text: str) -> float:
+    if not (seconds := _parse_duration_s(text)):
+        raise ValueError("must be greater than 0")
+    return seconds
+
+
+def _parse_moment(text: str) -> str:
+    """Turn an age such as `5m` into a time, by this machine's clock. The API checks indexes and times."""
+    if text.isdecimal():
+        return text
+    try:
+        age_s = parse_lifetime_s(text)
+    except ValueError:
+        return text
+    return (
+        datetime.fromtimestamp(time.time() - age_s, UTC)
+        .isoformat(timespec="milliseconds")
+        .replace("+00:00", "Z")
+    )
+
+
+def duration(error: type[Exception]) -> Parsed[float]:
+    """Return DURATION for a command that fails with another exception, and thus another exit status."""
+    return Parsed("duration", _parse_duration_s, error)
+
+
+DURATION = duration(CommandError)
+"""`250ms`, `1h30m` or `30d`, in seconds; not negative."""
+LIFETIME = Parsed("duration", _parse_lifetime_s)
+"""The same, greater than 0."""
+MOMENT = Parsed("index|time|age", _parse_moment)
+"""A log index, an RFC 3339 time, or an age such as `5m`, as the API takes it."""
+PATH = click.Path(readable=False, path_type=Path)
+"""A file or directory. The command reports whether it can be used."""
+FILE = click.Path(readable=False)
+"""The same as a string, which may also be empty, `-` or a URL."""
+
+
+def exclusive(given: Mapping[str, object], *, required: bool = False) -> None:
+    """Raise a usage error if several of these flags have a value, or if none has and one is required."""
+    names = [name for name, value in given.items() if value]
+    if len(names) > 1:
+        raise click.UsageError(f"{names[0]} and {names[1]} exclude each other")
+    if required and not names:
+        raise click.UsageError(f"one of the arguments {' '.join(given)} is required")
+
+
+# --- completion ------------------------------------------------------------------------------
+
+
+def complete_kinds(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the name of a kind, in the singular and the plural."""
+    from mesh.registry import KINDS
+
+    words = {word for kind in KINDS.values() if kind.arg for word in (kind.arg, kind.path)}
+    return sorted(word for word in words if word.startswith(incomplete))
+
+
+def complete_names(kind_name: str = "") -> Completer:
+    """Return a completer of the names of resources: of this kind, or of that in the command's parameter `kind_name`."""
+
+    def complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+        from raftmesh.cli.names import names_to_complete
+
+        return names_to_complete(kind_name or ctx.params.get("kind_name") or "", ctx.params, incomplete)
+
+    return complete
+
+
+# --- shared options --------------------------------------------------------------------------
+
+TABLE = ("table", "json", "yaml")
+TEXT = ("text", "json", "yaml")
+
+
+def output_option(formats: tuple[str, ...] = TEXT, help: str = "the format of the output") -> Decorator:
+    """Add -o as the parameter `output`, for `raftmesh.cli.output.show`. The first format is the default."""
+    return click.option("-o", "--output", type=click.Choice(formats), default=formats[0], help=help)
+
+
+def mesh_option(default: str = "default", help: str = "the name of the mesh") -> Decorator:
+    """Add -m as the parameter `mesh`."""
+    completer = complete_names("mesh")
+    return click.option("-m", "--mesh", default=default, metavar="MESH", help=help, shell_complete=completer)
+
+
+at_option = click.option(
+    "--at", type=MOMENT, default="", help="read the state at that log index or time, or so long ago (5m)"
+)
+yes_option = click.option("--yes", is_flag=True, help="do not ask for confirmation")
+reason_option = click.option(
+    "--reason", default="", help="the reason for the change; recorded in the history"
+)
+
+
+# --- dataclasses of flags --------------------------------------------------------------------
+
+
+def flag(*names: str, **attributes: Any) -> Any:
+    """Declare a field of a dataclass as an option, with the arguments of `click.option`; see `pass_flags`."""
+    return dataclasses.field(metadata={"option": lambda name: click.option(*names, name, **attributes)})
+
+
+def pass_flags(flags_type: type[Any], name: str = "flags") -> Decorator:
+    """Add the options that a dataclass declares with `flag`, and pass their values as one instance, called `name`."""
+    fields = dataclasses.fields(flags_type)
+
+    def decorate(function: Function) -> Function:
+        @functools.wraps(function)
+        def collect(**values: Any) -> Any:
+            flags = flags_type(**{field.name: values.pop(field.name) for field in fields})
+            return function(**values, **{name: flags})
+
+        decorated: Function = collect
+        for field in reversed(fields):
+            decorated = field.metadata["option"](field.name)(decorated)
+        return decorated
+
+    return decorate
