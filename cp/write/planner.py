@@ -31,6 +31,7 @@ from cp.write.checks import (
     precondition_failed,
 )
 from cp.write.denied_traffic import with_misfits, with_mismatches
+from cp.write.kuma_zones import not_for_kuma
 from cp.write.lost_identities import (
     Unidentified,
     identity_warnings,
@@ -207,9 +208,10 @@ class _Planner:
         self._check_accepted(admitted, resource)
         self._guard_record(resource.key, operation.expect, previous)
         self._plan.put(resource)
-        self._plan.results.append(
-            Result(resource.key, previous is None, resource, self._warnings(admitted, resource))
-        )
+        warnings = self._warnings(admitted, resource)
+        if self._control_plane.mode == "global" and not self._own:
+            warnings += tuple(not_for_kuma(resource, self._plan.view))
+        self._plan.results.append(Result(resource.key, previous is None, resource, warnings))
         if resource.kind == "Mesh" and previous is None and operation.initial_policies:
             self._add_default_policies(resource)
         if resource.kind == "Mesh" and previous is not None:

@@ -32,7 +32,7 @@ from kds.events.session import Silent
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
-from kds.kuma.node import introduction_of, make_node, parse_version
+from kds.kuma.node import introduction_of, make_node
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.zone.client import CallEnded, KumaLink, ZoneCalls, run_connection
 from kds.kuma.zone.identity import ZoneIdentity
@@ -41,6 +41,7 @@ from kds.link_status import allowed
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToGlobal
+from kds.rules.receiver import parse_version
 from mesh.kinds.security.transition import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import CLUSTER_ID, LINK_STATUS

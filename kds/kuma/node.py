@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -14,6 +13,7 @@ from kds.rules.receiver import (
     OPTIONAL_TARGET_REF,
     PRODUCER_POLICIES,
     Receiver,
+    parse_version,
 )
 from mesh.kinds.zone import KumaCpVersion
 
@@ -26,7 +26,6 @@ ZONE_FEATURES: Final = (
 )
 
 _Node = message_class("envoy.service.discovery.v3.Node")
-_VERSION = re.compile(r"(\d+)\.(\d+)(?:\.(\d+))?")
 
 
 def make_node(
@@ -54,12 +53,6 @@ def receiver_of(node: Any, zone: str) -> Receiver:
     version = fields["version"].struct_value.fields["kumaCp"].struct_value.fields["version"].string_value
     features = frozenset(value.string_value for value in fields["features"].list_value.values)
     return Receiver(name=zone, version=parse_version(version), features=features)
-
-
-def parse_version(text: str) -> tuple[int, ...]:
-    """The numbers of a release: (2, 14, 3) of "2.14.3" and "2.14.3-preview.v1"; () if there are none."""
-    found = _VERSION.match(text)
-    return tuple(int(part) for part in found.groups("0")) if found else ()
 
 
 @dataclass(frozen=True, slots=True)

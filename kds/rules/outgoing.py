@@ -20,7 +20,7 @@ import msgspec
 from kds.link_status import permissions_of
 from kds.rules import producers, sharing, token_keys
 from kds.rules.receiver import HASH_SUFFIX, PRODUCER_POLICIES, Abilities, Outgoing, Receiver, Withheld
-from kds.rules.rewriting import rewritten
+from kds.rules.rewriting import accepted_by_zones, rewritten
 from kds.rules.sources import Sources
 from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
@@ -201,7 +201,8 @@ def _copy_for_zone(resource: Resource, abilities: Abilities, hashes_names: bool)
     if token_keys.is_private(resource) and not (resource.kind == "Secret" and abilities.is_kuma):
         public = token_keys.public_key(resource)
         return public if isinstance(public, Withheld) else replace(public, labels=_labelled(public, "global"))
-    copy = rewritten(resource, abilities)
+    copy = accepted_by_zones(resource) if abilities.is_kuma and kind.is_policy else resource
+    copy = copy if isinstance(copy, Withheld) else rewritten(copy, abilities)
     if isinstance(copy, Withheld):
         return copy
     if kind.hashed_name and hashes_names:

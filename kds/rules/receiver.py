@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 from mesh.resource import Resource, ResourceKey
@@ -11,6 +12,13 @@ MULTI_ZONE_HOSTNAMES = "hg-mz-selector"
 PRODUCER_POLICIES = "producer-policy-flow"
 OPTIONAL_TARGET_REF = "optional-top-level-target-ref"
 KINDS_REMOVED_IN_3_0 = frozenset({"MeshGateway", "ZoneEgress", "ZoneIngress"})
+_VERSION = re.compile(r"(\d+)\.(\d+)(?:\.(\d+))?")
+
+
+def parse_version(text: str) -> tuple[int, ...]:
+    """The numbers of a release: (2, 14, 3) of "2.14.3" and "2.14.3-preview.v1"; () if there are none."""
+    found = _VERSION.match(text)
+    return tuple(int(part) for part in found.groups("0")) if found else ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections.abc import Mapping
 from dataclasses import replace
+from itertools import filterfalse
 from typing import Any
 
 import msgspec
 
 from kds.rules.policies_3_0 import outbound_part, rewritten_policy
 from kds.rules.receiver import KINDS_REMOVED_IN_3_0, Abilities, MissingFields, Withheld
+from mesh.admission import patterns
+from mesh.documents.json_form import plain
+from mesh.formats import regexes
 from mesh.kinds.mesh import Mesh, MeshServices
 from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.proxies.dataplane import Dataplane
@@ -26,6 +31,7 @@ from mesh.kinds.services.meshservice import MeshMultiZoneService, MeshService
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
+SLASH = "spec.rules: Kuma refuses a spiffeID prefix that ends with a slash; remove the slash, or list the IDs"
 _PROTOCOLS_3_0 = frozenset({"tcp", "http", "http2", "grpc"})
 _SOURCES = ("ca_cert", "client_cert", "client_key")
 
@@ -46,6 +52,52 @@ def rewritten(resource: Resource, abilities: Abilities) -> Resource | Withheld:
     if isinstance(spec, str):
         return Withheld(resource.key, spec)
     return resource if spec is resource.spec else replace(resource, spec=spec)
+
+
+def accepted_by_zones(policy: Resource) -> Resource | Withheld:
+    """A policy without what Kuma refuses or passes on to Envoy unchecked; the same object if it has none of that.
+
+    An invalid regular expression matches nothing, as it does here. A prefix of SPIFFE IDs that ends with a slash has no
+    equal form, but a denial must arrive: it then denies more, and its policy allows less.
+    """
+    if policy.kind in ("MeshHTTPRoute", "MeshRetry") and any(patterns.warnings(policy)):
+        return _with_spec(policy, _with_valid_patterns(plain(policy.spec)))
+    if not getattr(policy.spec, "rules", ()):
+        return policy
+    spec = plain(policy.spec)
+    if policy.kind != "MeshTrafficPermission":
+        matches = (each for rule in spec["rules"] for each in rule.get("matches") or ())
+        return Withheld(policy.key, SLASH) if any(map(_ends_with_slash, matches)) else policy
+    configs = [rule["default"] for rule in spec["rules"]]
+    if not any(
+        _ends_with_slash(each) for config in configs for clients in config.values() for each in clients
+    ):
+        return policy
+    if not any(config.get("deny") for config in configs):
+        return Withheld(policy.key, SLASH)
+    for config in configs:
+        for each in filter(_ends_with_slash, config.get("deny") or ()):
+            each["spiffeID"]["value"] = each["spiffeID"]["value"].removesuffix("/")
+        config |= {name: list(filterfalse(_ends_with_slash, clients)) for name, clients in config.items()}
+    return _with_spec(policy, spec | {"rules": [{"default": each} for each in configs if any(each.values())]})
+
+
+def _ends_with_slash(match: Mapping[str, Any]) -> bool:
+    return "spiffeID" in match and bool(match["spiffeID"]["value"].endswith("/"))
+
+
+def _with_valid_patterns(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_with_valid_patterns(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    if value.get("type") == "RegularExpression":
+        return value | {"value": regexes.for_envoy(value.get("value") or "")}
+    return {name: _with_valid_patterns(each) for name, each in value.items()}
+
+
+def _with_spec(policy: Resource, spec: Any) -> Resource:
+    return replace(policy, spec=msgspec.convert(spec, KINDS[policy.kind].spec_type))
 
 
 def _spec(spec: Any, abilities: Abilities) -> Any:

@@ -9,9 +9,8 @@ from dataclasses import replace
 
 import pytest
 
-from kds.kuma.node import parse_version
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
-from kds.rules.receiver import Receiver
+from kds.rules.receiver import Receiver, parse_version
 from mesh.admission.defaults import hostname_generators
 from mesh.admission.labels import Mode
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource

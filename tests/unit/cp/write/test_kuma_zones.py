@@ -1,0 +1,86 @@
+"""What Kuma would refuse reaches its zones in a stricter form or is withheld, and the write says so."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from cp.runtime.settings.loader import load
+from cp.write.operations import PutOp
+from cp.write.planner import plan
+from cp.write.writer import allow_everything
+from kds.rules.outgoing import ToZone
+from kds.rules.receiver import Receiver, Withheld
+from mesh.documents.codec import decode
+from mesh.documents.json_form import plain
+from mesh.formats.regexes import NOTHING
+from mesh.records.links import LinkStatus
+from mesh.view import View
+
+Json = dict[str, Any]
+ALL = {"kind": "Mesh"}
+
+
+def policy(kind: str, **spec: Any) -> Json:
+    return {"type": kind, "mesh": "m", "name": "p", "spec": {"targetRef": ALL, **spec}}
+
+
+def prefix(value: str) -> Json:
+    return {"spiffeID": {"type": "Prefix", "value": f"spiffe://m{value}"}}
+
+
+def permission(**lists: list[Json]) -> Json:
+    return policy("MeshTrafficPermission", rules=[{"default": lists}])
+
+
+def sent(document: Json, *, is_kuma: bool = True) -> Any:
+    receiver = Receiver(name="z", is_kuma=is_kuma, version=(2, 14, 3))
+    copy = ToZone(receiver).convert(decode(document), View.empty())
+    assert copy is not None
+    return None if isinstance(copy, Withheld) else plain(copy.spec)
+
+
+def test_a_denial_by_a_prefix_with_a_slash_reaches_kuma() -> None:
+    written = permission(deny=[prefix("/a/")], allow=[prefix("/"), prefix("/b")])
+    assert sent(written) == permission(deny=[prefix("/a")], allow=[prefix("/b")])["spec"]
+    assert sent(written, is_kuma=False) == written["spec"]
+    assert sent(permission(allow=[prefix("/")])) is None
+
+
+def test_an_invalid_pattern_does_not_reach_kuma() -> None:
+    def retry(pattern: str) -> Json:
+        headers = [{"name": "a", "type": "RegularExpression", "value": each} for each in (pattern, "a+")]
+        return policy(
+            "MeshRetry", to=[{"targetRef": ALL, "default": {"http": {"retriableRequestHeaders": headers}}}]
+        )
+
+    assert sent(retry("(")) == retry(NOTHING)["spec"]
+
+
+BY_TAGS = policy("MeshTrafficPermission", **{"from": [{"targetRef": ALL, "default": {"action": "Deny"}}]})
+
+
+@pytest.mark.parametrize(
+    ("language", "version", "document", "warning"),
+    [
+        ("kds", "2.14.3", permission(deny=[prefix("/a/")]), "(z) get a form that denies more"),
+        ("kds", "2.14.3", permission(allow=[prefix("/a/")]), "(z) do not get it"),
+        ("kds", "2.14.3", permission(allow=[prefix("/a")]), ""),
+        ("kds", "2.14.3", BY_TAGS, ""),
+        ("kds", "3.0.0", BY_TAGS, "(z) do not get it: spec.from[0]"),
+        ("events", "3.0.0", permission(allow=[prefix("/a/")]), ""),
+    ],
+)
+def test_a_write_warns(language: str, version: str, document: Json, warning: str) -> None:
+    link = msgspec.json.encode(LinkStatus("z", language=language, peer_version=version)).decode()
+    stored = [
+        {"type": "Mesh", "name": "m"},
+        {"type": "Zone", "name": "z"},
+        {"type": "Config", "name": "zone-link-status.z", "config": link},
+    ]
+    config = load(None, {"RAFTMESH_MODE": "global"}).config
+    made = plan(View.of(map(decode, stored)), [PutOp(document)], config, allowed=allow_everything)
+    found = [each for each in made.results[0].warnings if each.startswith("zones of Kuma")]
+    assert [warning in each for each in found] == [True] * bool(warning)
