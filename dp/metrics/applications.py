@@ -105,13 +105,15 @@ def _text(response: Response) -> bytes:
     if response.status != 200:
         raise Failed(f"status {response.status}")
     content_type, body = response.headers.get_content_type(), response.body
-    if any(each in content_type for each in _NOT_TEXT):
-        raise Failed(f"the response is {content_type[:100]}, not Prometheus' text format or OpenMetrics")
     if response.headers.get("Content-Encoding", "").lower() == "gzip" and len(body) <= BODY_BYTES_MAX:
         try:
             body = zlib.decompressobj(wbits=31).decompress(body, BODY_BYTES_MAX + 1)
         except zlib.error as error:
             raise Failed(f"invalid gzip: {error}") from None
+    # Flask and Express call any text HTML, unless the application says otherwise.
+    is_mislabelled = "html" in content_type and body.lstrip().startswith((b"# HELP ", b"# TYPE "))
+    if any(each in content_type for each in _NOT_TEXT) and not is_mislabelled:
+        raise Failed(f"the response is {content_type[:100]}, not Prometheus' text format or OpenMetrics")
     for count, limit, unit in (
         (len(body), BODY_BYTES_MAX, "bytes"),
         (body.count(b"\n"), LINES_MAX, "lines"),

@@ -96,6 +96,9 @@ class Applications:
         if name == "inflates":
             body = gzip.compress(b"marker 1\n" + bytes(BODY_BYTES_MAX), 1)
             return web.Response(body=body, headers={"Content-Encoding": "gzip"})
+        if name in ("flask", "page"):
+            text = "# TYPE flask gauge\nflask 1\n" if name == "flask" else "<pre>\nmarker 1\n"
+            return web.Response(text=text, content_type="text/html")
         if name == "floods":
             return web.Response(text="marker 1\n" * (LINES_MAX + 1))
         places = {"leaves": f"http://{ELSEWHERE}:{self.port}/metrics/shop", "loops": "/loops"}
@@ -162,6 +165,7 @@ async def test_an_application_that_misbehaves_costs_only_its_own_metrics(
 ) -> None:
     reasons = {
         "protobuf": "not Prometheus' text format",
+        "page": "text/html",
         "leaves": "only plain HTTP to the same host",
         "loops": "redirects",
         "breaks": "IncompleteRead",
@@ -179,6 +183,10 @@ async def test_an_application_that_misbehaves_costs_only_its_own_metrics(
         assert any(each.startswith(f"metrics of {name}:") and reason in each for each in caplog.messages), (
             name
         )
+
+
+async def test_metrics_that_are_sent_as_html_are_merged(rig: Rig) -> None:
+    assert b"\nflask{" in await text_of(rig.endpoint("flask"), "/meshmetric")
 
 
 async def test_the_scrapers_timeout_bounds_an_application_that_never_ends(rig: Rig) -> None:
