@@ -58,3 +58,9 @@ def test_a_document_with_many_faults_is_not_read_to_its_end() -> None:
     inbounds = [{"port": 0}] * (2 * ERRORS_MAX)
     document = {"type": "Dataplane", "name": "x", "networking": {"address": "10.0.0.1", "inbound": inbounds}}
     assert len(validate(decode(document))) == ERRORS_MAX
+
+
+def test_a_new_mesh_has_no_dot_in_its_name() -> None:
+    dotted = decode({"type": "Mesh", "name": "a.b"})
+    assert [each.field for each in validate(dotted, view_of([]))] == ["name"]
+    assert validate(dotted, view_of([dotted])) == []
