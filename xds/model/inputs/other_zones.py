@@ -386,10 +386,13 @@ def remote_services(ctx: Context, mesh: str, own: str) -> tuple[str, ...]:
 
 
 @derivation
-def remote_protocols(ctx: Context, mesh: str, service: str) -> tuple[str, ...]:
-    """The protocols of a service, as the ingresses of all zones report them."""
-    found = (dict(tags).get(PROTOCOL_TAG, "tcp") for *_, tags, _ in _offers_of(ctx, mesh, "", service))
-    return tuple(sorted({protocol_of(protocol) for protocol in found}))
+def remote_protocols(ctx: Context, mesh: str, service: str) -> tuple[tuple[str, bool], ...]:
+    """(protocol, whether only silent proxies have it) of a service, as the ingresses of all zones report them."""
+    found = {
+        (protocol_of(dict(tags).get(PROTOCOL_TAG, "tcp")), not instances)
+        for *_, tags, instances in _offers_of(ctx, mesh, "", service)
+    }
+    return tuple(sorted(found))
 
 
 def _remote_service(ctx: Context, mesh: str, tags: Pairs, own: str) -> Iterator[RemoteEndpoint]:

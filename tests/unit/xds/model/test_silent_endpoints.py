@@ -26,7 +26,9 @@ from tests.support.xds.envoy.worlds import (
 )
 from tests.support.xds.model.other_zones import everywhere, far_service, ingress
 from tests.support.xds.model.silent_endpoints import STREAMS, silent
+from xds.engine import Engine
 from xds.envoy.proxies.derived_config import DerivedConfigSource
+from xds.envoy.resources.backends import service_protocol
 from xds.types import CHECKED, CLUSTER, ENDPOINT
 
 
@@ -194,3 +196,15 @@ def test_a_multi_zone_service_checks_its_last_local_instance_before_another_zone
     assert "healthChecks" in cluster
     far["labels"] |= {SILENT: LAST_RESORT}
     assert "healthChecks" in backend(everywhere(), far, ingress("i"), name=name)[0]
+
+
+@pytest.mark.parametrize(
+    ("silent_names", "protocol"), [((), "tcp"), (("old",), "http"), (("old", "new"), "tcp")]
+)
+def test_a_silent_instance_does_not_decide_the_protocol(silent_names: tuple[str, ...], protocol: str) -> None:
+    proxies = [
+        dataplane("old", service="api"),
+        dataplane("new", service="api", tags={"kuma.io/protocol": "http"}),
+    ]
+    view = view_of([mesh(), *proxies, *map(silent, silent_names)])
+    assert Engine(view).get(service_protocol, "default", "api") == protocol
