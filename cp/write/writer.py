@@ -123,7 +123,10 @@ class ResourceWriter:
         for attempt in range(WRITE_RACES_MAX):
             made = await decided()
             if meshes := self._without_signing_key(made):  # the write is allowed, or there would be no plan
+                left_s = deadline - time.monotonic()
                 new = await asyncio.gather(*(asyncio.to_thread(tokens.new_key) for _ in meshes))
+                # That time does not count: on a busy machine, each retry would discard its keys and make new ones.
+                deadline = time.monotonic() + left_s
                 signing_keys |= dict(zip(meshes, new, strict=True))
                 made = await decided()
             if time.monotonic() >= deadline:
