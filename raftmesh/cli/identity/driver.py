@@ -120,6 +120,11 @@ class Driver:
             if transition_of(state.view, state.mesh) != transition:
                 raise CommandError("another command has continued the transition; see `raftmesh mesh status`")
             if changed := undone(state, transition):
+                if now < began + timeout_s and all(each.startswith("MeshTrust ") for each in changed):
+                    # A zone has reported its CA only now. The new token makes all proxies acknowledge it.
+                    transition = self.write(state, transition) or transition
+                    time.sleep(POLL_S)
+                    continue
                 raise CommandError(
                     f"{', '.join(changed)}: changed meanwhile; run the command again to repeat the step"
                 )

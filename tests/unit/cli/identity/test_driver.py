@@ -1,0 +1,50 @@
+"""A step that waits for proxies takes up the CA of a zone that reports it late."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from mesh.documents.codec import decode
+from mesh.kinds.security.transition import Side, Transition
+from mesh.view import View
+from raftmesh.cli.identity.driver import Driver
+from raftmesh.cli.identity.steps import MeshState
+
+PROVIDER = {"type": "Bundled", "bundled": {"autogenerate": {"enabled": True}}}
+IDENTITY = {"type": "MeshIdentity", "mesh": "m", "name": "id", "spec": {"provider": PROVIDER}}
+TRUST = {
+    "type": "MeshTrust",
+    "mesh": "m",
+    "name": "id-copy",
+    "labels": {"kuma.io/origin": "zone", "kuma.io/zone": "late"},
+    "spec": {"trustDomain": "m.late.mesh.local", "caBundles": [{"type": "Pem", "pem": {"value": "x"}}]},
+    "status": {"origin": {"kri": "kri_mid_m___id_"}},
+}
+
+
+class OnView(Driver):
+    """Reads and writes the state of Global directly."""
+
+    def __init__(self, state: MeshState) -> None:
+        self.state = state
+
+    def read(self, more: Iterable[str] = ()) -> MeshState:
+        return self.state
+
+    def write(self, state: MeshState, transition: Transition | None, *, dry_run: bool = False) -> Transition:
+        assert transition is not None
+        written = replace(transition, token=transition.token + "+")
+        self.state = state.at(written, written.step)
+        return written
+
+
+def test_a_zone_that_reports_its_ca_late_does_not_stop_a_transition() -> None:
+    driver = OnView(MeshState(View.of([decode({"type": "Mesh", "name": "m"})]), "m", ""))
+    step = driver.write(
+        driver.state, Transition("migrate-identity", Side(), Side(identities=(IDENTITY,)), "trust")
+    )
+    view, trust = driver.state.view, decode(TRUST)
+    driver.state = driver.state._replace(view=view.with_changes(view.index, [(trust.key, trust)])[0])
+    assert driver.wait(step, 60, "none").view.get("MeshTrust", "m", "id-of-late") is not None
