@@ -117,15 +117,20 @@ def reachable(reader: Reader, dataplane: Resource, *, restricted: bool) -> Itera
 
 def _ports_of(reader: Reader, dataplane: Resource, ref: Any) -> Iterator[tuple[Resource, Any]]:
     """The port that a reference names, or all, of each of its destinations."""
+    for service in destinations_of(reader, dataplane, ref):
+        yield from ((service, each) for each in ports_of(service) if ref.port in (None, 0, each.port))
+
+
+def destinations_of(reader: Reader, dataplane: Resource, ref: Any) -> list[Resource]:
+    """The resources to which a `backendRef` or reachable backend of a Dataplane refers, best first."""
     target = {
         "kind": ref.kind,
         "name": ref.name,
         "labels": dict(ref.labels or {}),
         "namespace": getattr(ref, "namespace", ""),
     }
-    for key in resolve_outbound(reader, item_of(dataplane).meta, target):
-        if (service := reader.get(*key)) is not None:
-            yield from ((service, each) for each in ports_of(service) if ref.port in (None, 0, each.port))
+    keys = resolve_outbound(reader, item_of(dataplane).meta, target)
+    return [service for key in keys if (service := reader.get(*key)) is not None]
 
 
 class _Match:

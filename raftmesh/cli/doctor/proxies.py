@@ -9,9 +9,13 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
+from mesh.documents.codec import decode
+from mesh.proxies.layout import destinations_of, ports_of
 from mesh.registry import KINDS
+from mesh.resource import Resource
+from mesh.view import View
 from raftmesh.cli.client import Client
-from raftmesh.cli.common import path_of
+from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.doctor import statistics
 from raftmesh.cli.doctor.findings import Finding
 from raftmesh.cli.errors import CommandError
@@ -81,9 +85,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
         for each in topology["troubles"]["items"]
         if _key(each) in (own, ("Mesh", mesh, mesh)) and each["code"] != "proxy-offline"
     ]
-    found += _outbounds(
-        client, where, resource.body, [each for each in topology["services"] if each["mesh"] == mesh]
-    )
+    found += _outbounds(client, where, decode(resource.body)) if kind == "Dataplane" else ()
     if not any(each.name.startswith("token-expir") for each in found):
         found += _token(client, where, own)
     proxy = next((each for each in topology["proxies"] if _key(each) == own), None)
@@ -113,24 +115,24 @@ def _key(row: Json) -> tuple[str, str, str]:
     return row["type"], row["mesh"], row["name"]
 
 
-def _outbounds(client: Client, where: str, proxy: Json, services: list[Json]) -> Iterator[Finding]:
+def _outbounds(client: Client, where: str, proxy: Resource) -> Iterator[Finding]:
     """An outbound whose backendRef names nothing gets no listener, so Envoy counts no failure of it."""
-    stored = {
-        (each["type"], each[name]): each["resource"] for name in ("name", "resource") for each in services
-    }
-    for outbound in proxy.get("networking", {}).get("outbound", ()):
-        kind, name, port = map(outbound.get("backendRef", {}).get, ("kind", "name", "port"))
-        if not name:
+    outbounds = [each for each in proxy.spec.networking.outbound if each.backend_ref is not None]
+    paths = {path_of(KINDS[each.backend_ref.kind], proxy.mesh) for each in outbounds}
+    view = View.of(decode(each) for path in paths for each in all_items(client, path))
+    for outbound in outbounds:
+        ref = outbound.backend_ref
+        what = f"{ref.kind} {ref.name}" if ref.name else f"{ref.kind} with the labels {ref.labels}"
+        services = destinations_of(view, proxy, ref)
+        ports = sorted({port.port for service in services for port in ports_of(service)})
+        if ports and (not ref.port or ref.port in ports):
             continue
-        fault = f"there is no {kind} {name}; start that service, or"
-        if (kind, name) in stored:
-            service = client.call("GET", path_of(KINDS[kind], proxy["mesh"], stored[kind, name])).body
-            ports = [each["port"] for each in service["spec"].get("ports", ())]
-            if not ports or not port or port in ports:
-                continue
-            fault = f"{kind} {name} has no port {port}, only {', '.join(map(str, ports))};"
-        message = f"port {outbound['port']} leads nowhere: {fault} correct the backendRef"
-        yield Finding(where, "outbound", "error", message)
+        fault = f"there is no {what}; start that service, or"
+        if services:
+            fault = f"{what} has no port {ref.port}, only {', '.join(map(str, ports)) or 'none'};"
+        yield Finding(
+            where, "outbound", "error", f"port {outbound.port} leads nowhere: {fault} correct the backendRef"
+        )
 
 
 def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[Finding]:

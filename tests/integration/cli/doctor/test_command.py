@@ -162,6 +162,11 @@ async def test_an_outbound_that_leads_nowhere(api: Api, cli: Cli) -> None:
     assert "there is no MeshService backend" in await fault(None)
     assert "has no port 80, only 81" in await fault(81)
     assert await fault(80) == ""
+    outbound = [{"port": 1, "backendRef": {"kind": "MeshService", "labels": {"app": "none"}, "port": 80}}]
+    await api.put(
+        "/meshes/default/dataplanes/web-1", WEB | {"networking": WEB["networking"] | {"outbound": outbound}}
+    )
+    assert "there is no MeshService with the labels" in await fault(None)
 
 
 async def test_settings_are_compared(make_api: ApiFactory, cli: Cli) -> None:
