@@ -20,6 +20,9 @@ from mesh.resource import ENV, MESH, ORIGIN, PROTOCOL_TAG, ZONE, Resource
 
 Pair = tuple[str, str]
 
+FOR_PROXY = "raftmesh.io/for-proxy"
+"""The label of a stored proxy that only holds its place: the proxy replaces it, as if it had registered it itself."""
+
 
 class Rule(Enum):
     """Who sets a field. The values are shown in the documentation."""
@@ -89,12 +92,13 @@ def claimed(dataplane: Resource) -> Iterator[tuple[str, dict[str, str]]]:
     """(path, contents) of the labels and of each set of tags, without those that need no token."""
     for path, parent, key in fields_of(outline(dataplane), Rule.TAGS):
         free = LABELS if key == "labels" else TAGS
-        yield path, {name: value for name, value in parent[key].items() if name not in free}
+        yield path, {name: value for name, value in parent[key].items() if name not in (*free, FOR_PROXY)}
 
 
 def to_register(proxy: Resource, without: Collection[Pair] = ()) -> dict[str, Any]:
     """The document of a proxy without these labels and tags, and without the fields of the control plane."""
-    document = to_document(proxy)
+    labels = {name: value for name, value in proxy.labels.items() if name != FOR_PROXY}
+    document = to_document(replace(proxy, labels=labels))
     for _, parent, key in fields_of(document, Rule.TAGS):
         free = LABELS if key == "labels" else TAGS
         parent[key] = dict(pair for pair in parent[key].items() if pair[0] in free or pair not in without)

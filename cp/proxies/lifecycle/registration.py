@@ -44,6 +44,7 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.features import Feature
 from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.proxies.self_registration import FOR_PROXY
 from mesh.resource import SERVING, Resource
 from mesh.view import Changes, View
 from raftstore.port import Store
@@ -238,7 +239,8 @@ def is_stored(document: Mapping[str, object], stored: Resource, config: Config, 
         sent = complete(decode(document), control_plane_of(config, view), stored)
     except (Invalid, BadRequest):
         return False
-    return bool(sent.spec == stored.spec) and sent.labels.items() <= stored.labels.items()
+    has_labels = sent.labels.items() <= stored.labels.items() and FOR_PROXY not in stored.labels
+    return bool(sent.spec == stored.spec) and has_labels
 
 
 class _Handle:

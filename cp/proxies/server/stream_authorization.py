@@ -39,7 +39,7 @@ from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
 from mesh.proxies.credential import IGNORED_MAX, Binding, Credential
 from mesh.proxies.local_addresses import local_addresses
-from mesh.proxies.self_registration import Pair, to_register
+from mesh.proxies.self_registration import FOR_PROXY, Pair, to_register
 from mesh.resource import Resource
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 
@@ -135,7 +135,9 @@ class TokenAdmission:
             stored is not None and version_kept(view.get(*insight_key(proxy.key)), stored) == stored.version
         )
         verdict = _Verdict(proxy, stored=stored, by_operator=stored is not None and not is_own)
-        if self._binding == "none" and proxy.document is not None:
+        if proxy.document is not None and (
+            self._binding == "none" or (stored and FOR_PROXY in stored.labels)
+        ):
             verdict = verdict._replace(by_operator=False)
         try:
             if proxy.kind == "Dataplane" and self._dataplanes:

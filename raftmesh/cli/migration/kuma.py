@@ -13,7 +13,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mesh.kinds.removed import REMOVED
+from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
+from mesh.resource import ResourceKey
 from raftmesh.cli.client import Client
 from raftmesh.cli.common import all_items, served_kinds
 from raftmesh.cli.errors import CommandError
@@ -24,6 +26,7 @@ Document = dict[str, Any]
 UNKNOWN = "this control plane does not have the kind"
 COMPUTED = "computed by the control plane itself"
 _DENIED = (401, 403)
+_PROXIES = {insight: kind for kind, insight in INSIGHT_OF_KIND.items()}
 
 
 @dataclass
@@ -33,7 +36,7 @@ class Inventory:
     is_taken_over: its zones will follow, so they must not notice a difference: labels are copied as they are.
     config: its settings, {} if it does not show them. kinds: those that it serves.
     translated: the number of policies of each removed kind that `documents` has in their new form.
-    differences: how requests fare differently with those.
+    differences: how requests fare differently with those. self_registered: the proxies that sent their own resource.
     """
 
     product: str
@@ -50,6 +53,7 @@ class Inventory:
     denied: dict[str, str] = field(default_factory=dict)
     translated: Counter[str] = field(default_factory=Counter)
     differences: list[Difference] = field(default_factory=list)
+    self_registered: set[ResourceKey] = field(default_factory=set)
 
 
 def take_inventory(
@@ -68,6 +72,8 @@ def take_inventory(
     for name, path, read_only in _served(client):
         found.kinds.add(name)
         report(f"reading {path} ({len(found.documents)} resources so far)")
+        if name in _PROXIES and found.mode == "zone":
+            found.self_registered |= _self_registered(client, _PROXIES[name], path)
         if (read_only and not also(name)) or name not in KINDS.keys() | REMOVED.keys():
             found.left[name] = (_count(client, path), COMPUTED if read_only else UNKNOWN)
             continue
@@ -92,6 +98,16 @@ def take_inventory(
         counts = Counter(str(each["type"]) for each in older)
         found.left |= {kind: (count, _not_translated(kind)) for kind, count in counts.items()}
     return found
+
+
+def _self_registered(client: Client, kind: str, path: str) -> set[ResourceKey]:
+    """The proxies of a kind whose insights, at `path`, show that they sent their own resource."""
+    try:
+        insights = all_items(client, f"/{path}")
+    except CommandError:
+        return set()
+    sent = (each for each in insights if at(each, "metadata").get("dataplane.resource"))
+    return {ResourceKey(kind, each.get("mesh", ""), each["name"]) for each in sent}
 
 
 def _not_translated(kind: str) -> str:

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from mesh.kinds.base import Kds
+from mesh.proxies.self_registration import FOR_PROXY
+from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS, Kind
 from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
 from raftmesh.cli.client import Client
@@ -45,8 +47,8 @@ class Item(NamedTuple):
 class Migration:
     """The plan: items in the order in which they are written.
 
-    only_here: policies that the target has and the source has not; they stay, and are in force. If zones follow, also
-    everything else that they would get.
+    only_here: policies, and copies of proxies that never came, that the target has and the source has not; they stay,
+    and are in force. If zones follow, also everything else that they would get.
     """
 
     items: list[Item] = field(default_factory=list)
@@ -69,7 +71,10 @@ def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Mig
     if found.is_taken_over:
         operations = [taken_over(each) for each in in_order(wanted)]
     else:
-        operations = [{"op": "put", "resource": copied(each, present)} for each in arranged(wanted)]
+        documents = (
+            _for_proxy(each) if key_of(each) in found.self_registered else each for each in arranged(wanted)
+        )
+        operations = [{"op": "put", "resource": copied(each, present)} for each in documents]
     meshes = [each for each in operations if each["resource"]["type"] == "Mesh"]
     for batch in batches(operations, count_max=DRY_RUN_BATCH):
         report(f"planning {len(made.items)} of {len(found.documents)}")
@@ -78,17 +83,25 @@ def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Mig
     return made
 
 
+def _for_proxy(document: Document) -> Document:
+    return document | {"labels": {**(document.get("labels") or {}), FOR_PROXY: "true"}}
+
+
 def _only_here(target: Client, found: Inventory) -> Iterator[ResourceKey]:
     there = {key_of(document) for document in found.documents}
     meshes = {key.name for key in there if key.kind == "Mesh"}
     for kind in KINDS.values():
-        if kind.name in found.denied or not (kind.is_policy or (found.is_taken_over and _is_for_zones(kind))):
-            continue
-        for document in all_items(target, f"/{kind.path}"):
+        is_proxy = kind.name in INSIGHT_OF_KIND and not found.is_taken_over
+        is_listed = kind.is_policy or is_proxy or (found.is_taken_over and _is_for_zones(kind))
+        for document in (
+            all_items(target, f"/{kind.path}") if is_listed and kind.name not in found.denied else ()
+        ):
             key = key_of(document)
+            if is_proxy and FOR_PROXY not in (document.get("labels") or {}):
+                continue
             if found.is_taken_over and (document.get("labels") or {}).get(ORIGIN) == "zone":
                 continue  # of a zone, which the source may know, too
-            if key not in there and (found.is_taken_over or key.mesh in meshes):
+            if key not in there and (found.is_taken_over or is_proxy or key.mesh in meshes):
                 yield key
 
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from mesh.proxies.self_registration import FOR_PROXY
 from raftmesh.cli.migration.migrate import INCOMPLETE
 from raftmesh.cli.resources.batches import batches
 from tests.support.cli.migration.serving import Serve
@@ -201,3 +202,30 @@ def test_batches_keep_the_order_within_both_limits() -> None:
     assert [each for batch in by_count for each in batch] == operations
     assert next(len(batch) for batch in batches(operations, bytes_max=60)) == 3  # 19, 20 and 21
     assert list(batches([])) == []
+
+
+async def test_copies_of_proxies_that_registered_themselves_only_hold_their_places(
+    serve: Serve, target: Api, cli: Cli
+) -> None:
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
+    proxies = [{"type": "Dataplane", "mesh": "m", "name": name, "networking": networking} for name in "ab"]
+    insights = [
+        {"mesh": "m", "name": "a", "metadata": {"dataplane.resource": "{}"}},
+        {"mesh": "m", "name": "b"},
+    ]
+    meshes = [{"type": "Mesh", "name": "m"}]
+    listed = [
+        {"name": kind, "path": kind, "readOnly": "Insight" in kind}
+        for kind in ("Mesh", "Dataplane", "DataplaneInsight")
+    ]
+    more = {
+        "/_resources": {"resources": listed},
+        "/Mesh": meshes,
+        "/Dataplane": proxies,
+        "/DataplaneInsight": insights,
+    }
+    await cli("migrate", "kuma", "--address", await serve(more=more), "--yes", api=target)
+    stored = (await target.get("/meshes/m/dataplanes")).json["items"]
+    assert [FOR_PROXY in each["labels"] for each in stored] == [True, False]
+    again = await cli("migrate", "kuma", "--address", await serve(Mesh=meshes), api=target)
+    assert "only in the target, kept and in force: Dataplane m/a\n" in again.out

@@ -11,11 +11,12 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplanes, sign
-from cp.proxies.lifecycle.presence import RECONNECT_S
+from cp.proxies.lifecycle.presence import RECONNECT_S, belongs_to_proxy
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.runtime.settings.schema import SilentProxies
 from mesh.documents.codec import to_document
+from mesh.proxies.self_registration import FOR_PROXY
 from raftstore.types import Op
 from tests.support.cp.proxies.world import OPERATOR, Client, EmptySource, World, document, node
 from tests.support.virtualtime import run
@@ -347,3 +348,23 @@ def test_no_proxy_is_deleted_while_all_are_out_of_touch(caplog: pytest.LogCaptur
 
     run(story())
     assert "mesh 'default': the removal of 5 silent proxies is held" in caplog.text
+
+
+def test_a_proxy_takes_over_the_copy_that_holds_its_place() -> None:
+    async def story() -> None:
+        async with World() as world:
+            pem, replica = new_key(), world.replicas[0]
+            await world.put(key_document(of_dataplanes("default"), pem))
+            admission = TokenAdmission(replica.live, replica.config)
+            claims = dataplane_claims("web", "default", {}, "dataplane")
+            headers = {"authorization": sign(pem, "1", claims, int(time.time()), 600)}
+            for labels in ({}, {FOR_PROXY: "true"}):
+                await world.put(document() | {"labels": labels})
+                await asyncio.sleep(1.0)
+                assert (admission.identify(node(), headers).document is not None) == bool(labels)
+            await served(world)
+            stored = world.dataplane()
+            assert stored is not None and FOR_PROXY not in stored.labels
+            assert belongs_to_proxy(stored, world.insight())
+
+    run(story())
