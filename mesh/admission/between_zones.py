@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesh.admission.labels import ControlPlane
+from mesh.naming import kri_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
 from mesh.resource import MESH, SERVICE_TAG, Resource
@@ -17,6 +18,11 @@ _SUBSET = (
 
 def warnings(resource: Resource, control_plane: ControlPlane, reader: Reader) -> Iterator[str]:
     """Nothing for a zone that runs alone. reader: the state before the write."""
+    if resource.kind == "MeshExternalService" and _has_namesake(resource, reader):
+        yield (
+            f"both Global and zone {resource.zone!r} have an external service of this name in that zone, which proxies "
+            "and policies cannot tell apart; rename one"
+        )
     if control_plane.federated:
         yield from (f"{path}: {_SUBSET}" for path in _subsets(resource))
     elif control_plane.mode != "global":
@@ -28,6 +34,13 @@ def warnings(resource: Resource, control_plane: ControlPlane, reader: Reader) ->
         )
     if resource.kind == "MeshExternalService" and resource.zone and not control_plane.federated:
         yield from _of_assigned(resource, reader)
+
+
+def _has_namesake(resource: Resource, reader: Reader) -> bool:
+    """Whether another stored resource has the same KRI."""
+    keys = reader.lookup("by_display_name", resource.kind, resource.mesh, resource.display_name)
+    others = (reader.get(*key) for key in keys if key != resource.key)
+    return any(each is not None and kri_of(each) == kri_of(resource) for each in others)
 
 
 def _subsets(resource: Resource) -> Iterator[str]:

@@ -63,6 +63,9 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
                 what, protocols = "the selected inbounds have", inbounds
             elif not listeners or kind not in _OF_LISTENERS:
                 what, protocols = "its destination has", _of_destination(reader, policy, entry["targetRef"])
+                is_setting = kind in _OF_LISTENERS and "rules" not in settings
+                if is_setting and (name := _gateway_calling(reader, policy, entry["targetRef"])):
+                    yield "gateway-not-covered", f"{where} for the requests of MeshGateway {name!r}"
             elif entry["targetRef"]["kind"] in ("Mesh", "MeshHTTPRoute"):
                 what, protocols = "the selected listeners have", listeners
                 settings = {"rules": BYTES} if kind == "MeshTCPRoute" else settings
@@ -71,6 +74,30 @@ def _misfits(reader: Reader, stored: Resource, policy: Item) -> Iterator[tuple[s
                 continue
             if protocols and not any(protocols & fit for fit in settings.values()):
                 yield "other-protocol", f"{where}: {what} the protocol {', '.join(sorted(protocols))}"
+
+
+def _gateway_calling(reader: Reader, policy: Item, target: TargetRef) -> str:
+    """The name of a MeshGateway that a policy for the whole mesh selects, and that has a route to the destination of
+    an entry; "" if there is none."""
+    mesh, top = policy.meta.mesh, target_of(policy)
+    if top["kind"] != "Mesh" or "Gateway" not in (top.get("proxyTypes") or ("Gateway",)):
+        return ""
+    if target["kind"] in ("Mesh", "MeshHTTPRoute") or not reader.list("MeshGateway", mesh):
+        return ""
+    wanted = {each.meta.key for each in resolve(reader, policy.meta, target)}
+    routes = (each for each in reader.list("MeshHTTPRoute", mesh) if _is_of_gateway(each))
+    for route in map(item_of, islice(routes, ENTRIES_MAX)):
+        rules = (rule for entry in elements(route, "to") for rule in entry.get("rules") or ())
+        refs = (ref for rule in rules for ref in (rule.get("default") or {}).get("backendRefs") or ())
+        for ref in islice(refs, ENTRIES_MAX):
+            is_named = ref.get("name") and (ref["kind"], ref["name"]) == (target["kind"], target.get("name"))
+            if is_named or any(each.meta.key in wanted for each in resolve(reader, route.meta, ref)):
+                return str(target_of(route).get("name"))
+    return ""
+
+
+def _is_of_gateway(route: Resource) -> bool:
+    return route.spec.target_ref is not None and route.spec.target_ref.kind == "MeshGateway"
 
 
 def _has_ingress(reader: Reader, mesh: str) -> bool:

@@ -85,6 +85,11 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
     "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),
+    "gateway-not-covered": (
+        "warning",
+        "a builtin gateway takes these settings from an entry for its MeshHTTPRoute: write one, and set "
+        "targetRef.proxyTypes to [Sidecar] here",
+    ),
     "tags-of-other-zones": (
         "warning",
         "write it on Global, or use `rules` with the SPIFFE IDs of the clients",

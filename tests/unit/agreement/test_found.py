@@ -212,3 +212,12 @@ def test_a_write_warns(document: Json, control_plane: ControlPlane, text: str) -
 
     assert warns(control_plane)
     assert not warns(ControlPlane(mode="zone", zone="east"))
+
+
+def test_an_external_service_with_the_kri_of_another_is_warned_of() -> None:
+    labels = {"kuma.io/origin": "global", "kuma.io/zone": "east", "kuma.io/display-name": "bank"}
+    for zone, is_warned in (("east", True), ("west", False)):
+        copy = external() | {"name": "bank-copy", "labels": labels | {"kuma.io/zone": zone}}
+        view = View.of([resource({"type": "Mesh", "name": MESH}), resource(copy)])
+        found = admit_document(local(external()), ZONE, view).warnings
+        assert any("cannot tell apart" in each for each in found) == is_warned

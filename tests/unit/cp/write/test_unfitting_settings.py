@@ -84,3 +84,23 @@ def test_an_idle_timeout_for_the_destinations_of_a_tcp_listener_is_reported() ->
     edge = gateway() | {"conf": {"listeners": [{"port": 3306, "protocol": "TCP"}]}}
     made = planned([mesh(), edge], PutOp(to("MeshTimeout", ALL, {"idleTimeout": "1s"}, AT_GATEWAY)))
     assert [each.code for each in unenforced_policies(made.view)] == ["idle-at-gateway"]
+
+
+@pytest.mark.parametrize(
+    ("top", "target", "is_warned"),
+    [
+        (ALL, TO_SHOP, True),
+        (ALL | {"proxyTypes": ["Sidecar"]}, TO_SHOP, False),
+        (ALL, TO_DB | {"name": "other"}, False),
+    ],
+)
+def test_settings_for_a_destination_of_a_gateway_are_reported(
+    top: Document, target: Document, is_warned: bool
+) -> None:
+    rule = {
+        "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
+        "default": {"backendRefs": [TO_SHOP | {"port": 80}]},
+    }
+    route = of_mesh("MeshHTTPRoute", "r", targetRef=AT_GATEWAY, to=[{"targetRef": ALL, "rules": [rule]}])
+    made = planned([mesh(), SHOP, gateway(), route], PutOp(to("MeshTimeout", target, TIMEOUT, top)))
+    assert any("requests of MeshGateway 'e'" in each for each in made.results[0].warnings) == is_warned
