@@ -2,32 +2,28 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
-from collections.abc import Callable
 from itertools import islice
 
 from cp.enrollment.join_tokens import expired_records
-from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.leadership import leads
-from cp.runtime.view.live import LiveView
-from kds.submission import submit_and_wait
-from raftstore.port import Store
-from raftstore.types import Delete, Key, Txn, VersionIs
+from cp.runtime.reconciliation.controller import Context, Controller, single_key
+from cp.runtime.reconciliation.reconciler import Result, Writes
+from mesh.view import View
+from raftstore.types import Delete, Key, VersionIs
 
 LOOK_S = 300.0
 DELETED_PER_TXN = 500
 
 
-async def prune_enrollments(store: Store, live: LiveView, clock: Callable[[], float] = time.time) -> None:
-    """Delete them while this replica is the leader, until cancelled. clock: Unix seconds."""
-    while True:
-        await asyncio.sleep(LOOK_S)
-        while (some := list(islice(expired_records(live.view, clock()), DELETED_PER_TXN))) and await leads(
-            store
-        ):
-            writes = tuple(Delete(Key(*each.key)) for each in some)
-            guards = tuple(VersionIs(Key(*each.key), each.version) for each in some)
-            await submit_and_wait(
-                Txn(writes, guards, actor=ACTOR, cause="join tokens have expired"), store, live
-            )
+def prune(context: Context, key: None, view: View, now: float) -> Result:
+    """Delete the next batch of expired records."""
+    if now < context.started_at + LOOK_S:  # the replicas may not have compared their clocks yet
+        return context.started_at + LOOK_S
+    expired = list(islice(expired_records(view, context.live.clock.now()), DELETED_PER_TXN))
+    if not expired:
+        return now + LOOK_S
+    writes = tuple(Delete(Key(*record.key)) for record in expired)
+    guards = tuple(VersionIs(Key(*record.key), record.version) for record in expired)
+    return Writes(writes, guards, "join tokens have expired", is_progress=True)
+
+
+CONTROLLER = Controller(name="join-tokens", mode="zone", resync=single_key, reconcile=prune)

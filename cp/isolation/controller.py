@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import islice
 
@@ -24,14 +23,11 @@ from prometheus_client.registry import Collector
 from cp.isolation import limits
 from cp.isolation.culprits import Culprit, choose_substitute, find_culprit
 from cp.isolation.trials import Inconclusive, Question, run_trial
-from cp.limits import INDEX_WAIT_S
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
-from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.waiting import Wakeup
-from cp.runtime.settings.schema import Config
-from cp.runtime.view.live import LiveView
-from kds.submission import put_of
+from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
+from cp.runtime.reconciliation.reconciler import Writes
+from kds.submission import put_of, unchanged
 from mesh.documents.codec import encode_value
 from mesh.health.failures import failures, record_key, record_of, recorded
 from mesh.health.set_aside import effective
@@ -40,8 +36,7 @@ from mesh.records.values import GENERATORS, Failure
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 from raftstore.errors import Compacted, StoreError
-from raftstore.port import Store
-from raftstore.types import Absent, Commit, Delete, Guard, Key, Txn, VersionIs
+from raftstore.types import Delete, Key
 from xds.config_source import NodeInfo
 from xds.engine.errors import FAILED_WITH
 from xds.engine.turns import SHARED, Breakers
@@ -52,34 +47,37 @@ RETRY_S = 1.0
 MESH_SET_ASIDE = "its Mesh is set aside"
 
 
+def halt_meshes_set_aside(view: View, breakers: Breakers) -> None:
+    """Nothing can be derived without a Mesh, so one that has no substitute keeps its mesh halted."""
+    present = failures(view).values()
+    meshes = {f.key.name for f in present if f.key.kind == "Mesh" and f.set_aside and not f.substitute}
+    for mesh in meshes:
+        breakers.halted[mesh] = MESH_SET_ASIDE
+    for mesh, reason in list(breakers.halted.items()):
+        if reason == MESH_SET_ASIDE and mesh not in meshes:
+            breakers.resume(mesh)
+
+
 class FailureController(Collector):
     """See the module. It is also the collector of the metrics about failures."""
 
-    def __init__(
-        self,
-        config: Config,
-        store: Store,
-        live: LiveView,
-        breakers: Breakers,
-        connections: Connections,
-        metrics: Metrics,
-        number: int,
-    ) -> None:
-        self._config = config
-        self._store = store
-        self._live = live
-        self._breakers = breakers
-        self._connections = connections
-        self._reporter = f"{config.raft.node_id}/{number}"
-        self._trial = partial(run_trial, config)
-        self._wakeup = Wakeup()
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._live = context.live
+        self._breakers = context.get(Breakers)
+        self._connections = context.get(Connections)
+        self._reporter = f"{context.config.raft.node_id}/{context.worker_number}"
+        self._trial = partial(run_trial, context.config)
         self._causes: dict[tuple[str, str], Failure] = {}  # by mesh and error
         self._failing_since_s: dict[tuple[str, str], float] = {}
         self._unexplained_until_s: dict[str, float] = {}
         # The failures that were known when the search began, for each halted mesh.
         self._halted_with: dict[str, dict[ResourceKey, Failure]] = {}
-        self._halt_meshes_set_aside(live.view)
-        metrics.registry.register(self)
+        halt_meshes_set_aside(self._live.view, self._breakers)
+        context.on_stop(self._breakers.subscribe(context.enqueue))
+        registry = context.get(Metrics).registry
+        registry.register(self)
+        context.on_stop(partial(registry.unregister, self))
 
     def collect(self) -> Iterator[Metric]:
         text = "Resources that are set aside, or from which something cannot be derived."
@@ -95,36 +93,20 @@ class FailureController(Collector):
         )
         yield GaugeMetricFamily("meshes_halted", text, len(self._breakers.halted))
 
-    async def run(self) -> None:
-        """Run until cancelled."""
-        ends = self._live.subscribe(self._follow), self._breakers.subscribe(self._wakeup.notify)
-        try:
-            while True:
-                try:
-                    await self._wakeup.wait(await self._reconcile())
-                except StoreError as error:
-                    log.warning("a record about a failed resource is not written yet: %s", error)
-                    await asyncio.sleep(RETRY_S)
-        finally:
-            for end in ends:
-                end()
-
-    def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
+    def follow(self, view: View, changes: Changes) -> Iterable[None]:
+        """Reconcile after every change while there are records about failures."""
         if view.lookup("failure_record") or ("failure_record",) in changes.index_keys:
-            self._halt_meshes_set_aside(view)
-            self._wakeup.notify()
+            halt_meshes_set_aside(view, self._breakers)
+            yield None
 
-    def _halt_meshes_set_aside(self, view: View) -> None:
-        """Nothing can be derived without a Mesh, so one that has no substitute keeps its mesh halted."""
-        halted = self._breakers.halted
-        present = failures(view).values()
-        meshes = {f.key.name for f in present if f.key.kind == "Mesh" and f.set_aside and not f.substitute}
-        for mesh in meshes:
-            halted[mesh] = MESH_SET_ASIDE
-        for mesh in [
-            each for each, reason in halted.items() if reason == MESH_SET_ASIDE and each not in meshes
-        ]:
-            self._breakers.resume(mesh)
+    async def reconcile(self, key: None, view: View, now: float) -> float | None:
+        """Release halted meshes and update the records. Retries without back-off: proxies wait for it."""
+        try:
+            return await self._reconcile()
+        except StoreError as error:
+            log.warning("a record about a failed resource is not written yet: %s", error)
+            await asyncio.sleep(RETRY_S)
+            return now
 
     async def _reconcile(self) -> float | None:
         """Returns the time of the event loop at which to do it again."""
@@ -151,7 +133,7 @@ class FailureController(Collector):
             text = "%s is halted while the cause is sought; its proxies keep their configuration: %s"
             log.error(text, _title(mesh), reason)
         if await self._set_one_aside(mesh):
-            self._wakeup.notify()  # other meshes first
+            self._context.enqueue()  # other meshes first
             return
         if self._halted_with.pop(mesh) == failures(self._live.view):
             log.warning("%s: no resource is found to be the cause; none is set aside", _title(mesh))
@@ -268,21 +250,12 @@ class FailureController(Collector):
         self, key: ResourceKey, failure: Failure | None, expected: Failure | None = None
     ) -> bool:
         """Replace the record about a resource; delete it for None, if it is still `expected`. Raises StoreError."""
-        record, stored = Key(*record_key(key)), self._live.view.get(*record_key(key))
-        if expected is not None and expected not in recorded(self._live.view):
+        record, view = record_key(key), self._live.view
+        if expected is not None and expected not in recorded(view):
             return False
-        guard: Guard = Absent(record) if stored is None else VersionIs(record, stored.version)
-        txn = Txn(
-            writes=(Delete(record) if failure is None else put_of(record_of(failure)),),
-            guards=(guard,),
-            actor=ACTOR,
-            cause=f"{_name(key)} {'does not fail any more' if failure is None else 'fails'}"[:500],
-            request_id=f"failure-{secrets.token_hex(12)}",
-            via=self._config.raft.node_id,
-        )
-        outcome = await self._store.submit(txn)
-        await self._live.wait_for(outcome.index, INDEX_WAIT_S)
-        return outcome.applied
+        write = Delete(Key(*record)) if failure is None else put_of(record_of(failure))
+        cause = f"{_name(key)} {'does not fail any more' if failure is None else 'fails'}"[:500]
+        return (await self._context.submit(Writes((write,), (unchanged(view, record),), cause))).applied
 
 
 def _is_substitute(failure: Failure, resource: Resource) -> bool:
@@ -300,3 +273,15 @@ def _name(key: ResourceKey) -> str:
 
 def _log(failure: Failure) -> None:
     log.error("%s %s: %s", _name(failure.key), failure.message, failure.error)
+
+
+CONTROLLER = Controller(
+    name="failures",
+    mode="zone",
+    runs_on=Placement.EVERY_WORKER,
+    state=FailureController,
+    follow=FailureController.follow,
+    resync=single_key,
+    reconcile=FailureController.reconcile,
+    timeout_s=None,  # each trial has its own limit
+)

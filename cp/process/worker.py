@@ -1,8 +1,9 @@
 """A worker: the live view and all services that use it.
 
 The same class serves the embedded control plane, with the store in this process, and a worker process, with the
-store behind a socket: it only uses the Store interface. Services start when the view is complete, so that no client
-gets a response from an empty mesh, and stop in reverse order.
+store behind a socket: it only uses the Store interface. COMPONENTS lists what it runs, in which mode and in which
+workers. They start in that order, the first of them by completing the view, so that no client gets a response from an
+empty mesh. Then the controllers start. Services stop in reverse order.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from typing import Any, NamedTuple
 
 from aiohttp import web
 
@@ -25,8 +27,7 @@ from cp.auth.token_keys import verifier
 from cp.auth.token_watch import TokenWatch
 from cp.controllers.config_audit import Auditor
 from cp.controllers.initial_resources import provided_by
-from cp.enrollment.pruning import prune_enrollments
-from cp.isolation.controller import FailureController
+from cp.isolation.controller import halt_meshes_set_aside
 from cp.isolation.watchdog import Watchdog
 from cp.limits import STOP_TIMEOUT_S
 from cp.net.slow_clients import Site, timed
@@ -36,9 +37,6 @@ from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.issuer import Issuer
 from cp.pki.certificates.server_tls import api_context, server_context
 from cp.pki.certificates.source_files import SourceFiles
-from cp.pki.controllers.identities import reconcile_identities
-from cp.pki.controllers.mtls_rollout import roll_out_mtls
-from cp.pki.encryption.rotation import Rotation
 from cp.pki.encryption.status import observe
 from cp.pki.encryption.store import EncryptedStore
 from cp.pki.external.authorities import ExternalAuthorities
@@ -47,12 +45,13 @@ from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
 from cp.process.garbage_collection import explain_growth, loading
 from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.process.telemetry.export import Telemetry
-from cp.proxies.lifecycle.applied_steps import note_applied_steps
+from cp.proxies.lifecycle.applied_steps import Progress
 from cp.proxies.lifecycle.connections import Connections
-from cp.proxies.lifecycle.removal import remove_departed
 from cp.proxies.server.server import Proxies
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
+from cp.runtime.reconciliation.controller import Controller, Environment, Mode, Placement, discover
+from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
@@ -61,9 +60,7 @@ from cp.runtime.view.live import LiveView
 from cp.runtime.view.progress import answering
 from cp.runtime.view.self_check import ViewCheck
 from cp.runtime.view.unreadable import UnreadableRecords
-from cp.services.controller import generate as keep_generating
-from cp.services.host_addresses import look_up, look_up_hosts, without_local
-from cp.write.provisioning import Provisioner
+from cp.write.provisioning import Provisions
 from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
@@ -80,6 +77,20 @@ log = logging.getLogger(__name__)
 
 # How long the garbage collector pauses for the first view, at most: the store may be away.
 LOADING_S = 20.0
+# Each module of these packages may declare a CONTROLLER (cp/runtime/reconciliation/controller.py).
+CONTROLLER_PACKAGES = (
+    "cp.controllers",
+    "cp.enrollment",
+    "cp.isolation",
+    "cp.observability.monitoring",
+    "cp.pki.controllers",
+    "cp.pki.encryption",
+    "cp.proxies.lifecycle",
+    "cp.restore",
+    "cp.services",
+    "cp.write",
+    "cp.zones",
+)
 
 
 class Worker:
@@ -138,10 +149,22 @@ class Worker:
         self._source: MeshSources | None = None
         self._breakers = Breakers() if watchdog is None else watchdog.breakers()
         self._watchdog = watchdog
-        self._generate = generate
+        self.generates = generate
         self._provided = provided_by(config, self._external.absent_roots)
         self._stops: list[Callable[[], Awaitable[object]]] = []
+        self._unix_sockets: Sequence[str] = ()
         self.background = self.metrics.background_tasks()
+        self.leadership = Leadership(store)
+        # What controllers can get by its class; components add theirs.
+        self._services: list[object] = [
+            store,
+            self.metrics,
+            self.resources,
+            self.connections,
+            self._breakers,
+            Provisions(self._provided),
+        ]
+        self.environment = Environment(config, store, self.live, self.leadership, self._services, number)
 
     async def start(self, unix_sockets: Sequence[str] = ()) -> None:
         """Build the view from the feed, then serve. Raises Unusable if a port cannot be opened.
@@ -149,49 +172,10 @@ class Worker:
         unix_sockets: on which each worker of this replica serves its API to the others; empty
         if there is only one worker.
         """
-        self.background.keep("feed", self.live.run)
-        explain_growth(proxies=lambda: len(self.connections), resources=lambda: len(self.live.view))
-        with loading():
-            is_complete = await self.live.wait_for(0, LOADING_S)
-        while not is_complete:
-            log.info("view: waiting for the feed of the store")
-            is_complete = await self.live.wait_for(0, 10.0)
-        log.info("view: complete at index %d with %d resources", self.live.index, len(self.live.view))
-        if not self.traffic.unavailable:
-            self._collect_traffic()
-        self._stops.append(self._telemetry.stop)
-        self._telemetry.start(self.background, self._when_derived)
-        if (workers := self.context.workers) is not None:
-            answer = self.unreadable.answering(answering(self.live, self.traffic.answer))
-            self.background.keep("unreadable records", self.unreadable.run)
-            self.background.keep("queries of workers", lambda: workers.answer_queries(answer))
-        await self._serve_api(unix_sockets[self.number] if unix_sockets else "")
-        if self.number == 0:
-            await self._serve_diagnostics(unix_sockets)
-        if self.config.diagnostics.view_check_interval:
-            self.background.keep("view checks", self.context.view_check.run)
-        await start_at_newest(self.store, self.live, ACTOR)
-        await self.live.catch_up()
-        await self._compare_clocks()
-        if self.number == 0:
-            open_to = list(grants(self.config, self.live.view))
-            log.log(log_level(open_to), "%s", summary(open_to))
-            for message in stored_without_effect(self.live.view):
-                log.warning("%s", message)
-        if self.config.mode == "zone":
-            self._isolate_failures()
-            await self._serve_proxies()
-            if self.number == 0 and self.config.monitoring_assignment_server.enabled:
-                await self._serve_prometheus()
-        else:
-            catch_up = CatchUp(
-                self.store, self.live, lambda call, meshes: call(), self.config.raft.election_timeout
-            )
-            self.background.keep("checks of the quorum", catch_up.run)
-            if self.number == 0:
-                await self._serve_zones()
-        if self.number == 0:
-            self._reconcile()
+        self._unix_sockets = unix_sockets
+        for component in (*COMPONENTS, *map(_component_of, discover(CONTROLLER_PACKAGES))):
+            if component.runs_in(self) and (starting := component.start(self)) is not None:
+                await starting
 
     async def stop(self) -> None:
         """Stop accepting connections, finish requests in flight, then close the feed."""
@@ -205,6 +189,49 @@ class Worker:
                 log.warning("worker: a service did not stop within %g s", STOP_TIMEOUT_S)
         await self.background.stop()
         await self._external.close()
+
+    # --- components -----------------------------------------------------------------------
+
+    async def _load_view(self) -> None:
+        self.background.keep("feed", self.live.run)
+        explain_growth(proxies=lambda: len(self.connections), resources=lambda: len(self.live.view))
+        with loading():
+            is_complete = await self.live.wait_for(0, LOADING_S)
+        while not is_complete:
+            log.info("view: waiting for the feed of the store")
+            is_complete = await self.live.wait_for(0, 10.0)
+        log.info("view: complete at index %d with %d resources", self.live.index, len(self.live.view))
+
+    def _export_telemetry(self) -> None:
+        self._stops.append(self._telemetry.stop)
+        self._telemetry.start(self.background, self._when_derived)
+
+    def _answer_workers(self) -> None:
+        if (workers := self.context.workers) is not None:
+            answer = self.unreadable.answering(answering(self.live, self.traffic.answer))
+            self.background.keep("unreadable records", self.unreadable.run)
+            self.background.keep("queries of workers", lambda: workers.answer_queries(answer))
+
+    def _check_view(self) -> None:
+        self.background.keep("view checks", self.context.view_check.run)
+
+    async def _join_cluster(self) -> None:
+        await start_at_newest(self.store, self.live, ACTOR)
+        await self.live.catch_up()
+        self.background.keep("leadership", self.leadership.run)
+
+    def _log_warnings(self) -> None:
+        open_to = list(grants(self.config, self.live.view))
+        log.log(log_level(open_to), "%s", summary(open_to))
+        for message in stored_without_effect(self.live.view):
+            log.warning("%s", message)
+
+    def _check_quorum(self) -> None:
+        """In a zone, the server for proxies does this."""
+        catch_up = CatchUp(
+            self.store, self.live, lambda call, meshes: call(), self.config.raft.election_timeout
+        )
+        self.background.keep("checks of the quorum", catch_up.run)
 
     async def _compare_clocks(self) -> None:
         clock, logged_ms = self.live.clock, max((each.modified_ms for each in self.live.view), default=0)
@@ -222,35 +249,14 @@ class Worker:
         else:
             self._source.when_derived(call)
 
-    def _reconcile(self) -> None:
-        """Start the controllers, which run in one worker of each replica."""
-        config, store, resources, live = self.config, self.store, self.resources, self.live
-        provisioner = Provisioner(self._provided, resources, live, self.background)
-        self.background.keep("provisioning", provisioner.run)
-        self.background.keep("encryption", Rotation(store, config.raft).run)
-        if self._generate and config.mode == "zone":
-            self.background.keep("generators", partial(keep_generating, config, store, live, self._breakers))
-        if config.mode == "zone":
-            self.background.keep("mTLS rollouts", partial(roll_out_mtls, config.raft.node_id, store, live))
-            self.background.keep("identities", partial(reconcile_identities, config, store, live))
-            lookup = look_up if config.dp_server.local_addresses == "always" else without_local
-            self.background.keep(
-                "host names", partial(look_up_hosts, config.raft.node_id, store, live, lookup)
-            )
-            self.background.keep("join tokens", partial(prune_enrollments, store, live, live.clock.now))
-            self.background.keep("clean-up", partial(remove_departed, config, store, live, self.metrics))
-            zone_side = ZoneSide(config, store, live, resources, self.context.instance)
-            self.background.keep("link with Global", zone_side.run)
-            self._stops.append(zone_side.stop)
-
-    # --- services -------------------------------------------------------------------------
+    def _link_with_global(self) -> None:
+        zone_side = ZoneSide(self.config, self.store, self.live, self.resources, self.context.instance)
+        self.background.keep("link with Global", partial(zone_side.run, self.leadership))
+        self._stops.append(zone_side.stop)
 
     def _isolate_failures(self) -> None:
-        """Find, report and set aside the resources that block derivations or make them fail."""
-        controller = FailureController(
-            self.config, self.store, self.live, self._breakers, self.connections, self.metrics, self.number
-        )
-        self.background.keep("failures", controller.run)
+        """Halt the meshes that cannot be derived before the first proxy connects; a controller does it afterwards."""
+        halt_meshes_set_aside(self.live.view, self._breakers)
         if (watchdog := self._watchdog) is not None:
             text = "Times that the watchdog found this worker blocked."
             self.metrics.gauge("watchdog_stalls", text, lambda: watchdog.stalls)
@@ -261,7 +267,7 @@ class Worker:
         self.traffic.start(self.background)
         self._stops.append(self.traffic.save)
 
-    async def _serve_api(self, unix_socket: str) -> None:
+    async def _serve_api(self) -> None:
         api = self.config.api_server
         self.context.local_admin.publish()
         runner = web.AppRunner(
@@ -278,11 +284,12 @@ class Worker:
         if api.https.enabled:
             tls = api_context(self.config)
             await self._listen_api(runner, api.https.interface, api.https.port, "apiServer.https.port", tls)
-        if unix_socket:
-            await web.UnixSite(runner, unix_socket).start()
+        if self._unix_sockets:
+            await web.UnixSite(runner, self._unix_sockets[self.number]).start()
 
-    async def _serve_diagnostics(self, siblings: Sequence[str]) -> None:
+    async def _serve_diagnostics(self) -> None:
         """Serve health and metrics on a separate port, without the rest of the API."""
+        siblings = self._unix_sockets
         app = diagnostics_of_workers(siblings) if siblings else diagnostics_of(self.context)
         settings = self.config.diagnostics
         app.middlewares.append(timed)
@@ -326,10 +333,7 @@ class Worker:
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")
         await proxies.start(opened)
-        noting = partial(
-            note_applied_steps, self.live, self.connections, source.when_derived, issuer.is_current
-        )
-        self.background.keep("steps of transitions", noting)
+        self._services += (proxies.holds, Progress(source.when_derived, issuer.is_current))
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name
             auditor = Auditor(source.source_of, self.connections, zone, self.metrics, interval_s)
@@ -351,7 +355,7 @@ class Worker:
         limits = "monitoringAssignmentServer.limits"
         stop = await serve_port(assignments.app(), opened, settings.limits, limits, tls)
         self._stops.append(stop)
-        self.background.keep("targets of Prometheus", assignments.run)
+        self._services.append(assignments)
 
     async def _serve_zones(self) -> None:
         """Serve the control planes of zones."""
@@ -360,7 +364,8 @@ class Worker:
         def is_complete(view: View) -> bool:
             return next(iter(self._provided(view, "")), None) is None
 
-        server = ZoneServer(self.config, self.store, self.live, self.metrics, is_complete)
+        server = ZoneServer(self.config, self.store, self.live, is_complete)
+        self._services += (server.reporter, server.reporter.side)
         self._stops.append(server.stop)
         await server.start(self.open_port(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
 
@@ -389,6 +394,60 @@ class Worker:
         self.ports[setting] = opened.getsockname()[1]
         log.info("listening on %s:%d (%s)", host or "*", self.ports[setting], setting)
         return opened
+
+
+class Component(NamedTuple):
+    """A part of a worker.
+
+    Attributes:
+        start: Starts it. The next component starts once this has returned, or its coroutine has.
+        runs_on: With LEADER, it starts in the first worker, and is given the Leadership to follow.
+    """
+
+    start: Callable[[Worker], Awaitable[None] | None]
+    mode: Mode = "any"
+    runs_on: Placement = Placement.EVERY_WORKER
+    enabled: Callable[[Worker], object] = lambda worker: True
+
+    def runs_in(self, worker: Worker) -> bool:
+        """Return whether a worker has this component."""
+        is_placed = self.runs_on is Placement.EVERY_WORKER or worker.number == 0
+        return is_placed and self.mode in ("any", worker.config.mode) and bool(self.enabled(worker))
+
+
+COMPONENTS = (
+    Component(Worker._load_view),
+    Component(Worker._collect_traffic, enabled=lambda worker: not worker.traffic.unavailable),
+    Component(Worker._export_telemetry),
+    Component(Worker._answer_workers),
+    Component(Worker._serve_api),
+    Component(Worker._serve_diagnostics, runs_on=Placement.FIRST_WORKER),
+    Component(Worker._check_view, enabled=lambda worker: worker.config.diagnostics.view_check_interval),
+    Component(Worker._join_cluster),
+    Component(Worker._compare_clocks),
+    Component(Worker._log_warnings, runs_on=Placement.FIRST_WORKER),
+    Component(Worker._isolate_failures, "zone"),
+    Component(Worker._serve_proxies, "zone"),
+    Component(
+        Worker._serve_prometheus,
+        "zone",
+        Placement.FIRST_WORKER,
+        lambda worker: worker.config.monitoring_assignment_server.enabled,
+    ),
+    Component(Worker._link_with_global, "zone", Placement.LEADER),
+    Component(Worker._check_quorum, "global"),
+    Component(Worker._serve_zones, "global", Placement.FIRST_WORKER),
+)
+
+
+def _component_of(controller: Controller[Any]) -> Component:
+    def start(worker: Worker) -> None:
+        worker.background.keep(controller.name, partial(controller.run, worker.environment))
+
+    def is_enabled(worker: Worker) -> bool:
+        return controller.enabled(worker.config) and (worker.generates or controller.name != "generators")
+
+    return Component(start, controller.mode, controller.runs_on, is_enabled)
 
 
 async def run_until(stop: asyncio.Event, worker: Worker, unix_sockets: Sequence[str] = ()) -> None:

@@ -16,7 +16,7 @@ from cp.proxies.lifecycle.presence import insight_key
 from cp.restore.epoch import epoch_of
 from cp.restore.hold import Facts, NewProxy, RunningProxy
 from cp.restore.witnesses import DIFFERS, Witnesses, last_held
-from cp.runtime.reconciliation.waiting import Wakeup
+from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.view.live import LiveView
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.proxies.types import CACHED_EPOCHS, KIND_OF_TYPE, type_in
@@ -38,7 +38,7 @@ YOUNG_S = 3.0
 
 
 class Holds:
-    """An observer of streams (xds.server.stream.Observer); register it after `connections`, and keep `run` running.
+    """An observer of streams (xds.server.stream.Observer); register it after `connections`. CONTROLLER checks them.
 
     certificate_names: the names of the secrets with a proxy's own certificates.
     """
@@ -60,7 +60,7 @@ class Holds:
         self._opened_at: dict[Stream, float] = {}
         self._current_at: float | None = None  # since when proxies can reconnect
         self._changed_at = 0.0
-        self._wakeup = Wakeup()
+        self._enqueue: Callable[[], object] = lambda: None
         self._follow_epoch(live.view)
         live.subscribe(self._follow)
 
@@ -92,21 +92,22 @@ class Holds:
         self._held.pop(stream, None)
         self._opened_at.pop(stream, None)
 
-    async def run(self) -> None:
-        """Judge the held streams until cancelled."""
-        await self._live.become_current()
-        self._current_at = self._current_at or self._clock()
-        while True:
-            began_at = self._clock()
-            for stream, hold in list(self._held.items()):
-                if not stream.closed:
-                    self._judge(stream, hold)
-                    await asyncio.sleep(0)
-            await asyncio.sleep(max(LOOK_S, self._clock() - began_at))  # at most half of the worker's time
-            if not self._held:
-                await self._wakeup.wait()
-            elif self._clock() > self._changed_at + YOUNG_S:
-                await self._wakeup.wait(self._clock() + IDLE_LOOK_S)
+    def attach(self, context: Context) -> Holds:
+        """Become the state of the controller, which starts once the view is current."""
+        self._current_at = self._current_at or context.started_at
+        self._enqueue = context.enqueue
+        return self
+
+    async def reconcile(self, key: None, view: View, now: float) -> float | None:
+        """Check the held streams, and release those that can be."""
+        for stream, hold in list(self._held.items()):
+            if not stream.closed:
+                self._judge(stream, hold)
+                await asyncio.sleep(0)
+        await asyncio.sleep(max(LOOK_S, self._clock() - now))  # at most half of the worker's time
+        if not self._held:
+            return None
+        return self._clock() + (IDLE_LOOK_S if self._clock() > self._changed_at + YOUNG_S else 0.0)
 
     def _hold(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
         self._held[stream], self._opened_at[stream] = hold, self._clock()
@@ -115,7 +116,7 @@ class Holds:
 
     def _notify(self) -> None:
         self._changed_at = self._clock()
-        self._wakeup.notify()
+        self._enqueue()
 
     def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
         self._witnesses.changed(view, changes.keys)
@@ -167,3 +168,14 @@ class Holds:
                 stream.node_id,
                 held.changes[0],
             )
+
+
+CONTROLLER = Controller(
+    name="held-changes",
+    mode="zone",
+    runs_on=Placement.EVERY_WORKER,
+    needs_current_view=True,
+    state=lambda context: context.get(Holds).attach(context),
+    resync=single_key,
+    reconcile=Holds.reconcile,
+)

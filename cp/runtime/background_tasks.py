@@ -72,7 +72,7 @@ class BackgroundTasks:
         backoff = Backoff(RESTART_BACKOFF_S_MIN, RESTART_BACKOFF_S_MAX)
         while True:
             began = loop.time()
-            failure = await _failure_of(work) or Ended("returned, but should run until the process stops")
+            failure = await failure_of(work) or Ended("returned, but should run until the process stops")
             if loop.time() - began >= HEALTHY_AFTER_S:
                 backoff.succeeded()
             pause_s = backoff.failed()
@@ -80,7 +80,7 @@ class BackgroundTasks:
             await asyncio.sleep(pause_s)
 
     async def _once(self, name: str, work: Awaitable[object]) -> None:
-        failure = await _failure_of(lambda: work)
+        failure = await failure_of(lambda: work)
         if failure is not None:
             self._note(name, failure, "")
 
@@ -92,7 +92,7 @@ class BackgroundTasks:
             log.error("background task %s: failed: %r%s", name, failure, next_step, exc_info=failure)
 
 
-async def _failure_of(work: Callable[[], Awaitable[object]]) -> BaseException | None:
+async def failure_of(work: Callable[[], Awaitable[object]]) -> BaseException | None:
     """The reason why the work ended early; None if it returned. Raises CancelledError if this task was cancelled."""
     task = asyncio.current_task()
     assert task is not None

@@ -41,6 +41,23 @@ _SILENCE = (
 )
 
 
+class ControllerMetrics:
+    """The metrics of controllers, by name. registry: None to keep them unexposed."""
+
+    def __init__(self, registry: CollectorRegistry | None) -> None:
+        name, result = ["controller"], ["controller", "result"]
+        text = "Whether a controller is running in this worker."
+        self.active = Gauge("controller_active", text, name, registry=registry)
+        text = "Keys of a controller that are due, scheduled for later, or in progress."
+        self.queue_depth = Gauge("controller_queue_depth", text, name, registry=registry)
+        text = "Reconciliations of one key, by result: ok, retry (a temporary failure) or error."
+        self.reconciles = Counter("controller_reconciles", text, result, registry=registry)
+        text = "Time spent in reconcile functions, without their asynchronous work."
+        self.seconds = Counter("controller_reconcile_seconds", text, name, registry=registry)
+        text = "Transactions submitted for a controller, by result: applied, conflict or failed."
+        self.transactions = Counter("controller_transactions", text, result, registry=registry)
+
+
 class Metrics:
     """The metrics of one process."""
 
@@ -94,6 +111,7 @@ class Metrics:
             ["task"],
             registry=self.registry,
         )
+        self.controllers = ControllerMetrics(self.registry)
         self.watches = self._gauge("api_server_watches", "Open watch streams.")
         self.watches_now = 0
         info = Gauge(

@@ -2,8 +2,8 @@
 
     follow(view, changes)    mark what a change may affect
     step()                   derive some of it; True while there is more
-    take(now, clock)         the due writes, each with the guard of what it relied on
-    written(key), failed()   the outcome of each; a failure is followed by a pause
+    take(now, clock)         plan the due writes, each with the guard of what it relied on
+    pop_planned(key, view)   the planned write of a resource, once; a retry is planned again
 
 Each mesh has its own engine and queue, and the meshes take turns: the backlog of one does not delay another.
 
@@ -27,6 +27,7 @@ from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.serving import is_served
 from cp.services.statuses import address_of, found_of, observed, status_of
 from kds.link_status import epoch_of
+from kds.submission import unchanged
 from mesh.admission.admit import complete
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import encode_value
@@ -38,7 +39,7 @@ from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.silence import LAST_RESORT, silence_labels
 from mesh.resource import DISPLAY_NAME, MANAGED_BY, ORIGIN, WORKLOAD, ZONE, Resource, ResourceKey
 from mesh.view import Changes, View
-from raftstore.types import Absent, Delete, Guard, Key, Put, VersionIs, Write
+from raftstore.types import Delete, Guard, Key, Put, Write
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.turns import Breakers, Turns
 
@@ -80,6 +81,7 @@ class Generators:
         self._leaving: dict[ResourceKey, float] = {}  # when to delete it, by the clock of `take`
         # When to write a change that waits for others (`_pause_s`), by the same clock.
         self._paused_s: dict[ResourceKey, float] = {}
+        self._planned: dict[ResourceKey, tuple[Write, Guard]] = {}
         for kind in KINDS:
             for resource in view.list(kind):
                 self._look_at(resource.key)
@@ -176,7 +178,7 @@ class Generators:
     def take(
         self, now_s: int, clock_s: float, set_aside: Collection[ResourceKey] = ()
     ) -> Iterator[tuple[ResourceKey, Write, Guard]]:
-        """The due writes; call `written` or `failed` for each afterwards.
+        """Plan and yield the due writes.
 
         now_s: Unix seconds. clock_s: seconds of a monotonic clock. set_aside: resources of which the view has a
         substitute, or nothing; they are not written.
@@ -189,26 +191,25 @@ class Generators:
                 due += each.due.take(clock_s, ROUND_KEYS)
         for key in sorted(due):
             self.failures.pop(key, None)
+            self._planned.pop(key, None)
             write = None if key in set_aside else self._write(key, now_s, clock_s)
-            if write is None:
-                self._of(key.mesh).due.done(key)
-            else:
-                stored = self._view.get(*key)
-                record = Key(*key)
-                yield key, write, Absent(record) if stored is None else VersionIs(record, stored.version)
+            self._of(key.mesh).due.done(key)
+            if write is not None:
+                self._planned[key] = write, unchanged(self._view, key)
+                yield key, *self._planned[key]
 
-    def written(self, key: ResourceKey) -> None:
-        """The write was applied."""
-        self._of(key.mesh).due.done(key)
+    def pop_planned(self, key: ResourceKey, view: View) -> tuple[Write, Guard] | None:
+        """Return the planned write of a resource. If there is none, or it is outdated, mark the resource as due."""
+        planned = self._planned.pop(key, None)
+        if planned is not None and planned[1] == unchanged(view, key):
+            return planned
+        if key not in self.failures:
+            self._look_at(key)
+        return None
 
     def refused(self, key: ResourceKey, reason: str) -> None:
         """The store will never accept the write. The resource is tried again when what it depends on changes."""
         self.failures[key] = f"the store refuses what is generated for it: {reason}"
-        self._of(key.mesh).due.done(key)
-
-    def failed(self, key: ResourceKey, clock_s: float) -> None:
-        """The write was not applied: a guard failed, or the store was unavailable. It is retried after a pause."""
-        self._of(key.mesh).due.failed(key, clock_s)
 
     def _write(self, key: ResourceKey, now_s: int, clock_s: float) -> Write | None:
         stored = self._view.get(*key)

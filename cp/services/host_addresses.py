@@ -1,31 +1,29 @@
 """Looks up the host names by which proxies are declared, on the leader (see mesh/proxies/host_addresses.py).
 
-A name server may answer slowly or never, so lookups run in threads of their own, and the last answer stays in use.
+A name server may respond slowly or never, so lookups run in threads of their own, and the last address stays in use.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
 import socket
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import NamedTuple
 
-from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.leadership import leads
-from cp.runtime.reconciliation.waiting import Wakeup
-from cp.runtime.view.live import LiveView
+from cp.runtime.reconciliation.controller import Context, Controller, suffix_of
+from cp.runtime.reconciliation.reconciler import Result, Writes
 from kds.submission import put_of, unchanged
 from mesh.proxies.host_addresses import KINDS, host_names, ip_of
 from mesh.proxies.local_addresses import is_local, is_localhost
 from mesh.records import HOST_ADDRESS
+from mesh.records.record import RECORD_KIND
 from mesh.resource import ResourceKey
-from mesh.view import Changes, View
-from raftstore.errors import StoreError
-from raftstore.port import Store
-from raftstore.types import Commit, Delete, Guard, Key, Txn, VersionIs, Write
+from mesh.view import View
+from raftstore.types import Delete, Key
 
 log = logging.getLogger(__name__)
 
@@ -35,46 +33,17 @@ LOOKUP_S_MAX = 5.0
 BUSY_S = 1.0
 # Seconds until a name is looked up again: addresses of load balancers change within minutes.
 AGAIN_S = 30.0
+CAUSE = "address of a host name"
 
 Lookup = Callable[[str], list[str]]
 
 
-class HostNames:
-    """The host names that resources of a view use, kept up to date by its changes."""
+class _Response(NamedTuple):
+    """The result of a lookup, and when to repeat it. is_silent: the lookup timed out."""
 
-    def __init__(self, view: View) -> None:
-        self._of: dict[ResourceKey, set[str]] = {}
-        self._uses: Counter[str] = Counter()
-        for kind in KINDS:
-            for resource in view.list(kind):
-                self._set(resource.key, host_names(resource))
-
-    def follow(self, view: View, changes: Changes) -> bool:
-        """Read the changed resources. Returns whether a name is new."""
-        is_new = False
-        for key in changes.keys:
-            if key.kind in KINDS:
-                resource = view.get(*key)
-                is_new |= self._set(key, host_names(resource) if resource is not None else set())
-        return is_new
-
-    def _set(self, key: ResourceKey, names: set[str]) -> bool:
-        """Replace the names of a resource. Returns whether one of them was not in use."""
-        is_new = any(name not in self._uses for name in names)
-        self._uses.update(names)
-        for name in self._of.pop(key, set()):
-            self._uses[name] -= 1
-            if not self._uses[name]:
-                del self._uses[name]
-        if names:
-            self._of[key] = names
-        return is_new
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(sorted(self._uses))
-
-    def __contains__(self, name: str) -> bool:
-        return name in self._uses
+    addresses: list[str]
+    expires_at: float
+    is_silent: bool
 
 
 def look_up(name: str) -> list[str]:
@@ -100,94 +69,77 @@ def without_local(name: str, lookup: Lookup = look_up) -> list[str]:
     return kept
 
 
-def write_for(view: View, name: str, addresses: list[str]) -> tuple[Write, Guard] | None:
-    """The write for an answer; None if the recorded address is still among them, or there is no answer."""
-    if not addresses or HOST_ADDRESS.get(view, name.lower()) in addresses:
+def write_for(view: View, name: str, addresses: list[str]) -> Writes | None:
+    """Return the write for a response; None if the recorded address is still among them, or there are none."""
+    if not addresses or HOST_ADDRESS.get(view, name) in addresses:
         return None
-    record = HOST_ADDRESS.resource(addresses[0], name.lower())
-    return put_of(record), unchanged(view, record.key)
+    record = HOST_ADDRESS.resource(addresses[0], name)
+    return Writes((put_of(record),), (unchanged(view, record.key),), CAUSE)
 
 
-def unused(view: View, names: HostNames) -> Iterator[tuple[Write, Guard]]:
-    """Deletions of the records whose names nothing uses any more."""
-    for record in HOST_ADDRESS.all(view):
-        if HOST_ADDRESS.suffix_of(record.key) not in names:
-            yield Delete(Key(*record.key)), VersionIs(Key(*record.key), record.version)
+class HostAddresses:
+    """The state of the controller: the host names in use, in lower case, and the last response for each."""
+
+    def __init__(self, context: Context, lookup: Lookup | None = None) -> None:
+        allows_local = context.config.dp_server.local_addresses == "always"
+        self._lookup = lookup or (look_up if allows_local else without_local)
+        self._live = context.live
+        self._names_of: dict[ResourceKey, set[str]] = {}
+        self._uses: Counter[str] = Counter()
+        self._responses: dict[str, _Response] = {}
+        # A lookup cannot be interrupted, so names whose last one timed out must not occupy the threads of the others.
+        self._threads, self._silent_threads = (ThreadPoolExecutor(THREADS, "host-names") for _ in range(2))
+        for threads in (self._threads, self._silent_threads):
+            context.on_stop(partial(threads.shutdown, wait=False, cancel_futures=True))
+
+    def track(self, key: ResourceKey, view: View) -> Iterable[str]:
+        """Count the host names of a changed resource, and return them."""
+        resource = view.get(*key)
+        names = host_names(resource) if resource is not None else set()
+        self._uses.update(names)
+        for name in self._names_of.pop(key, ()):
+            self._uses[name] -= 1
+            if not self._uses[name]:
+                del self._uses[name]
+        if names:
+            self._names_of[key] = names
+        return names
+
+    def reconcile(self, name: str, view: View, now: float) -> Result | Awaitable[Result]:
+        """Record the last response until it expires; then repeat the lookup, or delete the record of an unused name."""
+        response = self._responses.get(name)
+        if response is not None and now < response.expires_at:
+            return write_for(view, name, response.addresses) or response.expires_at
+        if name in self._uses:
+            is_silent = response is not None and response.is_silent
+            return self._resolve(name, self._silent_threads if is_silent else self._threads)
+        self._responses.pop(name, None)
+        if (record := HOST_ADDRESS.stored(view, name)) is None:
+            return None
+        return Writes((Delete(Key(*record.key)),), (unchanged(view, record.key),), CAUSE)
+
+    async def _resolve(self, name: str, threads: ThreadPoolExecutor) -> float:
+        """Look up one name. Returns when to reconcile it again."""
+        clock, lookup, is_silent = asyncio.get_running_loop().time, threads.submit(self._lookup, name), False
+        try:
+            async with asyncio.timeout(LOOKUP_S_MAX):
+                addresses = await asyncio.wrap_future(lookup)
+        except TimeoutError:
+            if lookup.cancelled():  # no thread was free
+                return clock() + BUSY_S
+            addresses, is_silent = [], True
+        if not addresses and not ip_of(self._live.view, name):  # else the last address stays in use
+            log.warning(
+                "host name %s of a proxy has no address; proxies that are declared by it get no traffic", name
+            )
+        self._responses[name] = _Response(addresses, clock() + AGAIN_S, is_silent)
+        return clock()
 
 
-async def look_up_hosts(node_id: str, store: Store, live: LiveView, lookup: Lookup = without_local) -> None:
-    """Record the addresses of all host names while this replica is the leader, until cancelled."""
-    clock, wakeup, names = asyncio.get_running_loop().time, Wakeup(), HostNames(live.view)
-
-    def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-        if names.follow(view, changes):
-            wakeup.notify()
-
-    unsubscribe = live.subscribe(follow)
-    threads = ThreadPoolExecutor(THREADS, "host-names")
-    silent: dict[str, None] = {}  # names whose last lookup took too long, the latest last
-    try:
-        while True:
-            pause_s = AGAIN_S
-            if await leads(store):
-                for write, guard in unused(live.view, names):
-                    await _submit(node_id, store, write, guard)
-                silent = {name: None for name in silent if name in names}
-                # A lookup cannot be interrupted. So names without an answer come last, each in its turn.
-                others = [name for name in names if name not in silent]
-                began = await asyncio.gather(
-                    *(
-                        _record(node_id, store, live, threads, lookup, name, silent)
-                        for name in (*others, *silent)
-                    )
-                )
-                pause_s = AGAIN_S if all(began[: len(others)]) else BUSY_S
-            await wakeup.wait(None, clock() + pause_s)
-    finally:
-        unsubscribe()
-        threads.shutdown(wait=False, cancel_futures=True)
-
-
-async def _record(
-    node_id: str,
-    store: Store,
-    live: LiveView,
-    threads: ThreadPoolExecutor,
-    lookup: Lookup,
-    name: str,
-    silent: dict[str, None],
-) -> bool:
-    """Look up one name. Returns False if no thread was free for it."""
-    answer = threads.submit(lookup, name)
-    try:
-        async with asyncio.timeout(LOOKUP_S_MAX):
-            addresses = await asyncio.wrap_future(answer)
-        silent.pop(name, None)
-    except TimeoutError:
-        if answer.cancelled():
-            return False
-        silent.pop(name, None)
-        silent[name] = None
-        addresses = []
-    if not addresses and not ip_of(live.view, name):  # else the last answer stays in use
-        log.warning(
-            "host name %s of a proxy has no address; proxies that are declared by it get no traffic", name
-        )
-    if found := write_for(live.view, name, addresses):
-        await _submit(node_id, store, *found)
-    return True
-
-
-async def _submit(node_id: str, store: Store, write: Write, guard: Guard) -> None:
-    txn = Txn(
-        writes=(write,),
-        guards=(guard,),
-        actor=ACTOR,
-        cause="address of a host name",
-        request_id=f"host-{secrets.token_hex(12)}",
-        via=node_id,
-    )
-    try:
-        await store.submit(txn)
-    except StoreError as error:
-        log.debug("the address of a host name is not written yet: %s", error)
+CONTROLLER = Controller(
+    name="host-addresses",
+    mode="zone",
+    state=HostAddresses,
+    watches={**dict.fromkeys(KINDS, HostAddresses.track), RECORD_KIND: suffix_of(HOST_ADDRESS)},
+    reconcile=HostAddresses.reconcile,
+)

@@ -3,21 +3,11 @@
 # Derivations that run before other tasks of the event loop: a few milliseconds.
 SLICE = 64
 
-# Writes in one transaction. Far below what a transaction may hold, so that a write whose guard fails
-# delays few others.
-BATCH = 100
-
 # Seconds between two rounds: many proxies may connect at once, and should cause one write of their service.
 ROUND_S = 0.2
 
 # Seconds for which the status of a service waits if only more of its proxies have connected, and others still may.
 CONNECTING_S = 5.0
-
-# Seconds between two checks whether this replica is the leader. A new leader writes what is still due.
-LEADER_S = 1.0
-
-# The longest sleep of a leader before it checks its leadership.
-IDLE_S = 30.0
 
 # Slices after which the meshes that are derived get their writes, although others are not.
 ROUND_SLICES = 32

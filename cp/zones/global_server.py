@@ -16,14 +16,11 @@ from cp.net.grpc_wakeup import Moved, unblock
 from cp.net.listener import DpServer
 from cp.net.relayed_address import client_of
 from cp.pki.certificates.server_tls import server_context
-from cp.runtime.metrics import Metrics
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones import inspection
 from cp.zones.connection import EVENTS
-from cp.zones.removal import remove_deleted_zones
 from cp.zones.reports import Reporter
-from cp.zones.supervision import supervise
 from kds.events import renewal
 from kds.events import server as events
 from kds.events.link import Link
@@ -47,13 +44,10 @@ class ZoneServer:
         config: Config,
         store: Store,
         live: LiveView,
-        metrics: Metrics,
         is_complete: Callable[[View], bool] = lambda _: True,
     ) -> None:
         kds = config.multizone.global_.kds
         self._config = config
-        self._store = store
-        self._live = live
         self.reporter = Reporter(config, store, live, is_complete)
         app = web.Application(client_max_size=inspection.REQUEST_BYTES_MAX)
         app.add_routes([web.get("/", _hello), *inspection.routes(live, self.reporter.side)])
@@ -66,11 +60,10 @@ class ZoneServer:
             server_context(config, kds) if kds.tls_enabled else None,
             setting="multizone.global.kds",
         )
-        self._background = metrics.background_tasks()
 
     async def start(self, listening: socket.socket) -> None:
         """Serve on a bound socket."""
-        port = listening.getsockname()[1]
+        port = self.reporter.port = listening.getsockname()[1]
         await self._server.start(listening)
         if self._config.multizone.global_.kds.auth.type == "none":
             log.warning(
@@ -82,11 +75,6 @@ class ZoneServer:
             unblock()
         except Moved as error:
             log.error("zones may wait a long time while this replica is busy: %s", error)
-        self._background.keep("status of zones", lambda: self.reporter.run(port))
-        self._background.keep(
-            "connections of zones", lambda: supervise(self._config, self._store, self.reporter.side)
-        )
-        self._background.keep("removal of zones", lambda: remove_deleted_zones(self._store, self._live))
 
     def _judged(self, peer: str, is_admitted: bool) -> None:
         self._server.judged(peer, is_admitted)
@@ -111,7 +99,6 @@ class ZoneServer:
     async def stop(self) -> None:
         """End the streams, so that zones connect to another replica."""
         await self._server.stop(STOP_TIMEOUT_S / 2)
-        await self._background.stop()
         await self.reporter.stop(1.0)
 
 

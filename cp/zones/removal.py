@@ -7,27 +7,26 @@ that was interrupted goes on, and a Zone that is merely absent, as after a resto
 
 from __future__ import annotations
 
-import asyncio
 import logging
+from collections import deque
 from collections.abc import Iterator
+from functools import partial
+from itertools import islice
 
-from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.leadership import leads
-from cp.runtime.view.live import LiveView
+from cp.runtime.reconciliation.controller import Controller, suffix_of
+from cp.runtime.reconciliation.reconciler import Writes
 from kds.rules.incoming import FromZone
-from kds.submission import submit_and_wait
 from mesh.reader import Reader
 from mesh.records import RECORDS, ZONE_REMOVAL
+from mesh.records.record import RECORD_KIND
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
 from mesh.view import View
-from raftstore.port import Store
-from raftstore.types import Delete, Exists, Key, Txn
+from raftstore.types import Delete, Key, VersionIs
 
 log = logging.getLogger(__name__)
 
 DELETED_PER_TXN = 500
-LOOK_S = 5.0
 
 
 def is_being_removed(reader: Reader, zone: str) -> bool:
@@ -45,28 +44,40 @@ def left_by(view: View, zone: str) -> Iterator[ResourceKey]:
             yield record.key(zone)
 
 
-async def remove_deleted_zones(store: Store, live: LiveView) -> None:
-    """Remove what deleted zones have left, while this replica is the leader. Runs until cancelled."""
-    while True:
-        pending = ZONE_REMOVAL.suffixes(live.view)
-        if pending and await leads(store):
-            for zone in pending:
-                await _remove(zone, store, live)
-        await live.wait_for(live.index + 1, LOOK_S)
-        await asyncio.sleep(0.1)
+class _Removal:
+    """What is left of one zone. version: of the record. total: the number of resources at the start."""
+
+    def __init__(self, view: View, zone: str, version: int) -> None:
+        self.version = version
+        self.left = deque(left_by(view, zone))
+        self.total = len(self.left)
 
 
-async def _remove(zone: str, store: Store, live: LiveView) -> None:
-    record = Key(*ZONE_REMOVAL.key(zone))
-    keys = list(left_by(live.view, zone))
-    parts = [keys[at : at + DELETED_PER_TXN] for at in range(0, len(keys), DELETED_PER_TXN)]
-    for some in (*parts, [ResourceKey(*record)]):
-        txn = Txn(
-            tuple(Delete(Key(*key)) for key in some),
-            (Exists(record),),
-            actor=ACTOR,
-            cause=f"zone {zone} was deleted",
-        )
-        if not (await submit_and_wait(txn, store, live)).applied:
-            return
-    log.info("zone %s: deleted, with %d resources that came from it", zone, len(keys))
+def remove_zone(removals: dict[str, _Removal], zone: str, view: View, now: float) -> Writes | None:
+    """Delete the next batch of what a deleted zone has left, and at last its record."""
+    record, removal = ZONE_REMOVAL.stored(view, zone), removals.pop(zone, None)
+    if record is None:
+        return None
+    if removal is None or removal.version != record.version:
+        removal = _Removal(view, zone, record.version)
+    removals[zone] = removal
+    while removal.left and view.get(*removal.left[0]) is None:
+        removal.left.popleft()
+    batch = list(islice(removal.left, DELETED_PER_TXN))
+    done = partial(log.info, "zone %s: deleted, with %d resources that came from it", zone, removal.total)
+    return Writes(
+        tuple(Delete(Key(*key)) for key in batch or [record.key]),
+        (VersionIs(Key(*record.key), record.version),),
+        f"zone {zone} was deleted",
+        is_progress=True,
+        on_applied=None if batch else done,
+    )
+
+
+CONTROLLER = Controller(
+    name="zone-removal",
+    mode="global",
+    state=lambda context: {},
+    watches={RECORD_KIND: suffix_of(ZONE_REMOVAL)},
+    reconcile=remove_zone,
+)

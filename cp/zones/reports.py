@@ -11,14 +11,16 @@ import asyncio
 import base64
 import logging
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
 from cp.restore.lost_revocations import with_first_report
-from cp.runtime.provenance import ACTOR, request_id, wall_time
+from cp.runtime.provenance import ACTOR, wall_time
+from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.reconciliation.driver import ReconcilerDriver
-from cp.runtime.reconciliation.reconciler import Missing, Reconciler
+from cp.runtime.reconciliation.leadership import Leadership
+from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.connection import ZoneConnection
@@ -39,9 +41,8 @@ from mesh.records import (
 from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
-from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Absent, Commit, Delete, Guard, Key, Put, Txn, VersionIs, Write
+from raftstore.types import Absent, Delete, Guard, Key, Put, Txn, VersionIs, Write
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +57,7 @@ APART = 4
 
 
 class LinkReports:
-    """The desired records (cp.runtime.reconciliation.reconciler.Judge).
+    """The desired records.
 
     alive: the replicas that the leader reaches; None on the others, which leave the records of failed ones to it.
     together_s: for how long a ZoneInsight waits for further changes of streams.
@@ -71,8 +72,8 @@ class LinkReports:
         self.alive: frozenset[str] | None = None
         self.together_s = TOGETHER_S
 
-    def judge(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
-        """See Judge."""
+    def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
+        """Return what the log lacks for one record."""
         if key.kind == "ZoneInsight":
             return self._insight(key, view, now)
         return self._status(key, view, now)
@@ -87,7 +88,7 @@ class LinkReports:
     def _claimed(self, zone: str) -> list[ZoneConnection]:
         return [each for each in self._side.of(zone) if each.claimed.is_set()]
 
-    def _insight(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
+    def _insight(self, key: ResourceKey, view: View, now: float) -> Result:
         stored = view.get(*key)
         if stored is None or view.get("Zone", "", key.name) is None:
             return None
@@ -116,7 +117,7 @@ class LinkReports:
             return None
         return self._put(Resource(*key, spec=insight), stored, now, is_urgent=is_urgent)
 
-    def _status(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
+    def _status(self, key: ResourceKey, view: View, now: float) -> Result:
         zone = LINK_STATUS.suffix_of(key)
         before = LINK_STATUS.get(view, zone)
         claimed = self._claimed(zone)
@@ -173,7 +174,7 @@ class LinkReports:
         others: tuple[Write, ...] = (),
         *,
         is_urgent: bool,
-    ) -> Missing | float:
+    ) -> Writes | float:
         """Write a record, now or when it is due. others: further writes of the same transaction."""
         key = resource.key
         if now < self.due(key) and not is_urgent:
@@ -182,11 +183,14 @@ class LinkReports:
         record = Key(*key)
         guard = Absent(record) if stored is None else VersionIs(record, stored.version)
         writes = (Put(record, encode_value(resource)), *others)
-        return Missing(writes, (guard,), ACTOR, "the state of links with zones")
+        return Writes(writes, (guard,), "the state of links with zones")
 
 
 class Reporter:
-    """Runs LinkReports on the event loop."""
+    """Runs LinkReports on the event loop. CONTROLLER passes it the changes of the view and the failed replicas.
+
+    port: of this replica, for zones; set it before the controller starts.
+    """
 
     def __init__(
         self,
@@ -200,8 +204,10 @@ class Reporter:
         self.side = GlobalSide(config, store, live, self.report, self.progress, is_complete)
         interval_s = config.multizone.global_.kds.zone_insight_flush_interval
         self._reports = LinkReports(self.side, config.raft.node_id, interval_s)
-        self._reconciler = Reconciler(self._reports, request_id)
-        self._driver = ReconcilerDriver(self._reconciler, store, live)
+        self._driver = ReconcilerDriver(Reconciler("zone-reports", self._reports.reconcile), store, live)
+        self.port = 0
+        self._is_introduced = False
+        self._lost_at: dict[str, float] = {}  # by node id, on the leader
         self._store = store
         self._live = live
         self._witnesses: set[str] = set()  # zones that report revoked tokens
@@ -209,37 +215,30 @@ class Reporter:
     def report(self, zone: str) -> None:
         """The state of a zone's link has changed."""
         for key in _keys(zone):
-            self._reconciler.enqueue(key)
-        self._driver.wake()
+            self._driver.enqueue(key)
 
     def progress(self, zone: str) -> None:
         """Only counters have changed."""
         for key in _keys(zone):
-            self._reconciler.enqueue(key, self._reports.due(key))
-        self._driver.wake()
+            self._driver.enqueue(key, self._reports.due(key))
 
-    async def run(self, port: int) -> None:
-        """Report until cancelled. port: of this replica, for zones."""
-        await self._live.become_current()
-        await self._introduce(port)
-        unsubscribe = self._live.subscribe(self._follow)
-        lost: dict[str, float] = {}
-        clock = asyncio.get_running_loop().time
-        self._report_all()
-        try:
-            while True:
-                reached = await self._members()
-                lost = {each: lost.get(each, clock()) for each, connected in reached.items() if not connected}
-                alive = frozenset(each for each in reached if clock() - lost.get(each, clock()) < FAILED_S)
-                if (alive or None) != self._reports.alive:
-                    self._reports.alive = alive or None
-                    self._report_all()
-                for connection in self.side.connections.values():
-                    if connection.link is not None:  # does not report its progress itself
-                        self.progress(connection.zone)
-                await asyncio.sleep(MEMBERS_S)
-        finally:
-            unsubscribe()
+    async def check(self, leadership: Leadership) -> None:
+        """Find the replicas that have failed, if this one is the leader, and record the progress of links."""
+        if not self._is_introduced:
+            await self._introduce(self.port)
+            self._is_introduced = True
+            self._report_all()
+        now, members = asyncio.get_running_loop().time(), leadership.members if leadership.is_leader else {}
+        self._lost_at = {
+            each: self._lost_at.get(each, now) for each, reached in members.items() if not reached
+        }
+        alive = frozenset(each for each in members if now - self._lost_at.get(each, now) < FAILED_S)
+        if (alive or None) != self._reports.alive:
+            self._reports.alive = alive or None
+            self._report_all()
+        for connection in self.side.connections.values():
+            if connection.link is not None:  # does not report its progress itself
+                self.progress(connection.zone)
 
     async def _introduce(self, port: int) -> None:
         """Record the port of this replica for the others, and the key for requests between them."""
@@ -265,7 +264,8 @@ class Reporter:
         for zone in self._live.view.list("Zone"):
             self.report(zone.name)
 
-    def _follow(self, view: View, changes: Changes, commit: Commit | None) -> None:
+    def follow(self, view: View, changes: Changes) -> None:
+        """Apply changes of zones, their permissions and their revocations to the connections."""
         zones = {key.name for key in changes.keys if key.kind in ("Zone", "ZoneInsight")}
         if zones:
             self.side.follow(zones)
@@ -285,16 +285,6 @@ class Reporter:
             self._witnesses.add(zone)
             self.side.readmit_all()
 
-    async def _members(self) -> dict[str, bool]:
-        """The members, and whether they are connected, if this replica is the leader."""
-        try:
-            status = await self._store.status()
-        except StoreError:
-            return {}
-        if status.role != "leader" or not status.has_quorum:
-            return {}
-        return {each.id: each.connected or each.id == status.id for each in status.members}
-
 
 def _urgent(status: LinkStatus) -> tuple[object, ...]:
     """The fields that are recorded at once."""
@@ -303,3 +293,25 @@ def _urgent(status: LinkStatus) -> tuple[object, ...]:
 
 def _keys(zone: str) -> tuple[ResourceKey, ResourceKey]:
     return ResourceKey("ZoneInsight", "", zone), LINK_STATUS.key(zone)
+
+
+def _follow(context: Context, view: View, changes: Changes) -> Iterable[None]:
+    context.get(Reporter).follow(view, changes)
+    return ()
+
+
+async def _check(context: Context, key: None, view: View, now: float) -> float:
+    await context.get(Reporter).check(context.leadership)
+    return now + MEMBERS_S
+
+
+CONTROLLER = Controller(
+    name="zone-links",
+    mode="global",
+    runs_on=Placement.FIRST_WORKER,
+    needs_current_view=True,
+    follow=_follow,
+    resync=single_key,
+    reconcile=_check,
+    timeout_s=None,  # its first write waits for a quorum
+)

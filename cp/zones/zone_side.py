@@ -27,8 +27,7 @@ from msgspec.structs import replace
 from cp.limits import INDEX_WAIT_S
 from cp.problems import Problem
 from cp.runtime.provenance import ACTOR, wall_time
-from cp.runtime.reconciliation.leadership import leads
-from cp.runtime.reconciliation.waiting import Wakeup
+from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.settings.federation import TOKEN, is_federated
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
@@ -44,6 +43,7 @@ from kds.kuma.encoding import Encoder
 from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
 from mesh.backoff import Backoff
+from mesh.concurrency import race
 from mesh.documents.codec import to_document
 from mesh.features import Feature
 from mesh.kinds.zone import ZoneInsight
@@ -55,7 +55,8 @@ from raftstore.port import Store
 
 log = logging.getLogger(__name__)
 
-LEADER_S = 1.0
+# Seconds between two checks of the settings of the link, its token and its status.
+CHECK_S = 1.0
 # After Global was away, its zones are back within this time.
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 15.0
 # A connection that lasted this long was good: the next failure is a new one.
@@ -85,34 +86,35 @@ class ZoneSide:
         self._last_error = ""
         self._token_expires_s, self._token_renews = 0, False
         self._unclosed = False
-        self._stopping = False
-        self._wakeup = Wakeup()
+        self._stopping = asyncio.Event()
         self._closed = asyncio.Event()
         self._closed.set()
 
-    async def run(self) -> None:
-        """Keep the link while this replica leads, until cancelled."""
+    async def run(self, leadership: Leadership) -> None:
+        """Keep the link while this replica is the leader, until cancelled.
+
+        This is not a controller: after losing the leadership, it still records that its connection is closed.
+        """
         while True:
-            wanted = self._wanted()
-            if wanted is not None and await leads(self._store):
+            await leadership.until(is_leader=True)
+            if (wanted := self._wanted()) is not None:
                 self._closed.clear()
                 try:
-                    await self._lead(wanted)
+                    await race(self._lead(wanted), leadership.until(is_leader=False), self._stopping.wait())
                     await self._write_status()
                 finally:
                     self._closed.set()
-            await self._wakeup.wait(asyncio.get_running_loop().time() + LEADER_S)
+            await asyncio.sleep(CHECK_S)
 
     async def stop(self) -> None:
         """Close the connection, and record that: the next leader then need not wait for it."""
-        self._stopping = True
-        self._wakeup.notify()
+        self._stopping.set()
         await self._closed.wait()
 
     def _wanted(self) -> Hashable | None:
         """None without a Global. When it changes, the zone has to connect again."""
         view = self._live.view
-        if self._stopping or not is_federated(self._config, view):
+        if self._stopping.is_set() or not is_federated(self._config, view):
             return None
         keys = (GLOBAL_LINK.key(), ("GlobalSecret", "", TOKEN))
         versions = tuple(found.version if (found := view.get(*key)) is not None else 0 for key in keys)
@@ -120,23 +122,19 @@ class ZoneSide:
         return versions, needs_lists, Feature.ZONE_IDENTITY.is_enabled(view)
 
     async def _lead(self, wanted: Hashable) -> None:
-        """Connect, and report, as long as this replica leads and the link is wanted."""
+        """Connect, and report, for as long as the link is wanted in this form."""
         before = LINK_STATUS.get(self._live.view, self._zone)
         self._unclosed = before is not None and before.connected and before.language == "kds"
         self._last_error = ""
         self._token_renews = before is not None and before.token_renews
-        jobs = [asyncio.ensure_future(job) for job in (self._connect(), self._renew(), self._report())]
         try:
-            while self._wanted() == wanted and await leads(self._store):
-                for job in jobs:
-                    if job.done():
-                        job.result()
-                await self._wakeup.wait(asyncio.get_running_loop().time() + LEADER_S)
+            await race(self._until_changed(wanted), self._connect(), self._renew(), self._report())
         finally:
-            for job in jobs:
-                job.cancel()
-            await asyncio.gather(*jobs, return_exceptions=True)
             self._session = None
+
+    async def _until_changed(self, wanted: Hashable) -> None:
+        while self._wanted() == wanted:
+            await asyncio.sleep(CHECK_S)
 
     # --- connecting -----------------------------------------------------------------------
 
@@ -218,7 +216,7 @@ class ZoneSide:
                 is_due = asked != (token, session) or clock() >= due
                 if target is not None and token and session is not None and session.is_connected and is_due:
                     asked, due = (token, session), clock() + await self._ask(session, target, backoff)
-            await asyncio.sleep(LEADER_S)
+            await asyncio.sleep(CHECK_S)
 
     async def _ask(self, session: LinkSession, target: LinkTarget, backoff: Backoff) -> float:
         """Ask for a renewal once. Returns the seconds until the next time."""
@@ -257,7 +255,7 @@ class ZoneSide:
                     log.warning("%s", text)
                 await self._write_status()
                 written_s = clock()
-            await asyncio.sleep(LEADER_S)
+            await asyncio.sleep(CHECK_S)
 
     def _status(self, before: LinkStatus) -> LinkStatus:
         before = replace(before, token_expires_s=self._token_expires_s, token_renews=self._token_renews)

@@ -7,9 +7,11 @@ import socket
 import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from cp.zones import reports
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
 from mesh.documents.codec import to_document
@@ -18,6 +20,7 @@ from tests.conformance.cases import legacy_kind, read_documents
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score, differences
 from tests.conformance.seam import GLOBAL, Seam, resource_of, running
+from tests.support.cp.runtime.controllers import run_controller
 
 ZONES = ("zone-1", "zone-2")
 SETTLED_S = 30.0
@@ -73,13 +76,15 @@ async def connected(given: dict[str, list[dict[str, Any]]]) -> AsyncIterator[dic
         for name, store in stores.items():
             await store.preload(resource_of(document) for document in given[name])
         worker = stores["global"].worker
-        server = ZoneServer(worker.config, worker.store, worker.live, worker.metrics)
+        server = ZoneServer(worker.config, worker.store, worker.live)
         await server.start(port)
+        checks = partial(run_controller, reports.CONTROLLER, worker.store, worker.live, server.reporter)
+        worker.background.keep("zone-links", checks)
         stack.push_async_callback(server.stop)
         for zone in ZONES:
             worker = stores[zone].worker
             side = ZoneSide(worker.config, worker.store, worker.live, worker.resources, zone)
-            worker.background.keep("link with Global", side.run)
+            worker.background.keep("link with Global", partial(side.run, worker.leadership))
             stack.push_async_callback(side.stop)
         yield stores
 

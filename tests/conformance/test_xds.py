@@ -22,9 +22,8 @@ import yaml
 
 from chaos.fake_envoy import Connection, FakeEnvoy
 from chaos.stored_resources import unvalidated
-from cp.controllers.initial_resources import provided_by
 from cp.runtime.background_tasks import BackgroundTasks
-from cp.write.provisioning import Provisioner
+from cp.write import provisioning
 from mesh.registry import KINDS
 from tests.conformance.cases import legacy_kind, read_documents
 from tests.conformance.policy_cases import suite_folder
@@ -75,8 +74,7 @@ async def authorities(seam: Seam) -> AsyncIterator[None]:
     """Give meshes with mTLS their authority, as a control plane does."""
     worker = seam.worker
     tasks = BackgroundTasks()
-    absent = provided_by(worker.config)
-    tasks.keep("provisioning", Provisioner(absent, worker.resources, worker.live, tasks).run)
+    tasks.keep("provisioning", lambda: provisioning.CONTROLLER.run(worker.environment))
     try:
         yield
     finally:

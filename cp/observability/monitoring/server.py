@@ -9,6 +9,7 @@ client asks.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import Any
 
 from aiohttp import web
@@ -18,13 +19,12 @@ from cp.net.request_body import read_json
 from cp.net.slow_clients import timed
 from cp.observability.monitoring.discovery import Discovery
 from cp.problems import Problem, bad_request
-from cp.runtime.reconciliation.waiting import Wakeup
+from cp.runtime.reconciliation.controller import Controller, Placement, single_key
 from cp.runtime.settings.schema import MonitoringAssignmentServer
 from cp.runtime.view.live import LiveView
 from mesh.formats.durations import parse_ns
 from mesh.health.set_aside import EffectiveView
 from mesh.view import Changes, View
-from raftstore.types import Commit
 from xds.proto import from_json
 
 PATH = "/v3/discovery:monitoringassignments"
@@ -40,13 +40,14 @@ _TOO_SLOW = Problem(408, "Request Timeout", "body: arrived too slowly")
 
 
 class MonitoringAssignments:
-    """Answers each Prometheus as soon as its targets change. `run` must run beside it."""
+    """Answers each Prometheus as soon as its targets change. CONTROLLER updates them, from the first request on."""
 
     def __init__(self, settings: MonitoringAssignmentServer, live: LiveView) -> None:
         self._settings = settings
         self._live = live
         self._asked = asyncio.Event()
-        self._changed = Wakeup()
+        self._effective = EffectiveView(View.empty())
+        self._following: Discovery | None = None  # it becomes `_discovery` once it is complete
         self._discovery: Discovery | None = None
         self._moved = asyncio.Event()  # replaced after each update
         self._waiting = 0
@@ -57,28 +58,28 @@ class MonitoringAssignments:
         app.add_routes([web.post(PATH, self._discover), web.get("/targets", self._targets)])
         return app
 
-    async def run(self) -> None:
-        """Keep the targets up to date, from the first request on, until cancelled."""
+    def follow(self, view: View, changes: Changes) -> Iterable[None]:
+        """Mark the targets that the changes may affect."""
+        if self._following is not None:
+            self._following.follow(*self._effective.follow(view, changes))
+            yield None
+
+    async def reconcile(self, key: None, view: View, now: float) -> None:
+        """Update the targets, and wake the waiting clients."""
         await self._asked.wait()
-        effective = EffectiveView(self._live.view)
-        discovery = Discovery(effective.view)
-
-        def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-            discovery.follow(*effective.follow(view, changes))
-            self._changed.notify()
-
-        unsubscribe = self._live.subscribe(follow)
+        if self._following is None:
+            self._effective = EffectiveView(self._live.view)
+            self._following = Discovery(self._effective.view)
         try:
-            while True:
-                while discovery.step():
-                    await asyncio.sleep(0)
-                self._discovery = discovery
-                moved, self._moved = self._moved, asyncio.Event()
-                moved.set()
-                await asyncio.sleep(PAUSE_S)
-                await self._changed.wait()
-        finally:
-            unsubscribe()
+            while self._following.step():
+                await asyncio.sleep(0)
+        except Exception:
+            self._following = None  # the retry starts from scratch
+            raise
+        self._discovery = self._following
+        moved, self._moved = self._moved, asyncio.Event()
+        moved.set()
+        await asyncio.sleep(PAUSE_S)
 
     async def _targets(self, request: web.Request) -> web.Response:
         self._asked.set()
@@ -142,3 +143,16 @@ def _client(body: Any) -> tuple[str, str]:
     except (TypeError, ValueError) as error:
         raise bad_request(str(error), "Could not parse request body") from error
     return found.node.id, found.version_info
+
+
+CONTROLLER = Controller(
+    name="prometheus-targets",
+    mode="zone",
+    runs_on=Placement.FIRST_WORKER,
+    enabled=lambda config: config.monitoring_assignment_server.enabled,
+    state=lambda context: context.get(MonitoringAssignments),
+    follow=MonitoringAssignments.follow,
+    resync=single_key,
+    reconcile=MonitoringAssignments.reconcile,
+    timeout_s=None,  # it waits for the first request
+)

@@ -19,7 +19,6 @@ from cp.pki.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
 from cp.pki.certificates.signing import IssueRemotely, NotSigned, Signing, authority_of
 from cp.pki.certificates.source_files import NotReadYet, SourceFiles
 from cp.pki.certificates.x509 import KeyType, NoAuthority
-from cp.runtime.reconciliation.waiting import timer_s
 from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
 from mesh.kinds.security.transition import rotating_roots
@@ -32,6 +31,9 @@ from xds.types import Encoded
 
 log = logging.getLogger(__name__)
 
+# The system's clock may be set, and goes on while the machine is suspended, when timers stop. So the clock is read at
+# least this often.
+WALL_CLOCK_LOOK_S = 30.0
 # Kinds that determine the authority of a mesh and its settings.
 _DECISIVE = frozenset({"Mesh", "Secret", "MeshTLS", "MeshIdentity"})
 
@@ -221,7 +223,7 @@ class Issuer:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        times = [self._schedule.next_retry_s(), timer_s(self._schedule.next_renewal_s(), now_s)]
+        times = [self._schedule.next_retry_s(), _timer_s(self._schedule.next_renewal_s(), now_s)]
         if known := [each for each in times if each is not None]:
             self._timer = loop.call_at(max(min(known), loop.time()), self._arm)
 
@@ -292,3 +294,10 @@ def key_type(reader: Reader, mesh: str) -> KeyType:
             if ciphers and not any("ECDSA" in cipher for cipher in ciphers):
                 return "rsa"
     return "ecdsa"
+
+
+def _timer_s(at_s: float | None, now_s: float) -> float | None:
+    """The event-loop time at which to check whether it is `at_s`; both are Unix seconds. None stays None."""
+    if at_s is None:
+        return None
+    return asyncio.get_running_loop().time() + min(max(at_s - now_s, 0.0), WALL_CLOCK_LOOK_S)

@@ -7,59 +7,51 @@ so it is waited for until it returns, is deleted, or an operator skips it. Meanw
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any
 
 from cp.proxies.lifecycle.presence import is_open, newest
-from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.leadership import leads
-from cp.runtime.reconciliation.waiting import Wakeup
-from cp.runtime.view.live import LiveView
+from cp.runtime.reconciliation.controller import Context, Controller
+from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.write.lost_identities import some_of
-from kds.submission import put_of, submit_and_wait
+from kds.submission import put_of, unchanged
 from mesh.features import FIRST, cluster_version
 from mesh.proxies.mtls_rollout import next_step, recorded, token_of
 from mesh.proxies.serving import said_goodbye
 from mesh.records import MTLS_SKIPPED, MTLS_STEP
-from mesh.view import Changes, View
-from raftstore.port import Store
-from raftstore.types import Absent, Commit, Delete, Guard, Key, Txn, VersionIs, Write
+from mesh.records.record import RECORD_KIND
+from mesh.resource import ResourceKey
+from mesh.view import View
+from raftstore.types import Delete, Key
 
 log = logging.getLogger(__name__)
 
-# Seconds between two looks while mTLS is being switched.
+# The least time between two checks of a mesh, each of which reads all its insights; so also between two steps.
 LOOK_S = 0.5
 # Seconds between two lines in the log about a step that waits.
 WARN_S = 30.0
+CAUSE = "mTLS is switched on or off in steps"
 
 
-class Step(NamedTuple):
-    """The next writes for a mesh: another step, or the end.
+def step_writes(view: View, name: str) -> Writes | None:
+    """Return the next step of a mesh, or the end of its switch; None without a switch, or while proxies are awaited.
 
-    guards: neither the record nor the Mesh has changed. Otherwise a user who switches back when the last step ends
-    would switch all proxies at once.
+    The guards hold that neither the record nor the Mesh has changed. Otherwise a user who switches back when the last
+    step ends would switch all proxies at once.
     """
-
-    mesh: str
-    guards: tuple[Guard, ...]
-    writes: tuple[Write, ...]
-
-
-def due(view: View) -> Iterator[Step]:
-    """The writes for the meshes whose step is over."""
-    for record in MTLS_STEP.all(view):
-        name, key = MTLS_STEP.suffix_of(record.key), Key(*record.key)
-        mesh, unchanged = view.get("Mesh", "", name), VersionIs(key, record.version)
-        end = Delete(key), Delete(Key(*MTLS_SKIPPED.key(name)))
-        if mesh is None:
-            yield Step(name, (unchanged, Absent(Key("Mesh", "", name))), end)
-        elif not awaited(view, name):
-            step = next_step(recorded(record), mesh.spec)
-            writes = (put_of(replace(MTLS_STEP.resource(step, name), labels=record.labels)),) if step else end
-            yield Step(name, (unchanged, VersionIs(Key(*mesh.key), mesh.version)), writes)
+    record, mesh = MTLS_STEP.stored(view, name), view.get("Mesh", "", name)
+    if record is None or awaited(view, name):
+        return None
+    guards = unchanged(view, record.key), unchanged(view, ResourceKey("Mesh", "", name))
+    if mesh is not None and (step := next_step(recorded(record), mesh.spec)):
+        put = put_of(replace(MTLS_STEP.resource(step, name), labels=record.labels))
+        return Writes((put,), guards, CAUSE, is_progress=True)
+    end = Delete(Key(*record.key)), Delete(Key(*MTLS_SKIPPED.key(name)))
+    done = partial(log.info, "mesh %s: all proxies follow the mode of mTLS", name)
+    return Writes(end, guards, CAUSE, is_progress=True, on_applied=done)
 
 
 def awaited(view: View, mesh: str) -> dict[str, str]:
@@ -105,40 +97,46 @@ def _skipped(view: View, mesh: str) -> list[str]:
     return (MTLS_SKIPPED.get(view, mesh) or "").split()
 
 
-async def roll_out_mtls(node_id: str, store: Store, live: LiveView) -> None:
-    """Switch mTLS on and off while this replica is the leader, until cancelled."""
-    clock, wakeup = asyncio.get_running_loop().time, Wakeup()
-
-    def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-        if any(map(MTLS_STEP.matches, changes.keys)):
-            wakeup.notify()
-
-    unsubscribe = live.subscribe(follow)
-    warn_at = clock() + WARN_S
-    try:
-        while True:
-            if not MTLS_STEP.all(live.view):
-                await wakeup.wait()
-                warn_at = clock() + WARN_S
-            elif await leads(store):
-                for step in list(due(live.view)):
-                    await _submit(node_id, store, live, step)
-                if clock() >= warn_at:
-                    warn_at = clock() + WARN_S
-                    for message in waiting_messages(live.view):
-                        log.warning("%s", message)
-            await asyncio.sleep(LOOK_S)
-    finally:
-        unsubscribe()
-
-
 def waiting_messages(view: View) -> list[str]:
     """The `waiting_message` of each mesh that has one."""
     meshes = MTLS_STEP.suffixes(view)
     return [message for mesh in meshes if (message := waiting_message(view, mesh))]
 
 
-async def _submit(node_id: str, store: Store, live: LiveView, step: Step) -> None:
-    txn = Txn(step.writes, step.guards, ACTOR, cause="mTLS is switched on or off in steps", via=node_id)
-    if (await submit_and_wait(txn, store, live)).applied and isinstance(step.writes[0], Delete):
-        log.info("mesh %s: all proxies follow the mode of mTLS", step.mesh)
+class Rollouts:
+    """The state of the controller: for each mesh with a switch, when to check it next, and when to warn."""
+
+    def __init__(self, context: Context) -> None:
+        self._next: dict[str, tuple[float, float]] = {}
+
+    def affected_mesh(self, key: ResourceKey, view: View) -> Iterable[str]:
+        """Return the mesh whose step may be over, or may have begun, after the change of a resource."""
+        if key.kind == RECORD_KIND:
+            return [record.suffix_of(key) for record in (MTLS_STEP, MTLS_SKIPPED) if record.matches(key)]
+        mesh = key.mesh or key.name
+        return (mesh,) if mesh in self._next else ()
+
+    def reconcile(self, mesh: str, view: View, now: float) -> Result:
+        """Take the next step of a mesh, or wait for its proxies."""
+        if MTLS_STEP.stored(view, mesh) is None:
+            self._next.pop(mesh, None)
+            return None
+        check_at, warn_at = self._next.setdefault(mesh, (now + LOOK_S, now + WARN_S))
+        if now < check_at:
+            return check_at
+        writes = step_writes(view, mesh)
+        if writes is None and now >= warn_at:
+            log.warning("%s", waiting_message(view, mesh))
+            warn_at = now + WARN_S
+        self._next[mesh] = now + LOOK_S, warn_at
+        return writes or warn_at
+
+
+CONTROLLER = Controller(
+    name="mtls-rollout",
+    mode="zone",
+    state=Rollouts,
+    watches=dict.fromkeys((RECORD_KIND, "Mesh", "Dataplane", "DataplaneInsight"), Rollouts.affected_mesh),
+    resync=lambda state, view: MTLS_STEP.suffixes(view),
+    reconcile=Rollouts.reconcile,
+)

@@ -25,7 +25,8 @@ from cp.pki.encryption.keyring import DataKeys
 from cp.pki.encryption.master_keys import master_key, master_keys, wrap_checked
 from cp.pki.encryption.store import EncryptedStore
 from cp.runtime.provenance import ACTOR
-from cp.runtime.settings.schema import Raft
+from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
+from mesh.view import View
 from raftstore.errors import StoreError
 from raftstore.limits import MIB
 from raftstore.port import Status
@@ -34,7 +35,7 @@ from raftstore.types import Put, Txn, VersionIs
 
 log = logging.getLogger(__name__)
 
-# The interval at which a changed key file, and a change of the leader, are noticed.
+# The interval at which a changed key file is noticed.
 LOOK_S = 2.0
 BATCH_RECORDS_MAX, BATCH_BYTES = 100, MIB
 # Each rotation that starts before the last has ended adds one.
@@ -102,29 +103,30 @@ async def rotate(store: EncryptedStore, key_id: str = "", *, force: bool = False
 
 
 class Rotation:
-    """The controller, of which each replica runs one."""
+    """The state of the controller. Every replica reports its keys; the leader takes the steps.
 
-    def __init__(self, store: EncryptedStore, raft: Raft) -> None:
-        self._store = store
-        self._raft = raft
+    The keyring and the reports are not in the view, and the steps are encrypted already. So it submits them itself.
+    """
+
+    def __init__(self, context: Context) -> None:
+        self._store = context.get(EncryptedStore)
+        self._raft = context.config.raft
+        self._leadership = context.leadership
         self._proven: set[str] = set()
         self._warned = ""
+        self._store.on_change = context.enqueue
+        context.on_stop(context.leadership.subscribe(context.enqueue))
 
-    async def run(self) -> None:
-        """Run until cancelled."""
-        store = self._store
-        while True:
-            store.changed.clear()
-            try:
-                if await self._step():
-                    continue
-                pause_s = LOOK_S if store.has_master_keys else None
-            except (StoreError, KeyProblem) as error:
-                self._warn(f"the next step failed: {error}; retrying")
-                pause_s = LOOK_S
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s):
-                    await store.changed.wait()
+    async def reconcile(self, key: None, view: View, now: float) -> float | None:
+        """Take the next step, if there is one."""
+        clock = asyncio.get_running_loop().time
+        try:
+            if await self._step():
+                return now
+        except (StoreError, KeyProblem) as error:
+            self._warn(f"the next step failed: {error}; retrying")
+            return clock() + LOOK_S
+        return clock() + LOOK_S if self._store.has_master_keys else None
 
     async def _step(self) -> bool:
         """Do one thing; returns whether there was one."""
@@ -138,14 +140,14 @@ class Rotation:
             )
         if store.inventory.keyring is None:
             return bool(report.master_keys) and await self._switch_on(report.master_keys[0])
-        step = next_step(store.inventory, store.keys)
-        return step is not None and (await store.status()).role == "leader" and await self._submit(step)
+        step = next_step(store.inventory, store.keys) if self._leadership.is_leader else None
+        return step is not None and await self._submit(step)
 
     async def _switch_on(self, key_id: str) -> bool:
         status = await self._store.status()
         if without := lacking(self._store.inventory, member_ids(status), key_id):
             self._warn(f"secrets are not encrypted until {', '.join(without)} have master key {key_id}, too")
-        elif status.role == "leader":
+        elif self._leadership.is_leader:
             await rotate(self._store, key_id)
             return True
         return False
@@ -175,3 +177,12 @@ class Rotation:
         if text != self._warned:
             log.warning("encryption at rest: %s", text)
         self._warned = text
+
+
+CONTROLLER = Controller(
+    name="encryption",
+    runs_on=Placement.FIRST_WORKER,
+    state=Rotation,
+    resync=single_key,
+    reconcile=Rotation.reconcile,
+)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from typing import cast
 
 from msgspec.structs import replace
@@ -50,7 +50,7 @@ class EncryptedStore:
     """A Store (raftstore/port.py) around `inner`. Its feed must be followed, since that keeps `inventory` current.
 
     locked: set, with `locked_reason`, once a key is missing or `lock` was called; for good.
-    changed: set when the keyring or a report has.
+    on_change: called when the keyring or a report has changed.
     """
 
     def __init__(self, inner: Store, settings: Encryption) -> None:
@@ -59,7 +59,8 @@ class EncryptedStore:
         self.has_master_keys = settings != Encryption()
         self.keys = DataKeys(settings)
         self.inventory = Inventory()
-        self.locked, self.changed = asyncio.Event(), asyncio.Event()
+        self.locked = asyncio.Event()
+        self.on_change: Callable[[], object] = lambda: None
         self.locked_reason = ""
         self._moved = asyncio.Event()
 
@@ -198,7 +199,7 @@ class EncryptedStore:
                     stored = Record(event.key, event.value, event.index, event.created_ms, event.time_ms)
                     self.inventory.put(stored, plain.value)
                 if event.key.kind in OWN_KINDS:
-                    self.changed.set()
+                    self.on_change()
         return Commit(commit.index, tuple(each for each in shown if each.key.kind not in OWN_KINDS))
 
     async def _snapshot(self, index: int, records: list[Record]) -> SnapshotChunk:
@@ -211,7 +212,7 @@ class EncryptedStore:
             inventory.put(stored, plain.value)
         if index >= self.inventory.index:
             self.inventory = inventory
-            self.changed.set()
+            self.on_change()
             self._moved.set()
         return SnapshotChunk(tuple(each for each in shown if each.key.kind not in OWN_KINDS))
 

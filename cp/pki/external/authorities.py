@@ -25,9 +25,10 @@ from cp.pki.external.command import CommandAuthority
 from cp.pki.external.interface import ExternalAuthority, ExternalError
 from cp.pki.external.throttle import IN_FLIGHT_MAX, PAUSE_S_MIN, Throttle
 from cp.pki.external.vault import VaultAuthority
+from cp.runtime.reconciliation.reconciler import RetryLater
 from cp.runtime.settings.external_services import external_backends, why_unusable
 from cp.runtime.settings.schema import AuthoritySettings, Config
-from cp.write.provisioning import Document, Need, NotYet
+from cp.write.provisioning import Document, Need
 from mesh.formats.durations import parse_s
 from mesh.kinds.mesh import CertificateAuthorityBackend, external_roots
 from mesh.reader import Reader
@@ -113,7 +114,7 @@ class ExternalAuthorities:
             async with self._request(replace(external_of(backend), timeout_s=timeout_s), mesh) as authority:
                 roots = roots_of(await authority.chain(mesh), time.time())
         except NotSigned as error:
-            raise NotYet(str(error)) from None
+            raise RetryLater(str(error)) from None
         name = external_roots(mesh, backend)["secret"]
         return [{"type": "Secret", "mesh": mesh, "name": name, "data": base64.b64encode(roots).decode()}]
 

@@ -9,18 +9,16 @@ log, and that of Global, show it for the proxies of all workers. Nothing runs wh
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from cp.proxies.lifecycle.connections import Connection, Connections
-from cp.runtime.reconciliation.waiting import Wakeup
-from cp.runtime.view.live import LiveView
+from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
 from mesh.naming import admin_name
 from mesh.proxies.mtls_rollout import OFF, STRICT, target, token_of
 from mesh.records import MTLS_STEP
 from mesh.view import Changes, View
-from raftstore.types import Commit
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.protocol.blocking import Blocked
 from xds.protocol.ordering import SECURED
@@ -44,47 +42,44 @@ class _Switch(NamedTuple):
     target: int
 
 
-async def note_applied_steps(
-    live: LiveView,
-    connections: Connections,
-    when_derived: Callable[[Callable[[], object], Collection[str] | None], None],
-    is_current: IsCurrent,
-) -> None:
-    """Run until cancelled. when_derived: calls back once the newest view is derived for some meshes, or all."""
-    wakeup = Wakeup()
+class Progress(NamedTuple):
+    """What the controller needs of the worker's derivations and certificates.
 
-    def follow(view: View, changes: Changes, commit: Commit | None) -> None:
-        if any(key.name == RECORD or MTLS_STEP.matches(key) for key in changes.keys):
-            wakeup.notify()
+    when_derived: calls back once the newest view is derived for some meshes, or for None for all.
+    """
 
-    unsubscribe = live.subscribe(follow)
-    try:
-        while True:
-            view, derived = live.view, asyncio.Event()
-            found = {
-                mesh.name: each for mesh in view.list("Mesh") if (each := transition_of(view, mesh.name))
-            }
-            switches = {
-                mesh.name: _Switch(token, target(mesh.spec))
-                for mesh in view.list("Mesh")
-                if (token := token_of(view, mesh.name))
-            }
-            if not found and not switches:
-                await wakeup.wait()
-                continue
-            # While mTLS is being switched on, clients may still send plain text.
-            found = {mesh: each for mesh, each in found.items() if mesh not in switches}
-            # Other meshes may be halted or busy. They only count if their proxies take part.
-            is_cross_mesh = any(each.cross_mesh for each in found.values())
-            when_derived(derived.set, None if is_cross_mesh else ["", *found, *switches])
-            await derived.wait()
-            await asyncio.sleep(LOOK_S)
-            for number, connection in enumerate(connections, 1):
-                _note(connections, connection, found, switches, is_current)
-                if number % SLICE == 0:
-                    await asyncio.sleep(0)
-    finally:
-        unsubscribe()
+    when_derived: Callable[[Callable[[], object], Collection[str] | None], None]
+    is_current: IsCurrent
+
+
+def _changed_steps(context: Context, view: View, changes: Changes) -> Iterable[None]:
+    if any(key.name == RECORD or MTLS_STEP.matches(key) for key in changes.keys):
+        yield None
+
+
+async def note_applied_steps(context: Context, key: None, view: View, now: float) -> float | None:
+    """Check all streams of this worker, and again for as long as a step is under way."""
+    meshes, connections, progress = view.list("Mesh"), context.get(Connections), context.get(Progress)
+    found = {mesh.name: transition for mesh in meshes if (transition := transition_of(view, mesh.name))}
+    switches = {
+        mesh.name: _Switch(token, target(mesh.spec))
+        for mesh in meshes
+        if (token := token_of(view, mesh.name))
+    }
+    if not found and not switches:
+        return None
+    # While mTLS is being switched on, clients may still send plain text.
+    found = {mesh: each for mesh, each in found.items() if mesh not in switches}
+    # Other meshes may be halted or busy. They only count if their proxies take part.
+    is_cross_mesh, derived = any(each.cross_mesh for each in found.values()), asyncio.Event()
+    progress.when_derived(derived.set, None if is_cross_mesh else ["", *found, *switches])
+    await derived.wait()
+    await asyncio.sleep(LOOK_S)
+    for number, connection in enumerate(connections, 1):
+        _note(connections, connection, found, switches, progress.is_current)
+        if number % SLICE == 0:
+            await asyncio.sleep(0)
+    return now
 
 
 def _note(
@@ -153,3 +148,14 @@ def has_applied(stream: Stream) -> bool:
     accepted = session.versions(SECRET)
     missing = [name for name, each in snapshot.get(SECRET, {}).items() if accepted.get(name) != each.version]
     return not any(any(map(Blocked({name: 0.0}), secured)) for name in missing)
+
+
+CONTROLLER = Controller(
+    name="applied-steps",
+    mode="zone",
+    runs_on=Placement.EVERY_WORKER,
+    follow=_changed_steps,
+    resync=single_key,
+    reconcile=note_applied_steps,
+    timeout_s=None,  # a halted mesh is not derived until it is resumed
+)

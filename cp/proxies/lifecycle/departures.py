@@ -42,8 +42,7 @@ from cp.proxies.lifecycle.presence import (
     slot_of,
 )
 from cp.proxies.lifecycle.served_proxies import closing
-from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.reconciler import Missing, Reconciler
+from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.proxies.credential import credential_in
 from mesh.proxies.serving import said_goodbye
 from mesh.proxies.silence import TOGETHER_MS, Hold, silent_proxies
@@ -101,9 +100,9 @@ class Departures:
         zone: str,
         delays: Delays,
         wall_time: Callable[[], str],
-        request_id: Callable[[], str],
+        enqueue: Callable[[ResourceKey], object],
     ) -> None:
-        self.reconciler = Reconciler(self, request_id)
+        self._enqueue = enqueue
         self._node_id = node_id
         self._zone = zone
         self._delays = delays
@@ -133,9 +132,9 @@ class Departures:
         """Enqueue the proxies of changed resources."""
         for key in keys:
             if key.kind in PROXIES:
-                self.reconciler.enqueue(proxy_key(key))
+                self._enqueue(proxy_key(key))
             elif key.kind in INSIGHT_OF_KIND:
-                self.reconciler.enqueue(key)
+                self._enqueue(key)
             elif key.kind in ("Secret", "GlobalSecret") and "-token-revocations" in key.name:
                 self.changed(self._seen)
 
@@ -145,7 +144,6 @@ class Departures:
         reached = {node_id for node_id, is_connected in connected.items() if is_connected}
         lost, self._reached = self._reached - reached, reached
         self._lost_at |= dict.fromkeys(lost, now)
-        self._returned_at = {each: at for each, at in self._returned_at.items() if now < at + RECHECK_S}
         is_new_leader = leads and math.isinf(self._leading_since)
         self._leading_since = min(self._leading_since, now) if leads else math.inf
         if is_new_leader or (leads and lost):
@@ -154,7 +152,8 @@ class Departures:
     # --- state ----------------------------------------------------------------------------
 
     def silent(self, view: View, now: float) -> dict[str, Mapping[ResourceKey, Hold | None]]:
-        """The silent proxies with their holds, by mesh; "" for zone proxies."""
+        """The silent proxies with their holds, by mesh; "" for zone proxies. Call it regularly."""
+        self._returned_at = {each: at for each, at in self._returned_at.items() if now < at + RECHECK_S}
         found = {mesh: self._holds_of(mesh, view, now) for mesh in {key.mesh for key in self._seen}}
         return {mesh: holds for mesh, holds in found.items() if holds}
 
@@ -168,8 +167,8 @@ class Departures:
 
     # --- decisions ------------------------------------------------------------------------
 
-    def judge(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
-        """See reconciler.Judge."""
+    def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
+        """Return what the log lacks for one proxy."""
         proxy, insight = view.get(*key), view.get(*insight_key(key))
         last = newest(insight)
         if key in self._open_at:
@@ -198,7 +197,7 @@ class Departures:
             at = since + self._age_s(key) - seen.before_s
         return at if now < at else _removal(key, proxy, insight)
 
-    def _lost(self, key: ResourceKey, insight: Resource, node_id: str, now: float) -> Missing | float | None:
+    def _lost(self, key: ResourceKey, insight: Resource, node_id: str, now: float) -> Result:
         """What to do about a stream that is open in the log."""
         if math.isinf(self._leading_since) or node_id in self._reached:
             return None
@@ -206,13 +205,13 @@ class Departures:
         at = lost_at + reconnect_s(self._open[node_id], self._delays.returning_per_s)
         return self._silence(key, insight, at, now)
 
-    def _silence(self, key: ResourceKey, insight: Resource, at: float, now: float) -> Missing | float:
+    def _silence(self, key: ResourceKey, insight: Resource, at: float, now: float) -> Writes | float:
         """Mark a proxy as silent at a time."""
         return at if now < at else closing(key, insight, self._wall_time(), is_late=True)
 
     def _expiry(
         self, proxy: Resource, insight: Resource, seen: _Seen, view: View, now: float
-    ) -> Missing | float:
+    ) -> Writes | float:
         """What to do about a silent proxy."""
         key, began = proxy.key, seen.since - seen.before_s
         age_s = self._age_s(key)
@@ -276,14 +275,14 @@ def _removal(
     proxy: Resource | None,
     insight: Resource,
     cause: str = "proxies left and did not come back",
-) -> Missing:
+) -> Writes:
     """Delete a proxy and its insight, if both still have the checked versions."""
     own = Key(*insight.key)
     unchanged = VersionIs(own, insight.version)
     if proxy is None:
-        return Missing((Delete(own),), (unchanged, Absent(Key(*key))), ACTOR, "insights without a proxy")
+        return Writes((Delete(own),), (unchanged, Absent(Key(*key))), "insights without a proxy")
     guards = (unchanged, VersionIs(Key(*key), proxy.version))
-    return Missing((Delete(Key(*key)), Delete(own)), guards, ACTOR, cause)
+    return Writes((Delete(Key(*key)), Delete(own)), guards, cause)
 
 
 def _unix_ms(time_text: str | None) -> int:

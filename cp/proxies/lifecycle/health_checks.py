@@ -9,7 +9,6 @@ from typing import Any
 from cp.proxies.lifecycle.inbound_health import ENVOY_START_S, Check, InboundHealth
 from cp.proxies.lifecycle.node_identity import key_of, run_id_in
 from cp.proxies.lifecycle.presence import insight_key, newest
-from cp.runtime.provenance import request_id
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.schema import Hds
 from cp.runtime.view.live import LiveView
@@ -41,7 +40,7 @@ class HealthChecks:
             healthy_threshold=checks.healthy_threshold,
             unhealthy_threshold=checks.unhealthy_threshold,
         )
-        self.health = InboundHealth(settings.interval, request_id)
+        self.health = InboundHealth(settings.interval)
         self.live = live
         self._reconciling = ReconcilerDriver(self.health.reconciler, store, live)
         self._streams: dict[ResourceKey, _Checked] = {}  # the newest of each proxy

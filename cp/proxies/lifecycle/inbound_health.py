@@ -18,14 +18,13 @@ written to the insight (mesh/proxies/serving.py).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from msgspec.structs import replace as changed
 
 from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced, ownership_kept
-from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.reconciler import Missing, Reconciler
+from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from mesh.documents.codec import encode_value
 from mesh.proxies.service_checks import with_results
 from mesh.resource import Resource, ResourceKey
@@ -76,8 +75,8 @@ class _Proxy:
 class InboundHealth:
     """The health of the inbounds of one worker's proxies. report_interval_s: how often Envoy reports."""
 
-    def __init__(self, report_interval_s: float, request_id: Callable[[], str]) -> None:
-        self.reconciler = Reconciler(self, request_id)
+    def __init__(self, report_interval_s: float) -> None:
+        self.reconciler = Reconciler("inbound-health", self.reconcile)
         self._valid_s = INTERVALS_VALID * report_interval_s
         self._proxies: dict[ResourceKey, _Proxy] = {}
 
@@ -123,8 +122,8 @@ class InboundHealth:
         """Forget a proxy whose stream has ended."""
         self._proxies.pop(key, None)
 
-    def judge(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
-        """See reconciler.Judge."""
+    def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
+        """Return what the log lacks for one proxy."""
         proxy, dataplane = self._proxies.get(key), view.get(*key)
         if proxy is None or dataplane is None or now > proxy.reported_at + self._valid_s:
             return None
@@ -137,7 +136,7 @@ class InboundHealth:
         return _state_change(dataplane, networking, view.get(*insight_key(key)))
 
 
-def _drain_change(proxy: _Proxy, insight: Resource | None) -> Missing | None:
+def _drain_change(proxy: _Proxy, insight: Resource | None) -> Writes | None:
     """The write of an insight whose Envoy has begun or ceased to drain. A report says nothing about a later stream,
     which may be that of the next Envoy."""
     last = newest(insight)
@@ -146,10 +145,10 @@ def _drain_change(proxy: _Proxy, insight: Resource | None) -> Missing | None:
     if proxy.is_draining is None or proxy.is_draining == (last.state == "draining"):
         return None
     write, guard = newest_replaced(insight, changed(last, state="draining" if proxy.is_draining else None))
-    return Missing((write,), (guard,), ACTOR, "proxies drain")
+    return Writes((write,), (guard,), "proxies drain")
 
 
-def _state_change(dataplane: Resource, networking: object, insight: Resource | None) -> Missing:
+def _state_change(dataplane: Resource, networking: object, insight: Resource | None) -> Writes:
     """The write of a Dataplane with other states. A Dataplane that belongs to its proxy still does so afterwards."""
     updated = replace(dataplane, spec=changed(dataplane.spec, networking=networking))
     write, guard = (
@@ -157,4 +156,4 @@ def _state_change(dataplane: Resource, networking: object, insight: Resource | N
         VersionIs(Key(*dataplane.key), dataplane.version),
     )
     more, unchanged = ownership_kept(dataplane, insight)
-    return Missing((write, *more), (guard, *unchanged), ACTOR, CAUSE)
+    return Writes((write, *more), (guard, *unchanged), CAUSE)

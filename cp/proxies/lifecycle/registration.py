@@ -31,7 +31,7 @@ from cp.proxies.lifecycle.served_proxies import (
 )
 from cp.proxies.lifecycle.token_budget import TokenBudget
 from cp.runtime.background_tasks import BackgroundTasks
-from cp.runtime.provenance import request_id, wall_time
+from cp.runtime.provenance import wall_time
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
@@ -91,7 +91,7 @@ class Registrar:
         self._number = number
         self._loop = asyncio.get_running_loop()
         slot = Slot(config.raft.node_id, number, config.workers)
-        self._served = ServedProxies(self._plan, slot, wall_time, request_id)
+        self._served = ServedProxies(self._plan, slot, wall_time)
         self._reconciling = ReconcilerDriver(self._served.reconciler, store, live)
         self._by_node: dict[int, Registration] = {}  # by identity: each stream has a NodeInfo of its own
         self._stopping = False

@@ -6,7 +6,7 @@
     end(registration, ...)    the stream has ended, whatever was written for it until then
     changed(view, ...)        the view has changed
 
-From these, `judge` tells the reconciler what is missing in the log: the Dataplane that a proxy sent, and an insight
+From these, `reconcile` tells the reconciler what is missing in the log: the Dataplane that a proxy sent, and an insight
 whose newest subscription is open exactly as long as a stream is. What has to be undone follows from the streams that
 *began*: if one ends while its registration is being written, it is closed in the log as soon as that write is applied.
 
@@ -49,7 +49,7 @@ from cp.proxies.lifecycle.presence import (
     version_kept,
 )
 from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.reconciler import Missing, Reconciler
+from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from mesh.documents.codec import encode_value
 from mesh.kinds.observability.insights import DiscoverySubscription, DiscoverySubscriptionStatus, MtlsInsight
 from mesh.naming import kri_of
@@ -130,9 +130,8 @@ class ServedProxies:
         plan_dataplane: PlanDataplane,
         slot: Slot,
         wall_time: Callable[[], str],
-        request_id: Callable[[], str],
     ) -> None:
-        self.reconciler = Reconciler(self, request_id)
+        self.reconciler = Reconciler("proxy-registration", self.reconcile)
         self._plan_dataplane = plan_dataplane
         self._slot = slot
         self._stale_at = math.inf
@@ -257,8 +256,8 @@ class ServedProxies:
 
     # --- missing records ------------------------------------------------------------------
 
-    def judge(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
-        """See reconciler.Judge."""
+    def reconcile(self, key: ResourceKey, view: View, now: float) -> Result:
+        """Return what the log lacks for one proxy."""
         insight = view.get(*insight_key(key))
         streams = self._streams.get(key)
         if streams is not None and not all(each.is_doubted for each in streams.open.values()):
@@ -271,9 +270,7 @@ class ServedProxies:
             self._streams.pop(key, None)
         return missing
 
-    def _present(
-        self, streams: _Streams, insight: Resource | None, view: View, now: float
-    ) -> Missing | float | None:
+    def _present(self, streams: _Streams, insight: Resource | None, view: View, now: float) -> Result:
         """The missing records of a proxy with an open stream."""
         registration = next(each for each in reversed(streams.open.values()) if not each.is_doubted)
         proxy, last = registration.proxy, newest(insight)
@@ -298,9 +295,9 @@ class ServedProxies:
         unchanged = _unchanged(proxy.key, insight)
         if planned is not None:
             actor, guards = f"proxy {proxy.mesh}.{proxy.name}", (*planned.guards, unchanged)
-            return Missing((*planned.writes, write), guards, actor, "proxy registration")
+            return Writes((*planned.writes, write), guards, "proxy registration", actor)
         cause = "proxies acknowledged" if registration.recorded else "proxies connected"
-        return Missing((write,), (unchanged, Exists(Key(*proxy.key))), ACTOR, cause)
+        return Writes((write,), (unchanged, Exists(Key(*proxy.key))), cause)
 
     def _is_served(self, last: DiscoverySubscription | None, streams: _Streams) -> bool:
         """Whether the newest stream in the log is open, on this worker or another one."""
@@ -316,9 +313,7 @@ class ServedProxies:
         spec = connected(spec, replace(stream, status=status), self._wall_time())
         return replace(spec, metadata=registration.proxy.recorded)
 
-    def _absent(
-        self, key: ResourceKey, insight: Resource | None, view: View, now: float
-    ) -> Missing | float | None:
+    def _absent(self, key: ResourceKey, insight: Resource | None, view: View, now: float) -> Result:
         """The missing records of a proxy without an open stream on this worker."""
         last = newest(insight)
         if insight is None or last is None or not is_open(last) or view.get(*key) is None:
@@ -351,7 +346,7 @@ def closing(
     status: DiscoverySubscriptionStatus | None = None,
     *,
     is_late: bool = False,
-) -> Missing:
+) -> Writes:
     """The write that records the end of a proxy's newest stream.
 
     is_late: the proxy had time to reconnect, so it is silent, unless it said goodbye.
@@ -360,7 +355,7 @@ def closing(
     spec = replace(insight.spec, registered_version=registered_version(insight))
     write = Put(Key(*insight.key), _encoded(key, disconnected(spec, now, status, silent=silent)))
     cause = "proxies fell silent" if silent else "proxies disconnected"
-    return Missing((write,), (_unchanged(key, insight), Exists(Key(*key))), ACTOR, cause)
+    return Writes((write,), (_unchanged(key, insight), Exists(Key(*key))), cause)
 
 
 def _removed_by_control_plane(proxy: ResourceKey, commit: Commit | None) -> bool:

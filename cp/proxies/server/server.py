@@ -81,7 +81,7 @@ class Proxies:
         )
         gate = Gate(streams.admission_per_second, streams.admission_burst)
         self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
-        self._holds = Holds(live, connections, source.certificate_names)
+        self.holds = Holds(live, connections, source.certificate_names)
         self._publish(metrics, gate)
         self._background = metrics.background_tasks()
         hds = config.dp_server.hds
@@ -90,7 +90,7 @@ class Proxies:
         self._ads = AdsServer(
             self._registrar,
             self._registrar,
-            [connections, self._holds, XdsMetrics(metrics, connections), self._tokens, listening],
+            [connections, self.holds, XdsMetrics(metrics, connections), self._tokens, listening],
             control_plane=instance,
             gate=gate,
             drain_rate=streams.drain_per_second,
@@ -119,7 +119,7 @@ class Proxies:
         metrics.gauge(
             "xds_proxies_held",
             "Proxies that keep their configuration after a restore, or wait for their first one.",
-            lambda: len(self._holds),
+            lambda: len(self.holds),
         )
 
     async def start(self, listening: socket.socket) -> None:
@@ -164,7 +164,6 @@ class Proxies:
         )
         await self._server.start(listening)
         self._background.keep("catching up for proxies", self._catch_up.run)
-        self._background.keep("held changes", self._holds.run)
         self._background.keep("statuses of proxies", self._reporter.run)
         streams = self._config.xds_server.streams
         if self._config.raft.tls_dir:  # otherwise there is no other replica

@@ -1,1 +1,1 @@
-"""What controllers share: work queues, back-off, and the loop that reconciles."""
+"""The controller runtime (ADR 85). To write a controller, start with controller.py."""

@@ -1,34 +1,36 @@
-"""Reconciles the log with what it should hold, key by key: a queue with back-off. No I/O, no clock.
+"""Reconciles the log with what it should hold, key by key. No I/O, no clock.
 
-    enqueue(key)                    an event may concern the key
-    step(view, now) -> attempts     judge what is due; returns the transactions to submit
-    decided(attempt, outcome, now)  the log's outcome, once the view includes it
-    failed(attempt, error, now)     the store refused the transaction, or its outcome is unknown
-    deadline()                      when to step again, if there is no event before
+    enqueue(key)                      an event may concern the key
+    step(view, now) -> attempts       reconcile what is due; returns the transactions to submit
+    completed(attempt, outcome, now)  the log's outcome, once the view includes it
+    failed(attempt, error, now)       the store refused the transaction, or its outcome is unknown
+    deadline()                        when to step again, if there is no event before
 
-What should be written for a key is up to the judge: it looks at the view and returns what is missing, or that
-nothing is. So no action depends on a single event. A key is judged again after each write for it, until nothing
-is missing, and every failure leaves it in the queue.
+A reconcile function looks at the view and returns the writes that are missing for one key, so no action depends on a
+single event. A key is reconciled again after each write for it, until nothing is missing, and every failure leaves it
+in the queue.
 
-- One write at a time for a key: its next judgement sees the outcome of the last one in the view.
+- One write at a time for a key: its next reconciliation sees the outcome of the last one in the view.
 - A write with an unknown outcome may still be applied. It is submitted again, as the same request, until its
-  outcome is known: only then can the judge decide whether to undo it.
+  outcome is known: only then can the reconcile function decide whether to undo it.
 - Writes for one key that follow each other quickly are delayed more and more, whether their guards fail or another
   writer undoes them: two writers that disagree must not fill the log.
 - Writes of many keys share a transaction. When a guard fails, the others are retried without that key.
+- An exception concerns only its key, which is retried with back-off.
 """
 
 from __future__ import annotations
 
-import heapq
-import itertools
 import logging
 import math
-from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections import Counter, OrderedDict
+from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from itertools import islice
+from typing import Generic, NamedTuple, TypeVar
 
+from cp.runtime.provenance import ACTOR, request_id
+from cp.runtime.reconciliation.work_queue import WorkQueue
 from mesh.backoff import Backoff
 from mesh.resource import ResourceKey
 from mesh.view import View
@@ -37,12 +39,12 @@ from raftstore.types import Guard, Outcome, Txn, Write
 
 log = logging.getLogger(__name__)
 
-# Keys that one step judges: some milliseconds of the event loop.
-JUDGED_MAX = 64
+K = TypeVar("K", bound=Hashable)
+
+# Keys that one step reconciles (some milliseconds of the event loop), and so the most that share a transaction.
+BATCH_MAX = 64
 # Pending transactions; what becomes due meanwhile shares the next ones.
 PENDING_MAX = 64
-# Keys that share a transaction. One whose guard fails delays the others.
-BATCH_MAX = 64
 # Writes of one key that may follow each other without delay; each further delay is twice as long.
 FREE_WRITES = 4
 PAUSE_S_MIN = 0.1
@@ -52,38 +54,55 @@ QUIET_S = 1.0
 # The pauses after the store refused a write.
 STORE_PAUSE_S_MIN = 0.1
 STORE_PAUSE_S_MAX = 5.0
+# From this back-off on, an expected failure is logged as a warning: it does not seem to be temporary.
+WARN_PAUSE_S = 10.0
 
 
-class Missing(NamedTuple):
-    """What the log lacks for one key. Writes with equal actor and cause may share a transaction."""
+class RetryLater(Exception):
+    """Raised by a reconcile function for an expected, temporary failure. It is logged without a traceback."""
+
+
+class Writes(NamedTuple):
+    """What the log lacks for one key. It is applied atomically, and only if all guards hold.
+
+    Attributes:
+        cause: For the audit log. Writes of several keys with equal cause and actor may share a transaction.
+        is_progress: These writes are a further step, not a correction, so once applied they do not delay the next ones.
+        on_applied: Called once the view includes the writes.
+        on_too_large: Called with the reason if the store will never accept them, instead of logging an error.
+    """
 
     writes: tuple[Write, ...]
     guards: tuple[Guard, ...]
-    actor: str
     cause: str
+    actor: str = ACTOR
+    is_progress: bool = False
+    on_applied: Callable[[], object] | None = None
+    on_too_large: Callable[[str], object] | None = None
+
+    def transaction(self) -> Txn:
+        """Return these writes as a transaction with a new request id."""
+        return Txn(self.writes, self.guards, actor=self.actor, request_id=request_id(), cause=self.cause)
 
 
-class Judge(Protocol):
-    """Knows the desired state."""
-
-    def judge(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
-        """What is missing; or the time at which to judge the key again (by the same clock); or None."""
+Result = Writes | float | None
+"""What is missing; or the time of the event loop at which to reconcile the key again; or None if nothing is to do."""
 
 
 @dataclass(eq=False, slots=True)
-class Attempt:
-    """A transaction to submit. keys: in the order of their guards, each with the number of its guards."""
+class Attempt(Generic[K]):
+    """A transaction to submit. parts: what it consists of, in the order of its guards."""
 
     txn: Txn
-    keys: tuple[tuple[ResourceKey, int], ...]
+    parts: dict[K, Writes]
 
-    def failing(self, guard: int) -> ResourceKey | None:
-        """The key whose guard failed; None if the log did not understand the transaction."""
-        for key, guards in self.keys:
-            if 0 <= guard < guards:
-                return key
-            guard -= guards
-        return None
+    def conflicting(self, guard: int) -> list[K]:
+        """Return the key whose guard failed; all keys if the log did not understand the transaction."""
+        for key, part in self.parts.items():
+            if 0 <= guard < len(part.guards):
+                return [key]
+            guard -= len(part.guards)
+        return list(self.parts)
 
 
 class _Recent(NamedTuple):
@@ -97,24 +116,34 @@ class _Recent(NamedTuple):
         return now - self.at >= max(QUIET_S, 2 * self.pause_s)
 
 
-class Reconciler:
-    """See the module. request_id: returns a new id for each transaction."""
+class Reconciler(Generic[K]):
+    """See the module.
 
-    def __init__(self, judge: Judge, request_id: Callable[[], str]) -> None:
-        self._judge = judge
-        self._request_id = request_id
-        self._due: dict[ResourceKey, None] = {}
-        self._timers: list[tuple[float, int, ResourceKey]] = []
-        self._timer_of: dict[ResourceKey, float] = {}
-        self._numbers = itertools.count()
-        # Each is judged again afterwards, whatever happens meanwhile.
-        self._pending: set[ResourceKey] = set()
-        self._attempts = 0
-        self._repeated: list[tuple[float, int, Attempt]] = []
-        self._recent: OrderedDict[ResourceKey, _Recent] = OrderedDict()
-        self._alone: set[ResourceKey] = set()
+    Attributes:
+        name: Of the controller, for the log and the metrics.
+        jobs: What reconcile functions have returned to be awaited. The driver removes each job, awaits it, and calls
+            `returned` or `raised`; until then its key is not reconciled again.
+        results: The number of reconciliations by result (ok, retry, error). The driver resets it.
+    """
+
+    def __init__(self, name: str, reconcile: Callable[[K, View, float], Result | Awaitable[Result]]) -> None:
+        self.name = name
+        self.jobs: dict[K, Awaitable[Result]] = {}
+        self.results: Counter[str] = Counter()
+        self._reconcile = reconcile
+        self._queue: WorkQueue[K] = WorkQueue()
+        self._now = 0.0  # of the last step
+        self._unsent: dict[K, Writes] = {}
+        self._pending = 0  # attempts
+        self._repeated: list[Attempt[K]] = []
+        self._recent: OrderedDict[K, _Recent] = OrderedDict()
+        self._alone: set[K] = set()
         self._store_backoff = Backoff(STORE_PAUSE_S_MIN, STORE_PAUSE_S_MAX)
         self._store_resumes_at = 0.0
+
+    def __len__(self) -> int:
+        """Return the number of keys that are due, delayed or in progress."""
+        return len(self._queue)
 
     @property
     def is_blocked(self) -> bool:
@@ -123,130 +152,135 @@ class Reconciler:
 
     @property
     def idle(self) -> bool:
-        """Nothing is due or pending; timers may be set."""
-        return not self._due and not self._pending
+        """No key is due and no write is pending; keys may be delayed."""
+        due_at = self._queue.next_s()
+        return not self._pending and not self._unsent and (due_at is None or due_at > self._now)
 
-    def enqueue(self, key: ResourceKey, at: float = 0.0) -> None:
-        """Judge the key at the next step, or at the first one at or after `at`."""
-        if key in self._pending:
-            return
+    def enqueue(self, key: K, at: float = 0.0) -> None:
+        """Reconcile the key at the next step, or at the first one at or after `at`, unless it is due earlier."""
         recent = self._recent.get(key)
         if recent is not None and recent.pause_s:
             at = max(at, recent.at + recent.pause_s)
-        if at <= 0.0:
-            self._due[key] = None
-        elif key not in self._due and at < self._timer_of.get(key, math.inf):
-            self._timer_of[key] = at
-            heapq.heappush(self._timers, (at, next(self._numbers), key))
+        if at < math.inf:
+            self._queue.add(key, max(at, self._now))  # behind the delayed keys that are due already
 
-    def reset_backoff(self, key: ResourceKey) -> None:
+    def reset_backoff(self, key: K) -> None:
         """Forget the recent writes of a key: the next one is progress, not a disagreement."""
         self._recent.pop(key, None)
 
-    # --- what to submit -------------------------------------------------------------------
+    # --- reconciling ----------------------------------------------------------------------
 
-    def step(self, view: View, now: float) -> list[Attempt]:
-        """Judge what is due, and return the transactions to submit."""
-        self._release_delayed(now)
+    def step(self, view: View, now: float) -> list[Attempt[K]]:
+        """Reconcile what is due, and return the transactions to submit."""
+        self._now = now
         if now < self._store_resumes_at:
             return []
-        attempts = []
-        while self._repeated and self._repeated[0][0] <= now:
-            attempts.append(heapq.heappop(self._repeated)[2])
-        found: dict[tuple[str, str], list[tuple[ResourceKey, Missing]]] = {}
-        for key in list(itertools.islice(self._due, JUDGED_MAX)) if self._attempts < PENDING_MAX else ():
-            del self._due[key]
-            verdict = self._judged(key, view, now)
-            if isinstance(verdict, Missing):
-                own = (str(key), "") if key in self._alone else (verdict.actor, verdict.cause)
-                found.setdefault(own, []).append((key, verdict))
-            elif verdict is not None:
-                self.enqueue(key, max(verdict, now))
-        return attempts + [self._attempt(batch) for group in found.values() for batch in _batches(group)]
+        for key in self._queue.take(now, BATCH_MAX) if self._pending < PENDING_MAX else ():
+            try:
+                result = self._reconcile(key, view, now)
+                if result is None or not isinstance(result, Awaitable):
+                    self.returned(key, result)
+                else:
+                    self.jobs[key] = result
+            except Exception as error:  # noqa: BLE001 - it must not stop the other keys
+                self.raised(key, error, now)
+        repeated, self._repeated = self._repeated, []
+        return repeated + self._batch()
 
-    def _judged(self, key: ResourceKey, view: View, now: float) -> Missing | float | None:
-        """The judge's answer. An exception for one key must not stop the others."""
-        try:
-            return self._judge.judge(key, view, now)
-        except Exception:
-            log.exception("%s %s in mesh %r cannot be reconciled; trying again", key.kind, key.name, key.mesh)
-            return now + PAUSE_S_MAX
+    def returned(self, key: K, result: Result) -> None:
+        """Record the result of a reconcile function."""
+        if isinstance(result, Writes):
+            self._unsent[key] = result
+        else:
+            if result is not None:
+                self.enqueue(key, result)
+            self._queue.done(key)
+        self.results["ok"] += 1
+
+    def raised(self, key: K, error: BaseException, now: float) -> None:
+        """Record the exception of a reconcile function."""
+        pause_s, text = self._queue.failed(key, now), "%s: %s; retrying in %.1f s"
+        if isinstance(error, RetryLater | StoreError):
+            self.results["retry"] += 1
+            level = logging.WARNING if pause_s >= WARN_PAUSE_S else logging.DEBUG
+            log.log(level, text, self._subject(key), error, pause_s)
+        else:
+            self.results["error"] += 1
+            log.error(text, self._subject(key), f"failed: {error!r}", pause_s, exc_info=error)
 
     def deadline(self) -> float | None:
-        """When to call `step` if there is no event before: 0 for at once; None for never."""
-        while self._timers and self._timer_of.get(self._timers[0][2]) != self._timers[0][0]:
-            heapq.heappop(self._timers)
-        at = self._timers[0][0] if self._timers else math.inf
-        if self._repeated:
-            at = min(at, self._repeated[0][0])
-        if self._due and self._attempts < PENDING_MAX:
-            at = 0.0
-        at = max(at, self._store_resumes_at)
-        return None if math.isinf(at) else at
+        """Return when to call `step` if there is no event before, which may be in the past; None for never."""
+        at = self._queue.next_s() if self._pending < PENDING_MAX else None
+        if self._repeated or self._unsent:
+            at = self._now
+        return None if at is None else max(at, self._store_resumes_at)
 
-    def _release_delayed(self, now: float) -> None:
-        """Make due what was delayed until now."""
-        while self._timers and self._timers[0][0] <= now:
-            at, _, key = heapq.heappop(self._timers)
-            if self._timer_of.get(key) == at:
-                del self._timer_of[key]
-                self._due[key] = None
+    def _batch(self) -> list[Attempt[K]]:
+        """Combine the unsent writes into transactions."""
+        groups: dict[Hashable, dict[K, Writes]] = {}
+        for key in list(islice(self._unsent, BATCH_MAX)):
+            part = self._unsent.pop(key)
+            groups.setdefault((key,) if key in self._alone else (part.actor, part.cause), {})[key] = part
+        self._pending += len(groups)
+        return [Attempt(_combine(list(parts.values())).transaction(), parts) for parts in groups.values()]
 
-    def _attempt(self, batch: list[tuple[ResourceKey, Missing]]) -> Attempt:
-        for key, _ in batch:
-            self._pending.add(key)
-            self._timer_of.pop(key, None)
-        self._attempts += 1
-        _, first = batch[0]
-        txn = Txn(
-            writes=tuple(write for _, missing in batch for write in missing.writes),
-            guards=tuple(guard for _, missing in batch for guard in missing.guards),
-            actor=first.actor,
-            request_id=self._request_id(),
-            cause=first.cause,
-        )
-        return Attempt(txn, tuple((key, len(missing.guards)) for key, missing in batch))
+    def _subject(self, key: K) -> str:
+        if isinstance(key, ResourceKey):
+            return f"controller {self.name}: {key.kind} {key.name} in mesh {key.mesh!r}"
+        return f"controller {self.name}" + ("" if key is None else f": {key}")
 
-    # --- what came of it ------------------------------------------------------------------
+    # --- outcomes -------------------------------------------------------------------------
 
-    def decided(self, attempt: Attempt, outcome: Outcome, now: float) -> None:
-        """The log has decided, and the view passed to `step` from now on includes it."""
+    def completed(self, attempt: Attempt[K], outcome: Outcome, now: float) -> None:
+        """Record the log's outcome. The view passed to `step` from now on must include it."""
         self._store_backoff.succeeded()
         self._store_resumes_at = 0.0
-        guilty = None if outcome.failed_guard is None else attempt.failing(outcome.failed_guard)
-        for key in self._release(attempt):
-            self._alone.discard(key)
-            if guilty in (None, key):
-                self._count(key, now)
-            self.enqueue(key)
+        if outcome.failed_guard is None:
+            counted = [key for key, part in attempt.parts.items() if not part.is_progress]
+        else:
+            counted = attempt.conflicting(outcome.failed_guard)
+        for key in counted:
+            self._count(key, now)
+        self._alone.difference_update(attempt.parts)
+        self._release(attempt)
+        for part in attempt.parts.values() if outcome.applied else ():
+            if part.on_applied is not None:
+                part.on_applied()
 
-    def failed(self, attempt: Attempt, error: StoreError, now: float) -> None:
-        """The store did not decide."""
+    def failed(self, attempt: Attempt[K], error: StoreError, now: float) -> None:
+        """Record that the store refused a transaction, or that its outcome is unknown."""
         if isinstance(error, TooLarge):
-            if len(attempt.keys) == 1:
-                key = attempt.keys[0][0]
-                log.error("%s %s in mesh %r cannot be written: %s", key.kind, key.name, key.mesh, error)
-            for key in self._release(attempt):
-                self._alone.add(key)
-                self.enqueue(key, now + PAUSE_S_MAX if len(attempt.keys) == 1 else 0.0)
+            self._too_large(attempt, error, now)
             return
         pause_s = self._store_backoff.failed()
         if isinstance(error, Overloaded):
             pause_s = max(pause_s, error.retry_after_s)
         self._store_resumes_at = now + pause_s
         if isinstance(error, UnknownOutcome):
-            heapq.heappush(self._repeated, (self._store_resumes_at, next(self._numbers), attempt))
+            self._repeated.append(attempt)
+        else:
+            self._release(attempt)
+
+    def _too_large(self, attempt: Attempt[K], error: TooLarge, now: float) -> None:
+        self._alone.update(attempt.parts)
+        if len(attempt.parts) > 1:
+            self._release(attempt)
             return
-        for key in self._release(attempt):
-            self.enqueue(key)
+        self._release(attempt, now + PAUSE_S_MAX)
+        ((key, part),) = attempt.parts.items()
+        if part.on_too_large is None:
+            log.error("%s cannot be written: %s", self._subject(key), error)
+        else:
+            part.on_too_large(str(error))
 
-    def _release(self, attempt: Attempt) -> Iterator[ResourceKey]:
-        self._attempts -= 1
-        for key, _ in attempt.keys:
-            self._pending.remove(key)
-            yield key
+    def _release(self, attempt: Attempt[K], at: float = 0.0) -> None:
+        """Reconcile the keys of an attempt again. That covers all events since it was made."""
+        self._pending -= 1
+        for key in attempt.parts:
+            self._queue.remove(key)
+            self.enqueue(key, at)
 
-    def _count(self, key: ResourceKey, now: float) -> None:
+    def _count(self, key: K, now: float) -> None:
         """Count a write of a key: writes that follow each other quickly are delayed."""
         while self._recent and now - next(iter(self._recent.values())).at >= 2 * PAUSE_S_MAX:
             self._recent.popitem(last=False)
@@ -257,8 +291,8 @@ class Reconciler:
         self._recent[key] = _Recent(count, now, pause_s)
 
 
-def _batches(
-    group: list[tuple[ResourceKey, Missing]],
-) -> Iterator[list[tuple[ResourceKey, Missing]]]:
-    for at in range(0, len(group), BATCH_MAX):
-        yield group[at : at + BATCH_MAX]
+def _combine(parts: list[Writes]) -> Writes:
+    return parts[0]._replace(
+        writes=tuple(write for part in parts for write in part.writes),
+        guards=tuple(guard for part in parts for guard in part.guards),
+    )

@@ -32,12 +32,14 @@ class _Entry:
     """due_s: when it can be taken; None while it is in progress and was not added again.
 
     not_before_s: the end of the shortest pause after its last failure. backoff: None before the first failure.
+    arrival: the sequence number of its place in the heap; 0 while it is in progress.
     """
 
     due_s: float | None = None
     in_progress: bool = False
     not_before_s: float = AT_ONCE
     backoff: Backoff | None = None
+    arrival: int = 0
 
 
 class WorkQueue(Generic[Item]):
@@ -62,7 +64,7 @@ class WorkQueue(Generic[Item]):
 
     def add(self, item: Item, due_s: float = AT_ONCE) -> None:
         """Make an item due at `due_s`, unless it is due earlier already."""
-        entry = self._entries.setdefault(item, _Entry())
+        entry = self._entries.get(item) or self._entries.setdefault(item, _Entry())
         due_s = max(due_s, entry.not_before_s)
         if entry.due_s is None or due_s < entry.due_s:
             self._wait(item, entry, due_s)
@@ -73,7 +75,7 @@ class WorkQueue(Generic[Item]):
         while len(taken) < at_most and (due_s := self.next_s()) is not None and due_s <= now_s:
             item = heapq.heappop(self._waiting)[2]
             entry = self._entries[item]
-            entry.due_s, entry.in_progress = None, True
+            entry.due_s, entry.in_progress, entry.arrival = None, True, 0
             taken.append(item)
         return taken
 
@@ -108,15 +110,20 @@ class WorkQueue(Generic[Item]):
     def next_s(self) -> float | None:
         """When the next item is due; None if none is."""
         while self._waiting:
-            due_s, _, item = self._waiting[0]
-            entry = self._entries.get(item)
-            if entry is not None and entry.due_s == due_s and not entry.in_progress:
-                return due_s
+            if self._is_current(self._waiting[0]):
+                return self._waiting[0][0]
             heapq.heappop(self._waiting)
         return None
 
+    def _is_current(self, place: tuple[float, int, Item]) -> bool:
+        entry = self._entries.get(place[2])
+        return entry is not None and entry.arrival == place[1]
+
     def _wait(self, item: Item, entry: _Entry, due_s: float) -> None:
         entry.due_s = due_s
-        if not entry.in_progress:
-            self._arrivals += 1
-            heapq.heappush(self._waiting, (due_s, self._arrivals, item))
+        if entry.in_progress:
+            return
+        entry.arrival = self._arrivals = self._arrivals + 1
+        heapq.heappush(self._waiting, (due_s, entry.arrival, item))
+        if len(self._waiting) > 2 * len(self._entries) + 64:  # outdated places may not be due for days
+            self._waiting = sorted(filter(self._is_current, self._waiting))

@@ -72,7 +72,7 @@ class LiveView:
 
     def __init__(self, store: Store, metrics: Metrics | None = None) -> None:
         self._store = store
-        self._metrics = metrics
+        self.metrics = metrics
         self._subscribers: dict[Subscriber, Changes] = {}  # with the changes that each failed to process
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._waits = 0
@@ -215,8 +215,8 @@ class LiveView:
                 continue
             except (StoreError, OSError, EOFError) as error:
                 log.warning("the feed broke at index %d: %s; resuming", self.index, error)
-            if self._metrics:
-                self._metrics.feed_reconnects.inc()
+            if self.metrics:
+                self.metrics.feed_reconnects.inc()
             if self.index > before:
                 backoff.succeeded()
             await asyncio.sleep(backoff.failed())

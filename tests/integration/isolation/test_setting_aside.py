@@ -16,12 +16,11 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of, unvalidated
 from cp.api.encoding.documents import with_failure
 from cp.isolation import limits
-from cp.isolation.controller import FailureController
+from cp.isolation.controller import CONTROLLER
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
-from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from cp.services.controller import generate
+from cp.services import controller as generators
 from mesh.documents.codec import to_json, unknown_fields
 from mesh.health.failures import failures, recorded
 from mesh.health.set_aside import EffectiveView, effective, substitutes
@@ -32,6 +31,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.work import spend
 from raftstore.errors import TooLarge
 from raftstore.types import Outcome, Txn
+from tests.support.cp.runtime.controllers import run_controller
 from tests.support.xds.envoy.worlds import MTLS, dataplane, mesh, node, policy, rendered, resource
 from xds.engine.incremental import _Recorder
 from xds.engine.turns import Breakers
@@ -68,10 +68,8 @@ class World:
         loop, view = asyncio.get_running_loop(), EffectiveView(self.live.view)
         self.sources = MeshSources(view.view, self.breakers, loop.call_soon, loop.call_later)
         self.live.subscribe(lambda newer, changes, _: self.sources.advance(*view.follow(newer, changes)))
-        controller = FailureController(
-            Config(), self.store, self.live, self.breakers, Connections(), self.metrics, 0
-        )
-        self.tasks.append(asyncio.create_task(controller.run()))
+        services = self.breakers, Connections(), self.metrics
+        self.tasks.append(asyncio.create_task(run_controller(CONTROLLER, self.store, self.live, *services)))
 
     async def put(self, *documents: Json | Resource) -> None:
         for document in documents:
@@ -239,7 +237,8 @@ async def test_an_error_is_reported_while_it_lasts_and_sets_nothing_aside(world:
 
 async def test_a_write_of_a_generator_that_is_too_large_is_reported(world: World) -> None:
     world.store.too_large = "MeshService"
-    world.tasks.append(asyncio.create_task(generate(Config(), world.store, world.live, world.breakers)))
+    generating = run_controller(generators.CONTROLLER, world.store, world.live, world.breakers)
+    world.tasks.append(asyncio.create_task(generating))
     await world.put(mesh(meshServices={"mode": "Everywhere"}), WEB | {"labels": {"kuma.io/workload": "web"}})
     assert "too large" in (await world.failed())["web"].error
     assert world.live.view.get("Workload", "default", "web") is not None, "it shared the transaction"

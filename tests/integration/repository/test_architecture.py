@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from cp.process.worker import CONTROLLER_PACKAGES
+from cp.runtime.reconciliation.controller import discover
 from mesh.registry import POLICY_KINDS
 from tests.support.paths import ROOT
 
@@ -72,6 +74,37 @@ def test_mesh_is_pure() -> None:
         if (found := {name.split(".")[0] for name in imported(path)} & impure)
     }
     assert offenders == {"mesh/concurrency.py": ["asyncio"]}, "all other packages share that module"
+
+
+def test_the_worker_finds_every_controller() -> None:
+    """One in a package that is not searched, or under another name, would silently never run."""
+    declarations = sum(
+        len(re.findall(r"^\S.*= Controller\(", path.read_text(), re.MULTILINE)) for path in modules()
+    )
+    assert len({controller.name for controller in discover(CONTROLLER_PACKAGES)}) == declarations
+
+
+# A module that subscribes to the view itself, and why it is no controller.
+SUBSCRIBERS = {
+    "cp/runtime/reconciliation/controller.py": "the runtime",
+    "cp/auth/access.py": "a cache that must change together with the view",
+    "cp/auth/token_watch.py": "ends requests together with the view that revokes their token",
+    "cp/pki/certificates/issuer.py": "part of the derivation of xDS",
+    "cp/process/worker.py": "the derivation of xDS",
+    "cp/process/telemetry/export.py": "ends the span of a commit",
+    "cp/proxies/lifecycle/health_checks.py": "streams drive its Reconciler",
+    "cp/proxies/lifecycle/registration.py": "streams drive its Reconciler",
+    "cp/restore/holds.py": "streams need the present epoch when they open",
+}
+
+
+def test_controllers_neither_subscribe_to_the_view_nor_poll_the_leadership() -> None:
+    """Declare a Controller instead of writing a loop (ADR 85)."""
+    texts = {str(path.relative_to(ROOT)): path.read_text() for path in (ROOT / "cp").rglob("*.py")}
+    assert {name for name, text in texts.items() if "live.subscribe(" in text} == set(SUBSCRIBERS)
+    asking = {name for name, text in texts.items() if 'status.role == "leader"' in text}
+    # A locked worker runs no components.
+    assert asking == {"cp/runtime/reconciliation/leadership.py", "cp/process/locked.py"}
 
 
 def test_only_one_module_waits_for_the_first_of_several_jobs() -> None:

@@ -45,7 +45,6 @@ def _generated(view: View) -> View:
         for key, write, _ in list(generators.take(0, 0.0)):
             written = decode_value(key, write.value, view.index + 1, 0, 0) if isinstance(write, Put) else None
             changes.append((key, written))
-            generators.written(key)
         if not changes:
             return view
         view, changed = view.with_changes(view.index + 1, changes)

@@ -54,7 +54,6 @@ class Zone:
         writes: dict[ResourceKey, Resource | None] = {}
         for key, write, _ in self.generators.take(self._clock, self._clock):
             writes[key] = decode_value(key, write.value, 1, 1, 1) if isinstance(write, Put) else None
-            self.generators.written(key)
         for identity in view.list("MeshIdentity"):
             if identity.status != READY:
                 writes[identity.key] = replace(identity, status=READY)

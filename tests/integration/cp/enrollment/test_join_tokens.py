@@ -24,6 +24,7 @@ from dp.options import Options
 from raftmesh.cli.processes.dp_host import token_to_install
 from raftstore.errors import UnknownOutcome
 from tests.support.cp.auth.endpoints import store
+from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.waiting import eventually
 
@@ -221,7 +222,8 @@ async def test_records_are_deleted_after_their_join_token(
     await eventually(lambda: plane.records() == 4)
     monkeypatch.setattr(pruning, "LOOK_S", 0.01)
     worker, later_s = plane.api.worker, time.time() + 120 + KEPT_S
-    running = asyncio.create_task(pruning.prune_enrollments(worker.store, worker.live, lambda: later_s))
+    monkeypatch.setattr(worker.live.clock, "now", lambda: later_s)
+    running = asyncio.create_task(run_controller(pruning.CONTROLLER, worker.store, worker.live))
     await eventually(lambda: plane.records() == 2)
     running.cancel()
 

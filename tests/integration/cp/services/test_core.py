@@ -10,7 +10,6 @@ import pytest
 from msgspec import structs
 
 from chaos.stored_resources import value_of
-from cp.runtime.reconciliation.work_queue import RETRY_S_MAX
 from cp.runtime.settings.loader import load
 from cp.services import ingresses
 from cp.services.core import LEAVING, Generators
@@ -98,7 +97,6 @@ class World:
                 else:
                     assert isinstance(write, Delete)
                     self.delete(key)
-                self.generators.written(key)
         raise AssertionError("the generators do not come to rest")
 
     def document(self, kind: str, name: str) -> Any:
@@ -534,21 +532,13 @@ def test_an_event_costs_what_it_touches() -> None:
     assert sum(world.generators.runs.values()) < 20
 
 
-def test_a_write_that_fails_is_offered_again_after_pauses_that_grow() -> None:
-    """Without them 58 entries a second went into the log, none of which had an effect."""
+def test_a_write_that_was_not_applied_is_planned_again_from_the_present_view() -> None:
     world = World(MESH, dataplane("web-1", 8080))
     while world.generators.step():
         pass
-    clock_s = 0.0
-    for _ in range(12):
-        ((key, _, _),) = world.generators.take(world.now, clock_s)
-        assert world.generators.next_s() is None
-        world.generators.failed(key, clock_s)
-        due_s = world.generators.next_s()
-        assert due_s is not None
-        assert list(world.generators.take(world.now, due_s - 0.01)) == []
-        pause_s, clock_s = due_s - clock_s, due_s
-    assert pause_s == RETRY_S_MAX
+    ((key, write, guard),) = world.generators.take(world.now, 0.0)
+    assert world.generators.pop_planned(key, world.view) == (write, guard)
+    assert world.generators.pop_planned(key, world.view) is None
     assert world.settle() == 2
 
 

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.services import host_addresses
-from cp.services.host_addresses import HostNames, look_up, look_up_hosts, write_for
-from mesh.proxies.host_addresses import ip_of
+from cp.services.host_addresses import CONTROLLER, HostAddresses, Lookup, look_up, write_for
+from mesh.proxies.host_addresses import host_names, ip_of
 from mesh.records import HOST_ADDRESS
-from mesh.resource import ResourceKey
-from mesh.view import Changes
-from raftstore.types import Put
+from raftstore.types import Delete, Key, Put, Txn
+from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.worker import Api
+from tests.support.waiting import eventually
 from tests.support.xds.envoy.worlds import resource, view_of
 from xds.engine import Engine
 from xds.envoy.plans.zone_egress import egress_plan
@@ -42,16 +44,25 @@ def record(address: str) -> dict[str, str]:
     return HOST_ADDRESS.document(address, "ingress.test")
 
 
-def test_names_in_use_follow_the_view() -> None:
-    view = view_of([INGRESS])
-    names = HostNames(view)
-    assert list(names) == ["ingress.test"]
-    moved = INGRESS | {"networking": INGRESS["networking"] | {"advertisedAddress": "other.test"}}
-    later = view_of([moved])
-    changes = Changes(frozenset({ResourceKey("ZoneIngress", "", "i")}), frozenset())
-    assert names.follow(later, changes)
-    assert list(names) == ["other.test"]
-    assert not names.follow(later, changes)
+async def look_up_hosts(api: Api, lookup: Lookup) -> None:
+    controller = replace(CONTROLLER, state=partial(HostAddresses, lookup=lookup))
+    await run_controller(controller, api.store, api.worker.live)
+
+
+async def test_the_record_of_a_name_is_deleted_when_its_last_user_is(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(host_addresses, "AGAIN_S", 0.05)
+    live, lookups = api.worker.live, []
+    task = asyncio.create_task(look_up_hosts(api, lambda name: lookups.append(name) or ["10.0.0.9"]))
+    await api.store.submit(transaction_of(INGRESS, INGRESS | {"name": "j"}))
+    await eventually(lambda: ip_of(live.view, "ingress.test"))
+    await api.store.submit(Txn((Delete(Key("ZoneIngress", "", "i")),)))
+    lookups.clear()
+    await eventually(lambda: len(lookups) > 2)
+    await api.store.submit(Txn((Delete(Key("ZoneIngress", "", "j")),)))
+    await eventually(lambda: not ip_of(live.view, "ingress.test"))
+    task.cancel()
 
 
 @pytest.mark.parametrize(
@@ -71,7 +82,7 @@ def test_an_address_stays_while_the_name_has_it(
     found = write_for(view, "ingress.test", answer)
     assert (found is None) == (written is None)
     if found is not None:
-        assert isinstance(found[0], Put) and str(written) in found[0].value.decode()
+        assert isinstance(found.writes[0], Put) and str(written) in found.writes[0].value.decode()
 
 
 def test_proxies_get_the_address_and_wait_for_it() -> None:
@@ -92,7 +103,7 @@ def test_zone_proxies_listen_on_the_address_of_their_name(kind: str, plan: Any) 
     """Envoy refuses listeners and endpoints with host names."""
     proxy = {"type": kind, "name": "p", "networking": {"address": "ingress.test", "port": 10001}}
     waiting, known = Engine(view_of([proxy])), Engine(view_of([proxy, record("10.0.0.9")]))
-    assert list(HostNames(view_of([proxy]))) == ["ingress.test"]
+    assert host_names(resource(proxy)) == {"ingress.test"}
     query = ("", "p", Client())
     assert [item for item in waiting.get(plan, *query).items if item.type_url == LISTENER] == []
     names = [item.name for item in known.get(plan, *query).items if item.type_url == LISTENER]
@@ -110,7 +121,7 @@ async def test_one_name_without_an_answer_does_not_delay_others(api: Api) -> Non
 
     live = api.worker.live
     await api.mesh()
-    task = asyncio.create_task(look_up_hosts("cp-1", api.store, live, lookup))
+    task = asyncio.create_task(look_up_hosts(api, lookup))
     try:
         for name, host in (("a", "silent.test"), ("b", "localhost")):
             networking = {"address": host, "inbound": [{"port": 80, "tags": {"kuma.io/service": name}}]}
@@ -142,7 +153,7 @@ async def test_names_without_an_answer_do_not_occupy_all_threads_for_ever(
         document = {"type": "Dataplane", "mesh": "default", "name": name, "networking": networking}
         assert (await api.put(f"/meshes/default/dataplanes/{name}", document)).status == 201
     live = api.worker.live
-    task = asyncio.create_task(look_up_hosts("cp-1", api.store, live, lookup))
+    task = asyncio.create_task(look_up_hosts(api, lookup))
     try:
         async with asyncio.timeout(10):
             while ip_of(live.view, "z.test") != "10.0.0.9":
@@ -166,7 +177,7 @@ async def test_a_name_server_that_is_down_is_reported_only_if_proxies_get_no_tra
         return []
 
     caplog.clear()
-    task = asyncio.create_task(look_up_hosts("cp-1", api.store, live, lookup))
+    task = asyncio.create_task(look_up_hosts(api, lookup))
     await asyncio.wait_for(asked.wait(), 5)
     await asyncio.sleep(0.1)
     task.cancel()

@@ -37,7 +37,7 @@ KEYS = of_dataplanes("default")
 
 @pytest.fixture
 async def api(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Api:
-    monkeypatch.setattr(zone_side, "LEADER_S", 0.05)
+    monkeypatch.setattr(zone_side, "CHECK_S", 0.05)
     monkeypatch.setattr(zone_side, "RETRY_S_MIN", 0.1)
     api = await make_api(
         **ISSUERS, RAFTMESH_MODE="global", RAFTMESH_MULTIZONE_GLOBAL_KDS_ZONE_INSIGHT_FLUSH_INTERVAL="1s"

@@ -61,7 +61,7 @@ class Clusters:
 
 @pytest.fixture
 def clusters(make_api: ApiFactory, monkeypatch: pytest.MonkeyPatch) -> Clusters:
-    for name, seconds in (("LEADER_S", 0.05), ("RETRY_S_MIN", 0.1), ("RETRY_S_MAX", 0.3)):
+    for name, seconds in (("CHECK_S", 0.05), ("RETRY_S_MIN", 0.1), ("RETRY_S_MAX", 0.3)):
         monkeypatch.setattr(zone_side, name, seconds)
     monkeypatch.setattr(claims, "RIVAL_S", 0.0)
     return Clusters(make_api)

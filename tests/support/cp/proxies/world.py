@@ -17,10 +17,10 @@ from google.protobuf.json_format import ParseDict
 from msgspec.structs import replace
 
 from chaos.memory.store import MemoryStore
+from cp.proxies.lifecycle import removal
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.presence import insight_key, is_open, newest
 from cp.proxies.lifecycle.registration import Registrar
-from cp.proxies.lifecycle.removal import remove_departed
 from cp.proxies.lifecycle.served_proxies import Report
 from cp.runtime.metrics import Metrics
 from cp.runtime.provenance import ACTOR
@@ -33,6 +33,7 @@ from mesh.resource import Resource, ResourceKey
 from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.port import Member, Status
 from raftstore.types import Event, FeedItem, Op, Outcome, Txn
+from tests.support.cp.runtime.controllers import run_controller
 from xds.config_source import AdmitAll, NodeInfo, OnChange, ProxyHandle
 from xds.proto import msg
 from xds.protocol.delta import DeltaSession
@@ -153,7 +154,8 @@ class Replica:
             authentication=AdmitAll(),
             instance=f"host-{self.link.node_id}-1",
         )
-        self._tasks.append(asyncio.create_task(remove_departed(self.config, self.link, self.live)))
+        removing = run_controller(removal.CONTROLLER, self.link, self.live, config=self.config)
+        self._tasks.append(asyncio.create_task(removing))
 
     async def kill(self) -> None:
         """End at once: nothing more is written, and every stream breaks."""

@@ -14,11 +14,12 @@ from cp.runtime.settings.loader import load
 from cp.runtime.view.live import LiveView
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
-from cp.zones.reports import Reporter
+from cp.zones.reports import CONTROLLER, Reporter
 from kds.kuma.global_server import GlobalServer
 from kds.takeover import CONFIRMED
 from mesh.records import CLUSTER_ID, ZONE_TAKEOVER
 from mesh.resource import ResourceKey
+from tests.support.cp.runtime.controllers import run_controller
 
 ENVIRON = {"KUMA_MODE": "global", "KUMA_MULTIZONE_GLOBAL_KDS_AUTH_TYPE": "none"}
 
@@ -58,7 +59,8 @@ async def local_global(cluster: str = "c1", port: int = 0) -> AsyncIterator[Loca
     )
     await found.put(CLUSTER_ID.document(cluster))
     await found.put(ZONE_TAKEOVER.document(CONFIRMED, "east"))
-    reporting = asyncio.ensure_future(reporter.run(port))
+    reporter.port = port
+    reporting = asyncio.ensure_future(run_controller(CONTROLLER, store, live, reporter))
     try:
         found.port = await found.server.start(f"127.0.0.1:{port}")
         yield found

@@ -11,9 +11,9 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from chaos.memory.store import MemoryStore
+from cp.proxies.lifecycle import removal
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.registration import Registrar
-from cp.proxies.lifecycle.removal import remove_departed
 from cp.proxies.lifecycle.reporting import Reporter
 from cp.proxies.lifecycle.served_proxies import Registration
 from cp.runtime.background_tasks import BackgroundTasks
@@ -22,17 +22,19 @@ from cp.runtime.provenance import wall_time
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.runtime.view.live import LiveView
-from cp.services.controller import generate
+from cp.services import controller as generators
 from cp.write.operations import DeleteOp, PutOp
 from cp.write.writer import Origin, ResourceWriter
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftstore.state.records import Records
+from tests.support.cp.runtime.controllers import run_controller
 from tests.support.peers import documents
 from tests.support.peers.documents import MESH
 from tests.support.virtualtime import run
 from xds.config_source import AdmitAll
 from xds.engine.node import Node
+from xds.engine.turns import Breakers
 from xds.envoy.limits import LINGER_S
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.proxies.resource_layers import Layer
@@ -111,8 +113,8 @@ async def replica_of(size: int) -> AsyncIterator[Replica]:
     tasks.start("view", live.run())
     await live.wait_for(0, 10.0)
     replica = Replica(store, live, size)
-    tasks.start("generators", generate(Config(), store, live))
-    tasks.start("removal", remove_departed(Config(), store, live))
+    tasks.start("generators", run_controller(generators.CONTROLLER, store, live, Breakers()))
+    tasks.start("removal", run_controller(removal.CONTROLLER, store, live))
     tasks.start("statuses", Reporter(replica.connections, replica.registrar.report, 10.0, wall_time).run())
     try:
         await replica.write([PutOp({"type": "Mesh", "name": MESH, "meshServices": {"mode": "Exclusive"}})])

@@ -164,7 +164,6 @@ WATCHED = {
     "raftmesh/demo/zone_scenario.py": "the end of the stream of changes is awaited",
     "cp/process/child.py": "without its heartbeats, the supervisor kills an idle worker",
     "cp/process/supervisor.py": "it ends by killing the child, whose end is awaited",
-    "cp/zones/zone_side.py": "their ends are noticed each second",
 }
 
 

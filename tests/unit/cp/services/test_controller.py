@@ -13,18 +13,19 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.proxies.lifecycle.presence import THIS_VERSION, belongs_to_proxy
 from cp.runtime.background_tasks import BackgroundTasks
-from cp.runtime.reconciliation.work_queue import RETRY_S_MIN
-from cp.runtime.settings.loader import load
+from cp.runtime.reconciliation.leadership import POLL_S
 from cp.runtime.view.live import LiveView
-from cp.services.controller import generate
-from cp.services.limits import IDLE_S, LEADER_S
+from cp.services.controller import CONTROLLER
+from cp.services.limits import ROUND_S
 from mesh.resource import Resource
 from raftstore.errors import Unavailable
 from raftstore.port import Status
-from raftstore.types import Outcome, Txn
+from raftstore.types import Absent, Key, Outcome, Txn
+from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.services.core import MESH, dataplane
 from tests.support.virtualtime import MEETINGS, run
 from tests.support.xds.envoy.worlds import resource
+from xds.engine.turns import Breakers
 
 DEADLINE_S = 20.0
 
@@ -34,7 +35,6 @@ class Store(MemoryStore):
 
     role = "leader"
     refusals = 0
-    asked = 0
     faster: list[Txn]
 
     def __init__(self) -> None:
@@ -43,7 +43,6 @@ class Store(MemoryStore):
 
     async def status(self) -> Status:
         status = await super().status()
-        self.asked += 1
         return Status(**{name: getattr(status, name) for name in Status.__slots__} | {"role": self.role})
 
     async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
@@ -78,7 +77,7 @@ async def world() -> AsyncIterator[World]:
     made = World()
     tasks = [asyncio.create_task(made.live.run())]
     assert await made.live.wait_for(0, DEADLINE_S)
-    tasks.append(asyncio.create_task(generate(load(None, {}).config, made.store, made.live)))
+    tasks.append(asyncio.create_task(run_controller(CONTROLLER, made.store, made.live, Breakers())))
     yield made
     for task in tasks:
         task.cancel()
@@ -94,16 +93,20 @@ async def test_a_service_appears(world: World) -> None:
     assert (await world.until("MeshService", "db")).spec.ports[0].port == 5432
 
 
-async def test_only_a_leader_writes(world: World) -> None:
-    world.store.role = "follower"
-    await world.put(resource(MESH), resource(dataplane("web-1", 8080)))
-    asked = world.store.asked
-    async with asyncio.timeout(DEADLINE_S):
-        while world.store.asked < asked + 2:
-            await asyncio.sleep(0.05)
-    assert world.live.view.get("MeshService", "default", "web") is None
-    world.store.role = "leader"
-    await world.until("MeshService", "web")
+def test_only_a_leader_writes() -> None:
+    async def main() -> None:
+        world, tasks = World(), BackgroundTasks()
+        world.store.role = "follower"
+        await world.put(resource(MESH), resource(dataplane("web-1", 8080)))
+        tasks.keep("feed", world.live.run)
+        tasks.keep("generators", partial(run_controller, CONTROLLER, world.store, world.live, Breakers()))
+        await asyncio.sleep(10 * POLL_S)
+        assert world.live.view.get("MeshService", "default", "web") is None
+        world.store.role = "leader"
+        await world.until("MeshService", "web")
+        await tasks.stop()
+
+    run(main())
 
 
 async def test_what_could_not_be_written_is_written_later(world: World) -> None:
@@ -155,26 +158,63 @@ def test_a_retry_meets_an_event(event: str, offset_s: float) -> None:
         tasks.keep("feed", world.live.run)
         assert await world.live.wait_for(0, DEADLINE_S)
         world.store.refusals = 3
-        tasks.keep("generators", partial(generate, load(None, {}).config, world.store, world.live))
+        tasks.keep("generators", partial(run_controller, CONTROLLER, world.store, world.live, Breakers()))
         await world.put(resource(MESH), resource(dataplane("web-1", 8080)))
         while world.store.refusals > 1:
             await asyncio.sleep(0.001)
-        await asyncio.sleep(2 * RETRY_S_MIN + offset_s)  # when the third attempt is due
+        await asyncio.sleep(ROUND_S + offset_s)  # when the third attempt is due
         if event == "a proxy comes":
             await world.put(resource(dataplane("web-2", 8081)))
         elif event == "a snapshot comes":
             world.store.events.jump(world.store.state.index, world.store.state, 0)
         else:
             world.store.role = "follower"
-            await asyncio.sleep(2 * LEADER_S)
+            await asyncio.sleep(2 * POLL_S)
             world.store.role = "leader"
-        await asyncio.sleep(IDLE_S)
+        await asyncio.sleep(DEADLINE_S)
         found = world.live.view.get("MeshService", "default", "web")
         assert found is not None and found.status is not None
         assert found.status.dataplane_proxies.total == (2 if event == "a proxy comes" else 1)
         index = world.store.state.index
-        await asyncio.sleep(10 * IDLE_S)
+        await asyncio.sleep(10 * DEADLINE_S)
         assert world.store.state.index == index, "and nothing more is written"
+        await tasks.stop()
+
+    run(main())
+
+
+def test_a_write_whose_guard_keeps_failing_does_not_fill_the_log() -> None:
+    """Without pauses, 58 entries a second went into the log, none of which had an effect."""
+
+    class Conflicts(MemoryStore):
+        async def submit(self, txn: Txn, *, timeout_s: float = 5.0) -> Outcome:
+            never = Txn(txn.writes, (Absent(Key("Mesh", "", "default")),))
+            return await super().submit(never if txn.actor else txn)
+
+    async def main() -> None:
+        store, tasks = Conflicts(), BackgroundTasks()
+        live = LiveView(store)
+        await store.submit(transaction_of(MESH, dataplane("web-1", 8080)))
+        tasks.keep("feed", live.run)
+        tasks.keep("generators", partial(run_controller, CONTROLLER, store, live, Breakers()))
+        await asyncio.sleep(600)
+        assert 10 < store.state.index < 40
+        await tasks.stop()
+
+    run(main())
+
+
+def test_a_service_that_keeps_changing_is_not_written_later_and_later() -> None:
+    async def main() -> None:
+        world, tasks = World(), BackgroundTasks()
+        await world.put(resource(MESH))
+        tasks.keep("feed", world.live.run)
+        tasks.keep("generators", partial(run_controller, CONTROLLER, world.store, world.live, Breakers()))
+        for count in range(1, 30):
+            await world.put(resource(dataplane(f"web-{count}", 8080)))
+            await asyncio.sleep(4 * ROUND_S)
+            service = world.live.view.get("MeshService", "default", "web")
+            assert service is not None and service.status.dataplane_proxies.total == count
         await tasks.stop()
 
     run(main())

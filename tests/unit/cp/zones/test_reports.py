@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from cp.runtime.reconciliation.reconciler import Missing
+from cp.runtime.reconciliation.reconciler import Writes
 from cp.zones.connection import ZoneConnection
 from cp.zones.reports import TOGETHER_S, LinkReports
 from kds.kuma import messages
@@ -29,7 +29,7 @@ async def test_streams_that_open_together_are_recorded_together() -> None:
             ended = asyncio.get_running_loop().create_future()
             call = ZoneCall("east", method, "peer", "", frozenset(), False, {}, _nothing, _nothing, ended)
             connection.calls[call] = "2026-01-01T00:00:00Z"
-            assert reports.judge(insight, one.live.view, 100.0 + number / 10) == 100.0 + TOGETHER_S
-        found = reports.judge(insight, one.live.view, 100.0 + TOGETHER_S)
-        assert isinstance(found, Missing)
+            assert reports.reconcile(insight, one.live.view, 100.0 + number / 10) == 100.0 + TOGETHER_S
+        found = reports.reconcile(insight, one.live.view, 100.0 + TOGETHER_S)
+        assert isinstance(found, Writes)
         assert found.writes[0].value.count(b"2026-01-01") == 3

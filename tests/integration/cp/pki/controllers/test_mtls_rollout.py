@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from chaos.stored_resources import transaction_of
-from cp.pki.controllers.mtls_rollout import due, skip_document, waiting_message
+from cp.pki.controllers.mtls_rollout import skip_document, step_writes, waiting_message
+from cp.runtime.reconciliation.reconciler import Writes
 from cp.write.operations import PutOp
 from cp.write.planner import plan
 from mesh.proxies.mtls_rollout import SENDS_PLAIN, SENDS_TLS, departing_backend, step_of, token_of
@@ -34,6 +35,10 @@ def switching(step: int, mtls: Any = MTLS, *more: Any, **streams: Any) -> View:
             {"type": "DataplaneInsight", "mesh": "default", "name": name, "subscriptions": subscriptions}
         )
     return view_of(documents)
+
+
+def due(view: View) -> list[Writes]:
+    return [writes] if (writes := step_writes(view, "default")) else []
 
 
 def test_a_step_ends_when_every_proxy_has_acknowledged_it() -> None:

@@ -1,9 +1,10 @@
-"""What the control plane provides is reconciled from the state: the core in virtual time, and on a log."""
+"""What the control plane provides is reconciled from the state: in virtual time, and on a log."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 
 import pytest
 
@@ -15,14 +16,14 @@ from cp.runtime.metrics import Metrics
 from cp.runtime.reconciliation.work_queue import RETRY_S_MIN
 from cp.runtime.settings.loader import load
 from cp.runtime.view.live import LiveView
-from cp.write.provisioning import RESYNC_S, Need, Provisioner, Provisions
+from cp.write.provisioning import CONTROLLER, RESYNC_S, Need, Provisions
 from cp.write.writer import ResourceWriter
 from mesh.reader import Reader
 from mesh.resource import Resource
-from mesh.view import View
 from raftmesh.demo.scenario import until
 from raftstore.errors import Unavailable
 from raftstore.types import Delete, DeleteScope, Key, Scope, Txn
+from tests.support.cp.runtime.controllers import run_controller
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.virtualtime import MEETINGS, AtOnce, run
 from tests.support.xds.envoy.worlds import MTLS, resource
@@ -44,78 +45,7 @@ def absent(reader: Reader, mesh: str) -> Iterator[Need]:
         yield Need(f"key of {mesh}", mesh, lambda reader, now_s: [])
 
 
-class World:
-    """The core on a view that the test changes."""
-
-    def __init__(self) -> None:
-        self.view = View.empty()
-        self.core = Provisions(absent)
-
-    def put(self, *resources: Resource, seen: bool = True) -> None:
-        changed = [(each.key, each) for each in resources]
-        self.view, changes = self.view.with_changes(self.view.index + 1, changed)
-        if seen:
-            self.core.follow(self.view, changes)
-
-    def due(self, now_s: float) -> list[Need]:
-        return list(self.core.take(now_s))
-
-
-def test_a_mesh_gets_what_it_needs_once() -> None:
-    world = World()
-    world.put(mesh("a"), mesh("b"))
-    found = world.due(0)
-    assert {each.mesh for each in found} == {"a", "b"}
-    world.put(mesh("a", skipCreatingInitialPolicies=["*"]))
-    assert world.due(1) == [], "it is under way"
-    world.put(secret("a"), secret("b"))
-    for need in found:
-        world.core.met(need)
-    assert (world.due(1000), world.core.next_s()) == ([], None)
-
-
-def test_what_failed_is_tried_until_it_exists_whoever_made_it() -> None:
-    world = World()
-    world.put(mesh("a"))
-    now_s = 0.0
-    for _ in range(5):
-        (need,) = world.due(now_s)
-        pause_s = world.core.failed(need, now_s)
-        assert pause_s >= RETRY_S_MIN
-        assert world.core.next_s() == now_s + pause_s
-        now_s += pause_s
-    world.put(secret("a"))  # by another replica
-    assert (world.due(now_s), world.due(now_s + 1000), world.core.next_s()) == ([], [], None)
-
-
-def test_what_no_event_told_is_found_all_the_same() -> None:
-    world = World()
-    world.put(mesh("a"), seen=False)
-    assert world.due(0) == []
-    world.core.resync(world.view)
-    assert [each.mesh for each in world.due(RESYNC_S)] == ["a"]
-
-
-@pytest.mark.parametrize("when", ["before", "in the same iteration, after the attempt began", "after"])
-def test_a_mesh_made_anew_while_its_key_is_written_has_one_in_the_end(when: str) -> None:
-    """Deleting a mesh takes its key away; the attempt under way may be of before or after that."""
-    world = World()
-    world.put(mesh("a"))
-    (need,) = world.due(0)
-    if when != "after":
-        world.put(secret("a"))
-    if when == "before":
-        world.core.met(need)
-    gone = [(each.key, None) for each in (mesh("a"), secret("a"))]
-    world.view, changes = world.view.with_changes(world.view.index + 1, gone)
-    world.core.follow(world.view, changes)
-    world.put(mesh("a"))
-    if when != "before":
-        world.core.met(need)
-    assert [each.mesh for each in world.due(RETRY_S_MIN)] == ["a"]
-
-
-# --- the driver, in virtual time ----------------------------------------------------------------------
+# --- the controller, in virtual time ------------------------------------------------------------------
 
 
 def secret_of(mesh: str) -> list[dict[str, str]]:
@@ -128,7 +58,7 @@ def one_secret_each(reader: Reader, mesh: str) -> Iterator[Need]:
 
 
 def provisioned(scenario: Callable[[MemoryStore, LiveView], Awaitable[None]]) -> None:
-    """Run the scenario beside a Provisioner."""
+    """Run the scenario beside the controller."""
 
     async def main() -> None:
         asyncio.get_running_loop().set_default_executor(AtOnce())
@@ -139,7 +69,10 @@ def provisioned(scenario: Callable[[MemoryStore, LiveView], Awaitable[None]]) ->
         tasks = BackgroundTasks()
         tasks.keep("feed", live.run)
         assert await live.wait_for(0, 60.0)
-        tasks.keep("provisioning", Provisioner(one_secret_each, resources, live, tasks).run)
+        tasks.keep(
+            "provisioning",
+            partial(run_controller, CONTROLLER, store, live, Provisions(one_secret_each), resources),
+        )
         await scenario(store, live)
         await tasks.stop()
 
@@ -186,6 +119,36 @@ def test_the_look_at_everything_meets_a_new_mesh(offset_s: float) -> None:
         await put(store, mesh("a"))
         await asyncio.sleep(1.0)
         assert secrets_of(live) == {"a": 1}
+
+    provisioned(scenario)
+
+
+@pytest.mark.parametrize("iterations", range(12))
+def test_a_mesh_made_anew_while_its_key_is_written_has_one_in_the_end(iterations: int) -> None:
+    """Deleting a mesh takes its key away; the attempt under way may be of before or after that."""
+
+    async def scenario(store: MemoryStore, live: LiveView) -> None:
+        await put(store, mesh("a"))
+        for _ in range(2 * iterations):
+            await asyncio.sleep(0)
+        await store.submit(Txn((Delete(Key("Mesh", "", "a")), DeleteScope(Scope(None, "a")))))
+        await put(store, mesh("a"))
+        await asyncio.sleep(4 * RETRY_S_MIN)
+        assert secrets_of(live) == {"a": 1}
+
+    provisioned(scenario)
+
+
+def test_what_another_replica_has_created_meanwhile_is_not_retried() -> None:
+    async def scenario(store: MemoryStore, live: LiveView) -> None:
+        await put(store, mesh("a"))
+        store.refuse = Unavailable("no leader")
+        await asyncio.sleep(10)
+        store.refuse = None
+        await put(store, secret("a"))
+        index = store.state.index
+        await asyncio.sleep(10 * RESYNC_S)
+        assert store.state.index == index
 
     provisioned(scenario)
 

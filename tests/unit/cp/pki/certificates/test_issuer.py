@@ -14,9 +14,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from chaos.stored_resources import transaction_of
-from cp.pki.certificates.issuer import Issued, key_type
+from cp.pki.certificates.issuer import WALL_CLOCK_LOOK_S, Issued, key_type
 from cp.pki.certificates.x509 import Authority, Leaf, Pair, new_authority
-from cp.runtime.reconciliation.waiting import WALL_CLOCK_LOOK_S
 from tests.support.cp.pki.certificates.issuer import IDENTITY, Opened, World, authority, in_virtual_time
 from tests.support.virtualtime import MEETINGS
 from tests.support.xds.envoy.worlds import MTLS, policy, view_of

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import itertools
 from dataclasses import replace
 
 import pytest
@@ -13,7 +12,7 @@ from chaos.stored_resources import resource
 from cp.proxies.lifecycle.departures import ORPHAN_S, OTHERS_S, RECHECK_S, Delays, Departures
 from cp.proxies.lifecycle.presence import RECONNECT_S, connected, disconnected
 from cp.runtime.provenance import ACTOR
-from cp.runtime.reconciliation.reconciler import Attempt
+from cp.runtime.reconciliation.reconciler import Attempt, Reconciler
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.insights import (
     DataplaneInsight,
@@ -62,17 +61,17 @@ class Rig:
         self, *resources: Resource, wall_ms: int = NOON_MS, zone: str = "default", delays: Delays = DELAYS
     ) -> None:
         self.view = View.of(resources, 10)
-        numbers = itertools.count()
-        self.core = Departures("cp-0", zone, delays, lambda: "now", lambda: str(next(numbers)))
+        self.reconciler = Reconciler("departures", lambda *args: self.core.reconcile(*args))
+        self.core = Departures("cp-0", zone, delays, lambda: "now", self.reconciler.enqueue)
         self.core.start(self.view, wall_ms)
 
     def next(self, now: float = 0.0, until: float = 1000 * HOUR_S) -> tuple[float, Attempt | None]:
         """The first thing that it does from `now` on, and when; None: nothing."""
         while now <= until:
-            if attempts := self.core.reconciler.step(self.view, now):
+            if attempts := self.reconciler.step(self.view, now):
                 (attempt,) = attempts
                 return now, attempt
-            deadline = self.core.reconciler.deadline()
+            deadline = self.reconciler.deadline()
             if deadline is None:
                 break
             now = max(now, deadline)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from dataclasses import replace
 from typing import Any
 
@@ -34,8 +33,7 @@ class Rig:
     def __init__(self, *resources: Resource) -> None:
         self.view = View.of(resources or [dataplane()], 10)
         self.key = next(iter(self.view.list("Dataplane"))).key
-        numbers = itertools.count()
-        self.core = InboundHealth(INTERVAL_S, lambda: str(next(numbers)))
+        self.core = InboundHealth(INTERVAL_S)
         self.core.checking(
             self.key, {ENVOY: Check(None, ENVOY_START_S, is_envoy=True), SERVICE: Check(1, 3.0)}, 0
         )

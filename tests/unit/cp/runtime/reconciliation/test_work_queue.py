@@ -148,3 +148,14 @@ def test_nothing_is_forgotten_doubled_or_repeated_without_a_pause(
     played.take(1000.0)
     assert played.owed == set()
     assert len(played.queue) == len(played.under_way)
+
+
+def test_an_item_that_is_often_brought_forward_leaves_no_timers_behind() -> None:
+    queue: WorkQueue[str] = WorkQueue()
+    queue.add("earlier", 100)
+    for _ in range(1000):
+        queue.add("a", 86_400)
+        queue.add("a")
+        assert queue.take(0) == ["a"]
+        queue.done("a")
+    assert len(queue._waiting) < 100

@@ -1,0 +1,85 @@
+"""Concurrent jobs: results, exceptions, and that nothing is left running. In virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing
+
+import pytest
+
+from mesh.concurrency import hedge, race, run_all
+from tests.support.virtualtime import run
+
+
+async def job(seconds: float, result: object = None, cleanup: Exception | None = None) -> object:
+    """Return or raise `result` after a time. When cancelled, take a second to clean up, and then raise `cleanup`."""
+    try:
+        await asyncio.sleep(seconds)
+    except asyncio.CancelledError:
+        await asyncio.sleep(1)
+        if cleanup is not None:
+            raise cleanup from None
+        raise
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+def test_a_race_ends_with_its_first_job_once_the_others_have_stopped() -> None:
+    async def main() -> None:
+        assert await race(job(9, "slow"), job(2, "fast")) == "fast"
+        assert await race(job(9, "slow"), timeout_s=2) is None
+        with pytest.raises(OSError, match="first"):
+            await race(job(9, cleanup=OSError("second")), job(2, OSError("first")))
+        with pytest.raises(OSError, match="cleanup"):
+            await race(job(9, cleanup=OSError("cleanup")), job(2))
+        assert len(asyncio.all_tasks()) == 1
+
+    run(main())
+
+
+def test_a_future_belongs_to_the_caller() -> None:
+    async def main() -> None:
+        future = asyncio.get_running_loop().create_future()
+        assert await race(future, job(1, "job")) == "job"
+        assert not future.done()
+
+    run(main())
+
+
+@pytest.mark.parametrize("together", [race, run_all])
+def test_a_cancellation_that_meets_a_failure_is_not_lost(together: type) -> None:
+    async def main() -> None:
+        async def fail() -> None:
+            task.cancel()
+            raise OSError
+
+        task = asyncio.create_task(together(fail(), job(9)))
+        await asyncio.wait([task])
+        assert task.cancelled() and len(asyncio.all_tasks()) == 1
+
+    run(main())
+
+
+def test_all_jobs_run_unless_one_fails() -> None:
+    async def main() -> None:
+        clock = asyncio.get_running_loop().time
+        began = clock()
+        await run_all(job(1), job(5))
+        assert clock() - began == pytest.approx(5)
+        with pytest.raises(OSError):
+            await run_all(job(1), job(2, OSError()), job(99))
+        assert clock() - began == pytest.approx(5 + 2 + 1)
+
+    run(main())
+
+
+def test_a_slow_job_does_not_delay_the_next_one_for_long() -> None:
+    async def main() -> None:
+        jobs = (job(*each) for each in [(99, "hangs"), (1, "refused"), (1, "accepted"), (0, "not needed")])
+        async with aclosing(hedge(jobs, 2)) as results:
+            assert [await anext(results), await anext(results)] == ["refused", "accepted"]
+        assert len(asyncio.all_tasks()) == 1
+        assert [result async for result in hedge((job(n, n) for n in (9, 1)), 2)] == [1, 9]
+
+    run(main())
