@@ -13,7 +13,6 @@ import msgspec
 
 from kds.rules.policies_3_0 import outbound_part, rewritten_policy
 from kds.rules.receiver import KINDS_REMOVED_IN_3_0, Abilities, MissingFields, Withheld
-from mesh.admission import patterns
 from mesh.documents.json_form import plain
 from mesh.formats import regexes
 from mesh.kinds.mesh import Mesh, MeshServices
@@ -60,7 +59,7 @@ def accepted_by_zones(policy: Resource) -> Resource | Withheld:
     An invalid regular expression matches nothing, as it does here. A prefix of SPIFFE IDs that ends with a slash has no
     equal form, but a denial must arrive: it then denies more, and its policy allows less.
     """
-    if policy.kind in ("MeshHTTPRoute", "MeshRetry") and any(patterns.warnings(policy)):
+    if policy.kind in ("MeshHTTPRoute", "MeshRetry") and any(KINDS[policy.kind].pattern_warnings(policy)):
         return _with_spec(policy, _with_valid_patterns(plain(policy.spec)))
     if not getattr(policy.spec, "rules", ()):
         return policy
