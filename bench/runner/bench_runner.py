@@ -75,7 +75,11 @@ def _idle(report: Report, cp: ControlPlane, home: Path, programs: dict[str, list
         spent = time.perf_counter() - start
         for program, pid in pids.items():
             report.figure(f"{program}, CPU", (cpu_s(pid) - before[program]) / spent * 100, "% of a core")
-            for name, field in (("resident memory", "Rss:"), ("proportional memory", "Pss:")):
+            for name, field in (
+                ("resident memory", "Rss:"),
+                ("proportional memory", "Pss:"),
+                ("private memory", "Private_Dirty:"),
+            ):
                 report.figure(f"{program}, {name}", _memory_mb(pid, field), "MB")
 
 

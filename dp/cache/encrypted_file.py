@@ -1,8 +1,10 @@
-"""A file that only this host can read: libsodium's secretstream (XChaCha20-Poly1305), in chunks.
+"""A file that only this host can read: chunks, each encrypted with ChaCha20-Poly1305.
 
-    FORMAT, the stream's header, then for each chunk: its length (4 bytes), its ciphertext
+    FORMAT, a random salt, then for each chunk: its length (4 bytes), its ciphertext
 
-The key is derived from a secret in a file and the ID of the machine (ADR 37).
+Each file has a key of its own, from the salt. The nonce is the number of the chunk, and an empty chunk ends the file, so
+reordering and truncation are detected. The host's key is derived from a secret in a file and the
+ID of the machine (ADR 37).
 """
 
 from __future__ import annotations
@@ -10,22 +12,24 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import hmac
+import itertools
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO, Final
 
-from nacl.bindings import crypto_secretstream as sodium
-from nacl.exceptions import CryptoError
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from dp.errors import BadInput
 from dp.options import TOKEN_FILE_BYTES_MAX, read_limited
 from raftstore.private_files import private_file, remove_unfinished
 
-FORMAT: Final = b"raftmesh proxy cache 1\n"
+FORMAT: Final = b"raftmesh proxy cache 2\n"
 MACHINE_ID: Final = Path("/etc/machine-id")
 SECRET_BYTES: Final = 32
-_FINAL: Final = sodium.crypto_secretstream_xchacha20poly1305_TAG_FINAL
+_SALT_BYTES: Final = 32
+_KEY_LABEL: Final = b"raftmesh proxy cache 1\n"  # the same for all formats
 _UNREADABLE: Final = "is damaged, or was written on another host or with another key"
 
 
@@ -37,7 +41,7 @@ def host_key(secret_path: Path) -> bytes:
     host = b""
     with contextlib.suppress(FileNotFoundError):
         host = MACHINE_ID.read_bytes().strip()
-    return hmac.digest(secret, FORMAT + (host or os.uname().nodename.encode()), hashlib.sha256)
+    return hmac.digest(secret, _KEY_LABEL + (host or os.uname().nodename.encode()), hashlib.sha256)
 
 
 def create_secret(path: Path) -> Path:
@@ -50,33 +54,30 @@ def create_secret(path: Path) -> Path:
 
 def write(path: Path, key: bytes, chunks: Iterable[bytes]) -> None:
     """Replace the file. After a failure or a power loss it is the old one or the new one. Raises OSError."""
-    state = sodium.crypto_secretstream_xchacha20poly1305_state()
+    salt = os.urandom(_SALT_BYTES)
+    cipher = _cipher(key, salt)
     with _replacing(path) as file:
-
-        def push(chunk: bytes, tag: int = 0) -> None:
-            encrypted = sodium.crypto_secretstream_xchacha20poly1305_push(state, chunk, tag=tag)
+        file.write(FORMAT + salt)
+        for number, chunk in enumerate(itertools.chain(filter(None, chunks), [b""])):
+            encrypted = cipher.encrypt(number.to_bytes(12), chunk, None)
             file.write(len(encrypted).to_bytes(4) + encrypted)
-
-        file.write(FORMAT + sodium.crypto_secretstream_xchacha20poly1305_init_push(state, key))
-        for chunk in chunks:
-            push(chunk)
-        push(b"", _FINAL)
 
 
 def read(path: Path, key: bytes) -> Iterator[bytes]:
     """The chunks. Raises OSError; ValueError, at the latest after the last chunk, unless they are all as written."""
-    state = sodium.crypto_secretstream_xchacha20poly1305_state()
-    with open(path, "rb") as file, contextlib.suppress(CryptoError):
+    with open(path, "rb") as file, contextlib.suppress(InvalidTag):
         if file.read(len(FORMAT)) != FORMAT:
             raise ValueError("is damaged, or has the format of another release")
-        header = file.read(sodium.crypto_secretstream_xchacha20poly1305_HEADERBYTES)
-        sodium.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key)
+        cipher, numbers = _cipher(key, file.read(_SALT_BYTES)), itertools.count()
         while (size := int.from_bytes(file.read(4))) <= os.fstat(file.fileno()).st_size - file.tell():
-            chunk, tag = sodium.crypto_secretstream_xchacha20poly1305_pull(state, file.read(size))
-            if tag == _FINAL:
+            if not (chunk := cipher.decrypt(next(numbers).to_bytes(12), file.read(size), None)):
                 return
             yield chunk
     raise ValueError(_UNREADABLE)
+
+
+def _cipher(key: bytes, salt: bytes) -> ChaCha20Poly1305:
+    return ChaCha20Poly1305(hmac.digest(key, FORMAT + salt, hashlib.sha256))
 
 
 def _replacing(path: Path) -> contextlib.AbstractContextManager[IO[bytes]]:

@@ -1,16 +1,24 @@
 """The resources that Envoy has, as seen in the messages of delta xDS. Without clock and I/O.
 
-The numbers of the fields are those of envoy/service/discovery/v3/discovery.proto. All methods that take a message raise
-ValueError if it is not valid protobuf.
+The messages are those of protos/cache.proto, compiled by scripts/make_messages.py. All methods that take a message
+raise DecodeError if it is not valid protobuf.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Final, NamedTuple
+from pathlib import Path
+from typing import Any, Final
 
-from dp.rpc.wire import Fields, field, text
+from google.protobuf import descriptor_pb2, message_factory
+
 from mesh.proxies.types import CACHED_EPOCHS
+
+_FILES = descriptor_pb2.FileDescriptorSet.FromString(Path(__file__).with_name("messages.bin").read_bytes())
+_MESSAGES: dict[str, Any] = message_factory.GetMessages(_FILES.file)
+Request, Response, Resource = (
+    _MESSAGES[f"raftmesh.dp.{name}"] for name in ("Request", "Response", "Resource")
+)
 
 WILDCARD_TYPES: Final = (".Cluster", ".Listener")
 # No resource has this version, so that the control plane sends it again, or removes it.
@@ -22,27 +30,9 @@ Resources = dict[str, dict[str, bytes]]
 """Type URL -> name -> an encoded envoy.service.discovery.v3.Resource."""
 
 
-class _Request(NamedTuple):
-    """versions: of what Envoy has, in its first request of a type. error: None for an ACK."""
-
-    type_url: str
-    subscribe: list[str]
-    unsubscribe: list[str]
-    versions: dict[str, str]
-    nonce: str
-    error: str | None
-
-
-def _request(message: bytes) -> _Request:
-    found = Fields(message)
-    versions = {entry.text(1): entry.text(2) for entry in map(Fields, found.all(5))}
-    error = next((Fields(status).text(2) for status in found.all(7)), None)
-    return _Request(found.text(2), found.texts(3), found.texts(4), versions, found.text(6), error)
-
-
 def name_of(resource: bytes) -> str:
     """The name in an encoded Resource."""
-    return Fields(resource).text(3)
+    return str(Resource.FromString(resource).name)
 
 
 def epoch_note(resources: Resources) -> bytes:
@@ -51,8 +41,13 @@ def epoch_note(resources: Resources) -> bytes:
     clusters = (
         each for url, found in resources.items() if url.endswith(".Cluster") for each in found.values()
     )
-    epochs = " ".join(sorted({Fields(each).text(1).partition("@")[2] for each in clusters} - {""}))
-    return field(1, field(3, field(1, text(1, CACHED_EPOCHS), field(2, text(3, epochs))))) if epochs else b""
+    epochs = " ".join(
+        sorted({Resource.FromString(each).version.partition("@")[2] for each in clusters} - {""})
+    )
+    note = Request()
+    if epochs:
+        note.node.metadata.fields[CACHED_EPOCHS].string_value = epochs
+    return bytes(note.SerializeToString())
 
 
 class Mirror:
@@ -72,16 +67,15 @@ class Mirror:
     def request(self, message: bytes) -> bytes:
         """Take a message of Envoy; returns what the control plane gets. That differs if Envoy has resources that are
         missing here, because a runner was killed before it saved them: they are asked for again."""
-        asked = _request(message)
+        asked = Request.FromString(message)
         have, in_use = self._resources.setdefault(asked.type_url, {}), self._in_use[asked.type_url]
-        changes = self._unanswered.pop((asked.type_url, asked.nonce), {})
-        if asked.error is not None:
-            is_partial = asked.error.startswith(_PARTLY_REJECTED)
-            changes = {
-                name: changes[name] for name in changes if is_partial and f" {name}: " not in asked.error
-            }
-        in_use.update(asked.subscribe, asked.versions)
-        for name, resource in (changes | dict.fromkeys(asked.unsubscribe)).items():
+        changes = self._unanswered.pop((asked.type_url, asked.response_nonce), {})
+        if asked.HasField("error_detail"):
+            error = asked.error_detail.message.decode(errors="replace")
+            is_partial = error.startswith(_PARTLY_REJECTED)
+            changes = {name: changes[name] for name in changes if is_partial and f" {name}: " not in error}
+        in_use.update(asked.resource_names_subscribe, asked.initial_resource_versions)
+        for name, resource in (changes | dict.fromkeys(asked.resource_names_unsubscribe)).items():
             self.changes += have.get(name) != resource
             if resource is None:
                 have.pop(name, None)
@@ -89,22 +83,23 @@ class Mirror:
             else:
                 have[name] = resource
                 in_use.add(name)
-        if asked.versions:
+        if asked.initial_resource_versions:
             self._known_types.add(asked.type_url)
             self.changes += len(have.keys() - in_use)  # for `prune`
-        # Of two entries of a map with the same key, the later one counts.
-        return message + b"".join(
-            field(5, text(1, name), text(2, UNKNOWN_VERSION))
-            for name, version in asked.versions.items()
-            if Fields(have.get(name, b"")).text(1) != version
-        )
+        outdated = {
+            name: UNKNOWN_VERSION
+            for name, version in asked.initial_resource_versions.items()
+            if Resource.FromString(have.get(name, b"")).version != version
+        }
+        # Concatenated messages are merged. Of two entries of a map with the same key, the later one counts.
+        return message + bytes(Request(initial_resource_versions=outdated).SerializeToString())
 
     def response(self, message: bytes) -> None:
         """Take a message of the control plane. It counts when Envoy has answered it."""
-        found = Fields(message)
-        type_url = found.text(4)
-        sent = {name_of(each): each for each in found.all(2)}
-        self._unanswered[type_url, found.text(5)] = dict.fromkeys(found.texts(6)) | sent
+        response = Response.FromString(message)
+        type_url = response.type_url
+        sent = {name_of(each): each for each in response.resources}
+        self._unanswered[type_url, response.nonce] = dict.fromkeys(response.removed_resources) | sent
         self._in_use[type_url].update(sent)
         self._known_types.add(type_url)
 
@@ -124,14 +119,19 @@ class Replay:
 
     def answer(self, message: bytes) -> bytes | None:
         """The response to a request; None if it needs none."""
-        asked = _request(message)
+        asked = Request.FromString(message)
         have = self._resources.get(asked.type_url, {})
         is_wildcard = asked.type_url.endswith(WILDCARD_TYPES) and asked.type_url not in self._started
         self._started.add(asked.type_url)
-        names = [name for name in (have if is_wildcard else asked.subscribe) if name not in asked.versions]
-        found = [field(2, have[name]) for name in names if name in have]
+        names = [
+            name
+            for name in (have if is_wildcard else asked.resource_names_subscribe)
+            if name not in asked.initial_resource_versions
+        ]
+        response = Response(resources=[have[name] for name in names if name in have])
         if not asked.type_url.endswith(".Secret"):  # Envoy must wait for a certificate, but for nothing else
-            found += [text(6, name) for name in names if name not in have]
-        if not found and not is_wildcard:
+            response.removed_resources.extend(name for name in names if name not in have)
+        if not (response.resources or response.removed_resources or is_wildcard):
             return None
-        return b"".join((*found, text(4, asked.type_url), text(5, "cache")))
+        response.type_url, response.nonce = asked.type_url, "cache"
+        return bytes(response.SerializeToString())

@@ -22,7 +22,7 @@ from dp.control_plane import Bootstrap
 from dp.envoy.admin import Admin, admin_address, parsed
 from dp.http.client import Failed
 from dp.options import Options
-from dp.rpc.transport import UNAVAILABLE, RpcError, Stream, serving
+from dp.rpc import UNAVAILABLE, RpcError, Stream, serving
 from mesh.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")

@@ -1,6 +1,6 @@
 """The bootstrap and the resources of a proxy, in memory, and soon after each change on disk.
 
-The first chunk of the file is JSON with the bootstrap. Each other one has a type URL (field 1) and resources (2).
+The first chunk of the file is JSON with the bootstrap. Each other one is a Response with some resources of one type.
 """
 
 from __future__ import annotations
@@ -16,10 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from dp.cache import encrypted_file
-from dp.cache.mirror import Mirror, Resources, name_of
+from dp.cache.mirror import Mirror, Resources, Response, name_of
 from dp.control_plane import Bootstrap, redirection_of
 from dp.options import Options
-from dp.rpc.wire import Fields, field, text
 from dp.workdir import locked_dir
 
 log = logging.getLogger("raftmesh.dp")
@@ -56,9 +55,9 @@ class Cache:
             head = json.loads(next(chunks))
             if head["proxy"] != self._proxy:
                 raise ValueError("is for another Dataplane, control plane, redirection or --work-dir")
-            for chunk in map(Fields, chunks):
-                self.resources.setdefault(chunk.text(1), {}).update(
-                    (name_of(each), each) for each in chunk.all(2)
+            for chunk in map(Response.FromString, chunks):
+                self.resources.setdefault(chunk.type_url, {}).update(
+                    (name_of(each), each) for each in chunk.resources
                 )
         except FileNotFoundError:
             return
@@ -142,9 +141,9 @@ def _chunks(head: bytes, resources: dict[str, list[bytes]]) -> Iterator[bytes]:
     yield head
     for type_url, found in resources.items():
         for at in range(0, len(found), RESOURCES_PER_CHUNK):
-            yield text(1, type_url) + b"".join(
-                field(2, each) for each in found[at : at + RESOURCES_PER_CHUNK]
-            )
+            yield Response(
+                type_url=type_url, resources=found[at : at + RESOURCES_PER_CHUNK]
+            ).SerializeToString()
 
 
 @contextlib.asynccontextmanager

@@ -106,10 +106,13 @@ def _read(place: Place) -> bytes:
         raise ValueError("it is not a regular file of this user")
     if found.st_size > 2 * TOKEN_FILE_BYTES_MAX:
         raise ValueError("it is too large")
+    content = place.path.read_bytes()
     if place.key is None:
-        return place.path.read_bytes()
-    from dp.cache import encrypted_file
+        return content
+    from dp.cache import encrypted_file, former_format
 
+    if content.startswith(former_format.FORMAT):
+        return former_format.read_first_chunk(content.removeprefix(former_format.FORMAT), place.key)
     return b"".join(encrypted_file.read(place.path, place.key))
 
 

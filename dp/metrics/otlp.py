@@ -1,63 +1,57 @@
-"""Encodes metrics as OTLP. The numbers of the fields are those of opentelemetry/proto/metrics/v1/metrics.proto."""
+"""Encodes metrics as OTLP."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from functools import lru_cache
-from typing import Final
+from typing import Any
 
-from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope
-from dp.rpc.wire import double, field, fixed64, integer, text
+from opentelemetry.proto.metrics.v1 import metrics_pb2
 
-_GAUGE, _SUM, _HISTOGRAM = 5, 7, 9
-_CUMULATIVE: Final = integer(2, 2)
-_MONOTONIC: Final = integer(3, True)
+from dp.metrics.open_telemetry import Metric, Scope
+
+_CUMULATIVE = metrics_pb2.AGGREGATION_TEMPORALITY_CUMULATIVE
 
 
 def encoded(metrics: Mapping[Scope, Iterable[Metric]], now_ns: int, resource: Mapping[str, str]) -> bytes:
-    """An ExportMetricsServiceRequest. resource: the attributes that say whose metrics they are."""
-    groups = [
-        field(
-            2,
-            field(1, text(1, scope.name), text(2, scope.version), _attributes(3, scope.attributes)),
-            *(field(2, text(1, each.name), text(2, each.help), _data(each, now_ns)) for each in found),
-            text(3, scope.schema_url),
-        )
-        for scope, found in metrics.items()
-    ]
-    return field(1, field(1, _attributes(1, resource.items())), *groups)
+    """Return an ExportMetricsServiceRequest. resource: the attributes that say whose metrics they are."""
+    request = metrics_pb2.MetricsData()  # it has the same fields
+    of_resource = request.resource_metrics.add()
+    _add_attributes(of_resource.resource, resource.items())
+    for scope, members in metrics.items():
+        group = of_resource.scope_metrics.add(schema_url=scope.schema_url)
+        group.scope.name, group.scope.version = scope.name, scope.version
+        _add_attributes(group.scope, scope.attributes)
+        for metric in members:
+            _add_data(group.metrics.add(name=metric.name, description=metric.help), metric, now_ns)
+    return request.SerializeToString()
 
 
-def _data(metric: Metric, now_ns: int) -> bytes:
+def _add_data(message: metrics_pb2.Metric, metric: Metric, now_ns: int) -> None:
     if metric.type == "histogram":
-        return field(_HISTOGRAM, *(_distribution(each, now_ns) for each in metric.distributions), _CUMULATIVE)
-    points = [_point(each, now_ns) for each in metric.points]
-    return field(_GAUGE, *points) if metric.type == "gauge" else field(_SUM, *points, _CUMULATIVE, _MONOTONIC)
+        message.histogram.aggregation_temporality = _CUMULATIVE
+        for distribution in metric.distributions:
+            added = message.histogram.data_points.add(
+                time_unix_nano=_fixed64(distribution.time_ns or now_ns),
+                count=_fixed64(distribution.count),
+                sum=distribution.sum,
+                bucket_counts=map(_fixed64, distribution.counts),
+                explicit_bounds=distribution.bounds,
+            )
+            _add_attributes(added, distribution.attributes)
+        return
+    if metric.type != "gauge":
+        message.sum.aggregation_temporality, message.sum.is_monotonic = _CUMULATIVE, True
+    points = (message.gauge if metric.type == "gauge" else message.sum).data_points
+    for point in metric.points:
+        time_ns = _fixed64(point.time_ns or now_ns)
+        _add_attributes(points.add(time_unix_nano=time_ns, as_double=point.value), point.attributes)
 
 
-def _point(point: Point, now_ns: int) -> bytes:
-    return field(
-        1, fixed64(3, point.time_ns or now_ns), double(4, point.value), _attributes(7, point.attributes)
-    )
+def _fixed64(value: int) -> int:
+    """Return the nearest value that the field can hold; applications may report anything."""
+    return min(max(value, 0), (1 << 64) - 1)
 
 
-def _distribution(found: Distribution, now_ns: int) -> bytes:
-    return field(
-        1,
-        fixed64(3, found.time_ns or now_ns),
-        fixed64(4, found.count),
-        double(5, found.sum),
-        # Packed: the values without their tags.
-        field(6, *(fixed64(6, count)[1:] for count in found.counts)),
-        field(7, *(double(7, bound)[1:] for bound in found.bounds)),
-        _attributes(9, found.attributes),
-    )
-
-
-def _attributes(number: int, attributes: Iterable[tuple[str, str]]) -> bytes:
-    return b"".join(_attribute(number, key, value) for key, value in attributes)
-
-
-@lru_cache(maxsize=256)
-def _attribute(number: int, key: str, value: str) -> bytes:
-    return field(number, text(1, key), field(2, text(1, value)))
+def _add_attributes(message: Any, attributes: Iterable[tuple[str, str]]) -> None:
+    for key, value in attributes:
+        message.attributes.add(key=key).value.string_value = value

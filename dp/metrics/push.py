@@ -13,7 +13,6 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-from dp.http.client import Address
 from dp.metrics.endpoint import Endpoint, Published
 from dp.metrics.open_telemetry import Scope, batches, converted
 from dp.metrics.otlp import encoded
@@ -71,7 +70,7 @@ class Pushes:
 
     async def _push(self, collector: Collector) -> None:
         from dp.otel.exporter import METHODS
-        from dp.rpc.transport import Channel, RpcError
+        from dp.rpc import Channel, RpcError
 
         async def export(timeout_s: float) -> str:
             try:
@@ -83,7 +82,7 @@ class Pushes:
             return ""
 
         last_error = ""
-        with contextlib.closing(Channel(Address(path=collector.socket))) as channel:
+        with contextlib.closing(Channel(f"unix:{collector.socket}")) as channel:
             try:
                 while True:
                     error = await export(EXPORT_S)

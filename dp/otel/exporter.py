@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import ssl
 import zlib
+from pathlib import Path
 from typing import Final
 
 from dp.http.client import Address, Failed, requested
 from dp.otel.targets import Target
-from dp.rpc.transport import UNAVAILABLE, Channel, RpcError
+from dp.rpc import UNAVAILABLE, Channel, RpcError, tcp, tls
 
 METHODS: Final = {
     "traces": "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
@@ -27,7 +28,7 @@ class Exporter:
         self._method = METHODS[signal]
         context = _tls_context(target) if target.has_tls else None
         self._address = Address(host=target.host, port=target.port, context=context)
-        self._channel = None if target.path else Channel(self._address)
+        self._channel = None if target.path else _channel(target)
 
     async def export(self, request: bytes) -> bytes:
         """The collector's answer. Raises RpcError."""
@@ -62,6 +63,18 @@ class Exporter:
     def close(self) -> None:
         if self._channel is not None:
             self._channel.close()
+
+
+def _channel(target: Target) -> Channel:
+    files = (
+        target.ca or ssl.get_default_verify_paths().cafile,
+        target.key or target.certificate,
+        target.certificate,
+    )
+    credentials = (
+        tls(*(Path(file).read_bytes() if file else None for file in files)) if target.has_tls else None
+    )
+    return Channel(tcp(target.host, target.port), credentials, gzip=target.gzip)
 
 
 def _tls_context(target: Target) -> ssl.SSLContext:

@@ -17,7 +17,7 @@ from dp.metrics.push import INTERVAL_S, Collector
 from dp.otel.environment import Variables
 from dp.otel.exporter import METHODS, Exporter
 from dp.otel.targets import Backend, backends_in, target_of
-from dp.rpc.transport import RpcError, Stream, serving
+from dp.rpc import RpcError, Stream, serving
 from mesh.formats.durations import parse_s
 
 log = logging.getLogger("raftmesh.dp")
@@ -42,10 +42,6 @@ class _Route:
             log.error("%s are not sent: %s", self._name, error)
             return
         log.info("%s go to %s, port %d", self._name, target.host, target.port)
-        if target.gzip and not target.path:
-            log.warning(
-                "%s: OTEL_EXPORTER_OTLP_COMPRESSION only has an effect with http/protobuf", self._name
-            )
 
     async def forward(self, stream: Stream) -> None:
         if self.exporter is None:

@@ -1,6 +1,6 @@
 """The messages of KDS, from a private descriptor pool, and the names of its gRPC methods.
 
-The descriptors (messages.bin) are made from the files in protos/ by scripts/make_kds_messages.py. The pool is private
+The descriptors (messages.bin) are made from the files in protos/ by scripts/make_messages.py. The pool is private
 because other packages may install modules for the same messages. Bytes are always made with `serialize`: otherwise the
 order of protobuf's maps is random, and equal resources would have different versions.
 """

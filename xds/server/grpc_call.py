@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping
 from typing import Protocol
 from urllib.parse import quote
 
-from grpclib.const import Status
 from h2.exceptions import ProtocolError
 
 from xds.limits import (
@@ -32,6 +31,26 @@ _PREFIX = struct.Struct(">BI")
 _DATA_BYTES = FRAME_BYTES - 9
 _HEADER_BYTES = 128  # two strings and their entry in a dict
 _HEADERS = ((":status", "200"), ("content-type", "application/grpc"))
+# gRPC's status codes, in the order of their numbers.
+_CODES = (
+    "OK",
+    "CANCELLED",
+    "UNKNOWN",
+    "INVALID_ARGUMENT",
+    "DEADLINE_EXCEEDED",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "PERMISSION_DENIED",
+    "RESOURCE_EXHAUSTED",
+    "FAILED_PRECONDITION",
+    "ABORTED",
+    "OUT_OF_RANGE",
+    "UNIMPLEMENTED",
+    "INTERNAL",
+    "UNAVAILABLE",
+    "DATA_LOSS",
+    "UNAUTHENTICATED",
+)
 _UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
 
@@ -165,7 +184,7 @@ class Call:
             return
         self.closed()
         text = quote(detail.strip().encode(errors="replace")[:STATUS_BYTES_MAX], _UNESCAPED)
-        status = (("grpc-status", str(Status[code].value)), ("grpc-message", text))
+        status = (("grpc-status", str(_CODES.index(code))), ("grpc-message", text))
         h2 = self._connection.h2
         with contextlib.suppress(ProtocolError):  # the client has closed the stream, too
             h2.send_headers(

@@ -7,6 +7,7 @@ import pytest
 
 from dp.cache import encrypted_file
 from dp.cache.encrypted_file import create_secret, host_key, read, write
+from dp.cache.former_format import read_first_chunk
 from dp.errors import BadInput
 
 KEY, CHUNKS = bytes(32), [b"private key", b"listener"]
@@ -50,3 +51,15 @@ def test_a_write_that_fails_leaves_the_old_file(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="full"):
         write(tmp_path / "file", KEY, failing())
     assert [list(read(each, KEY)) for each in tmp_path.iterdir()] == [CHUNKS]
+
+
+def test_a_token_file_that_libsodium_wrote_is_read() -> None:
+    written = bytes.fromhex(
+        "4bb2c35b1f8e68128da4384e7ccdbdf55a2111d3349159fb0000002d0dfb87dda9e4c890dc5931928bd2e8e2d9442d32233815"
+        "ae42d57f50dfc97975d86b359c9aafae1d365e42f2e4"
+    )
+    assert read_first_chunk(written, KEY) == b'{"token": "a renewed token"}'
+    for at in (*range(24), *range(28, len(written))):
+        for damaged in (written[:at], written[:at] + bytes([written[at] ^ 1]) + written[at + 1 :]):
+            with pytest.raises(ValueError):
+                read_first_chunk(damaged, KEY)

@@ -10,7 +10,7 @@ import pytest
 from chaos.virtual_time import run
 from dp.cache.relay import Relay
 from dp.cache.store import Cache
-from dp.rpc.transport import RpcError
+from dp.rpc import RpcError
 from tests.support.dp.cache.messages import Response, accept, request, response
 from xds.types import CLUSTER
 

@@ -42,7 +42,7 @@ def described(descriptor: Descriptor) -> set[tuple[str, str, int]]:
 
 @pytest.mark.parametrize("proto", PROTOS, ids=lambda path: path.stem)
 def test_the_descriptors_are_those_of_the_files(proto: Path) -> None:
-    """Otherwise run scripts/make_kds_messages.py."""
+    """Otherwise run scripts/make_messages.py."""
     fields = declared(proto)
     depth = package(proto).count(".") + 2
     tops = {".".join(name.split(".")[:depth]) for name, _, _ in fields}

@@ -1,1 +1,0 @@
-"""gRPC and protobuf for the runner, in little memory: messages are bytes, of which it reads few fields."""
