@@ -20,7 +20,7 @@ Two rules keep a lagging replica from breaking a proxy:
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -83,14 +83,14 @@ class AdmittedHeaders(dict[str, str]):
     """The headers of an open stream, for a later check: its token may have expired since it was admitted."""
 
 
-class Admission(Protocol):
-    """Decides whether a proxy may open a stream, and prepares for it (e.g. registers the proxy)."""
+class Authenticator(Protocol):
+    """Checks the credentials of a proxy. Has no side effects, so it may be asked any number of times."""
 
     async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """Return to admit; raise StreamRefused("UNAUTHENTICATED", "...") otherwise.
 
         headers: the call's initial metadata, lower-case names; the token is in "authorization".
-        Called before `ConfigSource.connect`, once per stream; later checks have AdmittedHeaders.
+        Checks of a stream that is already open have AdmittedHeaders.
         """
 
 
@@ -98,7 +98,7 @@ class Freshness(Protocol):
     """Delays a stream while its client may have a newer configuration than the source."""
 
     async def wait(self, resumed: bool, node_id: str) -> bool:
-        """Return to continue; raise StreamRefused to end the stream. Called before `Admission.admit`.
+        """Return to continue; raise StreamRefused to end the stream. Called before `Authenticator.admit`.
 
         resumed: the client has resources from an earlier stream, here or at another replica.
         Returns whether those may still be newer; then the client only gets its certificate, until `catch_up` returns.
@@ -111,32 +111,7 @@ class Freshness(Protocol):
         """Return once a quorum has confirmed that this replica is current; raise StreamRefused if none does soon."""
 
 
-class AlwaysFresh:
-    """For a single source, than which nothing can be newer."""
-
-    async def wait(self, resumed: bool, node_id: str) -> bool:
-        return False
-
-    async def catch_up(self, node_id: str) -> None:
-        return None
-
-    async def confirm(self) -> None:
-        return None
-
-
 EndStream = Callable[[str, str], None]
 """Ends a stream with the name of a gRPC status and its detail."""
 WatchToken = Callable[[NodeInfo, Mapping[str, str], EndStream], AbstractContextManager[None]]
 """During the block, ends an admitted stream as soon as the token in its headers is no longer valid."""
-
-
-def unwatched(node: NodeInfo, headers: Mapping[str, str], end: EndStream) -> AbstractContextManager[None]:
-    """The WatchToken of servers whose proxies need no token."""
-    return nullcontext()
-
-
-class AdmitAll:
-    """Admits every proxy: for tests, and for control planes with authentication type `none`."""
-
-    async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
-        return None

@@ -28,6 +28,7 @@ from bench.xds.bare_server import BareServer
 from bench.xds.bench_derive import MESH
 from bench.xds.envoys import FEATURES, open_many_files
 from bench.xds.meshes import JOINING, Mesh
+from chaos.memory.admission import admit_all
 from cp.process.garbage_collection import configure_worker_gc, resident_bytes
 from xds.config_source import NodeInfo
 from xds.envoy.limits import LINGER_S
@@ -132,7 +133,7 @@ class Cell:
             linger=partial(loop.call_later, LINGER_S),
         )
         self.turns = Turns()
-        server, self.bare = AdsServer(self.source, None, [self.meter]), BareServer()
+        server, self.bare = AdsServer(self.source, admit_all(), [self.meter]), BareServer()
         before_bytes = resident_bytes()
         load = await start_load(await server.start("127.0.0.1:0"), f"{MESH}.dp-", *SECRETS)
         bare_load = await start_load(await self.bare.start(), "bare-", "--ack-only")

@@ -34,7 +34,7 @@ from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
 from cp.net.tls_server import TlsServer
 from xds.server.addresses import plain_address
-from xds.server.ads_server import AdsServer
+from xds.server.budgets import CpuBudget
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -67,6 +67,24 @@ class GrpcServer(Protocol):
     async def stop(self, grace: float = 1.0) -> None: ...
 
 
+class GrpcService(Protocol):
+    """Serves the gRPC connections of a port: the ADS server, or a Relay."""
+
+    @property
+    def cpu(self) -> CpuBudget:
+        """The budget of addresses, which is also charged for handshakes and HTTP requests."""
+
+    @property
+    def unbuffered(self) -> bool:
+        """Whether its connections are mostly idle, and should hold no TLS buffers (tls_socket.py)."""
+
+    def protocol(self, address: str, on_lost: Callable[[], None]) -> asyncio.Protocol:
+        """Return the protocol for one connection from an IP address. on_lost: called when it has closed."""
+
+    async def stop(self, grace: float) -> None:
+        """End all calls within `grace` seconds."""
+
+
 class DpServer:
     """Serves one gRPC server and one HTTP application on a socket.
 
@@ -76,7 +94,7 @@ class DpServer:
 
     def __init__(
         self,
-        grpc: GrpcServer,
+        grpc: GrpcService,
         app: web.Application,
         tls: ssl.SSLContext | None,
         first_bytes_timeout: float = FIRST_BYTES_TIMEOUT_S,
@@ -103,9 +121,7 @@ class DpServer:
             max_field_size=HEADER_BYTES_MAX,
             max_headers=HEADERS_MAX,
         )
-        self.strangers = strangers.Strangers()
         self._first_bytes_timeout = first_bytes_timeout
-        self._directory = ""
         self._listener: TlsServer | None = None
         # Each with the address that it counts for; None for one that was refused.
         self._connections: dict[asyncio.BaseTransport, str | None] = {}
@@ -114,25 +130,17 @@ class DpServer:
 
     async def start(self, listening: socket.socket) -> None:
         """Serve on a bound socket, and close it in `stop`. Raises OSError."""
-        path = ""
-        if not isinstance(self._grpc, AdsServer):
-            self._directory = tempfile.mkdtemp(
-                prefix="raftmesh-grpc-"
-            )  # mode 0700: other users have no access
-            path = str(Path(self._directory) / "grpc.sock")
-            await self._grpc.start(f"unix:{path}")
         await self._runner.setup()
         self._timeouts = ClientTimeouts(self._head_timeout, API_WRITE_S)
-        if isinstance(self._grpc, AdsServer):
-            self._timeouts.cpu = self._grpc.budgets.addresses
+        self._timeouts.cpu = self._grpc.cpu
         self._listener = TlsServer(
             listening,
             self._tls,
-            lambda: ProtocolDetector(self, path),
+            lambda: ProtocolDetector(self),
             self._per_address.alike(),
             handshake_timeout_s=HANDSHAKE_TIMEOUT_S,
             shutdown_timeout_s=FLUSH_TIMEOUT_S,
-            unbuffered=not path,
+            unbuffered=self._grpc.unbuffered,
             cpu=self._timeouts.cpu,
         )
 
@@ -148,9 +156,6 @@ class DpServer:
                 await self._empty.wait()  # gRPC has ended the streams; the last bytes are still in flight
         for connection in list(self._connections):
             cast("asyncio.Transport", connection).abort()
-        if self._directory:
-            shutil.rmtree(self._directory, ignore_errors=True)
-            self._directory = ""
 
     def http_protocol(self) -> asyncio.Protocol:
         """A new HTTP/1.1 protocol for one connection."""
@@ -158,20 +163,14 @@ class DpServer:
         assert server is not None and timeouts is not None, "both are set before connections are accepted"
         return _Http(server(), timeouts, self)
 
-    def grpc_protocol(self, transport: asyncio.BaseTransport) -> asyncio.Protocol | None:
-        """A new gRPC protocol for one connection; None if it has to be relayed."""
-        if not isinstance(self._grpc, AdsServer):
-            return None
+    def grpc_protocol(self, transport: asyncio.BaseTransport) -> asyncio.Protocol:
+        """A new gRPC protocol for one connection."""
         address = self._connections.get(transport)
         return self._grpc.protocol(plain_address(address) if address else "", partial(self.closed, transport))
 
     @property
     def first_bytes_timeout(self) -> float:
         return self._first_bytes_timeout
-
-    def judged(self, peer: str, is_admitted: bool) -> None:
-        """A relayed gRPC server has admitted or refused a call. peer: gRPC's `peer()` of it."""
-        self.strangers.judged(name_of(peer), is_admitted)
 
     def opened(self, transport: asyncio.BaseTransport) -> bool:
         """Count a connection. Returns False if its address exceeds the limit."""
@@ -205,9 +204,8 @@ class _Http(Connection):
 class ProtocolDetector(asyncio.Protocol):
     """A new connection, until its first bytes identify the protocol."""
 
-    def __init__(self, server: DpServer, relay_path: str) -> None:
+    def __init__(self, server: DpServer) -> None:
         self._server = server
-        self._relay_path = relay_path
         self._received = b""
         self._transport: asyncio.Transport
         self._timer: asyncio.TimerHandle
@@ -228,10 +226,7 @@ class ProtocolDetector(asyncio.Protocol):
             return  # it timed out, but TLS still delivers decrypted data
         self._received += data
         if self._received.startswith(PREFACE):
-            if (protocol := self._server.grpc_protocol(self._transport)) is not None:
-                self._hand_to(protocol)
-            else:
-                self._relay()
+            self._hand_to(self._server.grpc_protocol(self._transport))
         elif not PREFACE.startswith(self._received):
             self._hand_to(self._server.http_protocol())
 
@@ -241,56 +236,40 @@ class ProtocolDetector(asyncio.Protocol):
         protocol.connection_made(self._transport)
         protocol.data_received(self._received)
 
-    def _relay(self) -> None:
-        self._timer.cancel()
-        self._transport.pause_reading()
-        relay = _Relay(self._server, self._transport, self._received)
-        self._transport.set_protocol(relay.client)
-        relay.connect(self._relay_path)
 
+class Relay:
+    """A GrpcService that forwards connections to a server of grpc.aio on a private Unix socket."""
 
-class _Relay:
-    """Connects a client's connection with one of gRPC's."""
+    unbuffered = False
 
-    def __init__(self, server: DpServer, transport: asyncio.Transport, received: bytes) -> None:
+    def __init__(self, server: GrpcServer) -> None:
         self._server = server
-        self._transport = transport
-        self._task: asyncio.Task[None] | None = None
-        address = address_of(transport)
-        self._name = socket_name(address)
-        self.client = _Half(self._client_lost, received, strangers.BYTES_MAX)
-        self.client.transport = transport
-        server.strangers.add(self._name, address, self.client.lift_limit, transport.abort)
+        self._directory = ""
+        self.cpu = CpuBudget()
+        self.strangers = strangers.Strangers()
 
-    def connect(self, path: str) -> None:
-        self._task = asyncio.get_running_loop().create_task(self._connect(path))
+    async def start(self) -> None:
+        """Start the server. Raises OSError."""
+        self._directory = tempfile.mkdtemp(prefix="raftmesh-grpc-")  # mode 0700: other users have no access
+        await self._server.start(f"unix:{self._path}")
 
-    async def _connect(self, path: str) -> None:
-        inner = _Half(self._transport.close)
-        try:
-            with contextlib.suppress(OSError):  # the server is stopping
-                await asyncio.get_running_loop().create_unix_connection(
-                    lambda: inner, sock=await _connected(path, self._name)
-                )
-                assert inner.transport is not None
-                inner.transport.set_write_buffer_limits(RELAY_BUFFER_MAX)
-                self._transport.set_write_buffer_limits(RELAY_BUFFER_MAX)
-                inner.join(self._transport)
-                self._transport.resume_reading()
-                self.client.join(inner.transport)
-        finally:
-            if (
-                self.client.peer is None
-            ):  # for any reason: otherwise the proxy would wait for a response for ever
-                self._transport.close()
+    async def stop(self, grace: float) -> None:
+        """Stop the server. Idempotent."""
+        await self._server.stop(grace)
+        if self._directory:
+            shutil.rmtree(self._directory, ignore_errors=True)
 
-    def _client_lost(self) -> None:
-        self._server.strangers.forget(self._name)
-        self._server.closed(self._transport)
-        if self._task is not None and not self._task.done():
-            self._task.cancel()
-        if self.client.peer is not None:
-            self.client.peer.close()
+    def protocol(self, address: str, on_lost: Callable[[], None]) -> asyncio.Protocol:
+        """See GrpcService."""
+        return _Relayed(self._path, self.strangers, on_lost)
+
+    def judged(self, peer: str, is_admitted: bool) -> None:
+        """Record that the server has admitted or refused a call. peer: gRPC's `peer()` of it."""
+        self.strangers.judged(name_of(peer), is_admitted)
+
+    @property
+    def _path(self) -> str:
+        return str(Path(self._directory) / "grpc.sock")
 
 
 async def _connected(path: str, name: bytes) -> socket.socket:
@@ -358,3 +337,44 @@ class _Half(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._lost()
+
+
+class _Relayed(_Half):
+    """The client's side of a relay, which connects the other side to the Unix socket at `path`."""
+
+    def __init__(self, path: str, unknown: strangers.Strangers, on_lost: Callable[[], None]) -> None:
+        super().__init__(on_lost, allowance=strangers.BYTES_MAX)
+        self._path = path
+        self._strangers = unknown
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        client = self.transport = cast("asyncio.Transport", transport)
+        client.pause_reading()
+        address = address_of(client)
+        self._name = socket_name(address)
+        self._task = asyncio.get_running_loop().create_task(self._connect(client))
+        self._strangers.add(self._name, address, self.lift_limit, client.abort)
+
+    async def _connect(self, client: asyncio.Transport) -> None:
+        inner = _Half(client.close)
+        try:
+            with contextlib.suppress(OSError):  # the server is stopping
+                await asyncio.get_running_loop().create_unix_connection(
+                    lambda: inner, sock=await _connected(self._path, self._name)
+                )
+                assert inner.transport is not None
+                inner.transport.set_write_buffer_limits(RELAY_BUFFER_MAX)
+                client.set_write_buffer_limits(RELAY_BUFFER_MAX)
+                inner.join(client)
+                client.resume_reading()
+                self.join(inner.transport)
+        finally:
+            if self.peer is None:  # for any reason: otherwise the client would wait for a response for ever
+                client.close()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._strangers.forget(self._name)
+        super().connection_lost(exc)
+        self._task.cancel()
+        if self.peer is not None:
+            self.peer.close()

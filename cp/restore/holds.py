@@ -154,7 +154,7 @@ class Holds:
         self._report(stream, held)
 
     def _report(self, stream: Stream, held: HeldChanges | None) -> None:
-        connection = self._connections.of(stream.node) if stream.node is not None else None
+        connection = self._connections.of(stream.peer)
         if connection is None or (held is not None and held == connection.held):
             return
         before, connection.held = connection.held, held

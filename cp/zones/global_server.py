@@ -13,7 +13,7 @@ from aiohttp import web
 
 from cp.limits import STOP_TIMEOUT_S
 from cp.net.grpc_wakeup import Moved, unblock
-from cp.net.listener import DpServer
+from cp.net.listener import DpServer, Relay
 from cp.net.relayed_address import client_of
 from cp.pki.certificates.server_tls import server_context
 from cp.runtime.settings.schema import Config
@@ -54,8 +54,9 @@ class ZoneServer:
         self._grpc = GlobalServer(
             self.reporter.side, kds.max_msg_size, self._register, client_of, self._judged
         )
+        self._relay = Relay(self._grpc)
         self._server = DpServer(
-            self._grpc,
+            self._relay,
             app,
             server_context(config, kds) if kds.tls_enabled else None,
             setting="multizone.global.kds",
@@ -64,6 +65,7 @@ class ZoneServer:
     async def start(self, listening: socket.socket) -> None:
         """Serve on a bound socket."""
         port = self.reporter.port = listening.getsockname()[1]
+        await self._relay.start()
         await self._server.start(listening)
         if self._config.multizone.global_.kds.auth.type == "none":
             log.warning(
@@ -77,7 +79,7 @@ class ZoneServer:
             log.error("zones may wait a long time while this replica is busy: %s", error)
 
     def _judged(self, peer: str, is_admitted: bool) -> None:
-        self._server.judged(peer, is_admitted)
+        self._relay.judged(peer, is_admitted)
 
     def _register(self, server: grpc.aio.Server) -> None:
         """Add the event stream, and the renewal of tokens, for zones that run raftmesh."""

@@ -14,6 +14,7 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
+from chaos.memory.admission import AdmitAll
 from cp.proxies.server.bootstrap import Bootstrap, Settings
 from dp.envoy.reconnection import reconnecting_soon
 from dp.envoy.stats_tags import FASTER
@@ -128,7 +129,7 @@ def stored(golden: dict[str, Any]) -> Resource:
 async def answer(golden: dict[str, Any], certificate: bytes) -> Any:
     dataplane = stored(golden)
     found = {dataplane.key: dataplane}
-    bootstrap = Bootstrap(settings(golden, certificate), lambda *key: found.get(key))  # type: ignore[call-overload]
+    bootstrap = Bootstrap(settings(golden, certificate), lambda *key: found.get(key), AdmitAll())  # type: ignore[call-overload]
     app = web.Application()
     app.add_routes(bootstrap.routes())
     async with (

@@ -3,7 +3,7 @@
 Messages cross gRPC as bytes: responses are spliced from frames that all streams share, so letting
 gRPC serialise objects would lose the sharing.
 
-    server = AdsServer(source, admission, gate=Gate(rate=200, burst=100))
+    server = AdsServer(source, admission)
     await server.start("127.0.0.1:0")        or give it connections: `server.protocol(…)`
     ...
     await server.stop()
@@ -19,30 +19,20 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 
-from xds.config_source import (
-    Admission,
-    AdmitAll,
-    ConfigSource,
-    Freshness,
-    StreamRefused,
-    WatchToken,
-    unwatched,
-)
+from xds.config_source import ConfigSource, StreamRefused
 from xds.limits import FIRST_REQUEST_TIMEOUT_S
 from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect
 from xds.protocol.session import Session
 from xds.protocol.sotw import SotwSession
-from xds.server.call_budgets import CallBudgets, TokenId
-from xds.server.doubts import Doubts
+from xds.server.call_budgets import CallBudgets
 from xds.server.grpc_call import Call
 from xds.server.grpc_connection import ConnectionBudgets, GrpcConnection
 from xds.server.health import HealthSource, HealthStreams
 from xds.server.load_reports import LoadSink, LoadStreams
-from xds.server.pacing import Pacer
 from xds.server.quota import Quota, too_many
-from xds.server.stream import Observer, Stream
-from xds.server.stream_admission import Gate
+from xds.server.stream import Observer, Stream, StreamContext
+from xds.server.stream_admission import Admission, Peer
 
 log = logging.getLogger(__name__)
 
@@ -56,56 +46,43 @@ LOAD_METHOD = "StreamLoadStats"
 STOPPING = "the control plane is stopping"
 
 
-def _no_token_needed(headers: Mapping[str, str]) -> str:
-    return ""
-
-
 class AdsServer:
-    """Serves delta and state-of-the-world ADS from one source. Observers are notified of every stream."""
+    """Serves delta and state-of-the-world ADS from one source.
+
+    Args:
+        admission: Decides on every stream.
+        observers: Are notified of every ADS stream.
+        control_plane: The identifier in responses.
+        first_request_timeout: Seconds after which a stream without a request is ended.
+        drain_rate: Streams that are ended per second when the server stops; 0 for all at once.
+        health: Which health checks proxies run; none by default.
+        loads: Receives load reports; without one, proxies are told to report nothing.
+    """
+
+    unbuffered = True  # its connections are mostly idle; see cp.net.listener.GrpcService
 
     def __init__(
         self,
         source: ConfigSource,
-        admission: Admission | None = None,
+        admission: Admission,
         observers: Iterable[Observer] = (),
+        *,
         control_plane: str = "",
         first_request_timeout: float = FIRST_REQUEST_TIMEOUT_S,
-        gate: Gate | None = None,
         drain_rate: float = 0.0,
-        freshness: Freshness | None = None,
-        authentication: Admission | None = None,
-        token_id: TokenId = _no_token_needed,
         health: HealthSource | None = None,
         loads: LoadSink | None = None,
-        watch_token: WatchToken = unwatched,
-        streams_per_token: int = 0,
     ) -> None:
-        """token_id, streams_per_token: see call_budgets.py.
-        authentication: says whose a stream is without any effect; asked before a stream joins the queue of those
-        that wait to be admitted, and for health streams.
-        health: which health checks proxies run; none by default.
-        loads: receives load reports; without one, proxies are told to report nothing.
-        watch_token: for the streams of which observers are not notified.
-        """
-        self._freshness = freshness
-        self._gate = gate if gate is not None else Gate()
         self._drain_rate = drain_rate
-        self._source = source
-        self._admission = admission if admission is not None else AdmitAll()
-        self._health = HealthStreams(
-            authentication or self._admission, first_request_timeout, health, watch_token, freshness
-        )
-        self._loads = LoadStreams(
-            authentication or self._admission, first_request_timeout, loads, watch_token
-        )
-        self._authentication = authentication if authentication is not None else AdmitAll()
+        self._health = HealthStreams(admission, first_request_timeout, health)
+        self._loads = LoadStreams(admission, first_request_timeout, loads)
         self.budgets = ConnectionBudgets()
-        self.call_budgets = CallBudgets(token_id, streams_per_token)
+        self.cpu = self.budgets.addresses
+        self.call_budgets = CallBudgets(admission.token_id, admission.streams_per_token)
         self._quota = Quota()
-        self._doubts = Doubts()
-        self._observers = (_QuotaObserver(self._quota), *observers)
+        observers = (_QuotaObserver(self._quota), *observers)
+        self._context = StreamContext(source, admission, observers, first_request_timeout)
         self._control_plane = control_plane
-        self._first_request_timeout = first_request_timeout
         self._streams: dict[int, Stream] = {}
         self._stopping = asyncio.Event()
         self._server: asyncio.Server | None = None
@@ -121,7 +98,6 @@ class AdsServer:
                 call, partial(self._admit, call)
             ),
         }
-        self._pacer = Pacer(lambda job: asyncio.get_running_loop().call_soon(job))
 
     def streams(self) -> Iterator[Stream]:
         """The open streams whose proxies were admitted."""
@@ -224,25 +200,9 @@ class AdsServer:
             del self._streams[stream.id]
 
     def _open(self, session: type[Session], call: Call) -> Stream:
-        address = call.address
-        stream = Stream(
-            session(self._control_plane),
-            call,
-            self._source,
-            self._admission,
-            call.headers,
-            self._observers,
-            self._first_request_timeout,
-            self._gate,
-            self._pacer,
-            address,
-            self._freshness,
-            self._authentication,
-            self._doubts,
-            call.authenticated,
-            partial(self._admit, call),
-        )
-        self._quota.begin(stream, address)
+        peer = Peer(call.headers, call.address, call.authenticated, partial(self._admit, call))
+        stream = Stream(session(self._control_plane), call, peer, self._context)
+        self._quota.begin(stream, call.address)
         self._streams[stream.id] = stream
         return stream
 

@@ -13,16 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Protocol
 
 from mesh.concurrency import race
-from xds.config_source import (
-    Admission,
-    AdmittedHeaders,
-    AlwaysFresh,
-    Freshness,
-    NodeInfo,
-    StreamRefused,
-    WatchToken,
-    unwatched,
-)
+from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 from xds.limits import (
     FIRST_REQUEST_CHECKS,
     HEALTH_ADMISSION_S,
@@ -32,6 +23,7 @@ from xds.limits import (
 from xds.proto import msg, parse
 from xds.protocol.node import node_info
 from xds.server.quota import Quota, too_many
+from xds.server.stream_admission import Admission
 
 NO_REQUEST = "stream: no request arrived in time after it was opened"
 
@@ -102,19 +94,14 @@ class HealthStream:
 
 
 class HealthStreams:
-    """The health streams of one server. admission: must not register the proxy: this is not its main stream."""
+    """The health streams of one server. They are authenticated, but do not register their proxies."""
 
     def __init__(
-        self,
-        admission: Admission,
-        first_request_timeout: float,
-        source: HealthSource | None = None,
-        watch_token: WatchToken = unwatched,
-        freshness: Freshness | None = None,
+        self, admission: Admission, first_request_timeout: float, source: HealthSource | None = None
     ) -> None:
-        self._freshness = freshness if freshness is not None else AlwaysFresh()
-        self._admission = admission
-        self._watch_token = watch_token
+        self._freshness = admission.freshness
+        self._authenticator = admission.authenticator
+        self._watch_token = admission.watch_token
         self._source = source if source is not None else NoChecks()
         self._timeout_s = first_request_timeout
         self._quota = Quota()
@@ -141,7 +128,7 @@ class HealthStreams:
         try:
             node = await self._node(requests)
             await self._freshness.confirm()  # first: a stale view may lack the key of the token
-            await self._admission.admit(node, headers)
+            await self._authenticator.admit(node, headers)
             admitted = AdmittedHeaders(headers)
             on_admitted(node.id)
             self._quota.admit(stream, node.id)
@@ -149,7 +136,7 @@ class HealthStreams:
             try:
                 with self._watch_token(node, headers, stream.end):
                     await self._converse(
-                        stream, handle, requests, send, lambda: self._admission.admit(node, admitted)
+                        stream, handle, requests, send, lambda: self._authenticator.admit(node, admitted)
                     )
             finally:
                 handle.close()

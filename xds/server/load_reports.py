@@ -11,12 +11,13 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
-from xds.config_source import Admission, AdmittedHeaders, NodeInfo, StreamRefused, WatchToken
+from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 from xds.limits import LOAD_REPORT_BYTES_MAX, LOAD_REPORT_PAUSE_S, LOAD_UNWANTED_INTERVAL_S
 from xds.proto import duration, msg, parse, serialize
 from xds.server.grpc_call import Call
 from xds.server.health import NO_REQUEST
 from xds.server.quota import Quota, too_many
+from xds.server.stream_admission import Admission
 from xds.types import LATENCY_METRIC
 
 REQUEST = "envoy.service.load_stats.v3.LoadStatsRequest"
@@ -71,19 +72,13 @@ class _Stream:
 
 
 class LoadStreams:
-    """The load streams of one server. admission: must not register the proxy: this is not its main stream."""
+    """The load streams of one server. They are authenticated, but do not register their proxies."""
 
-    def __init__(
-        self,
-        admission: Admission,
-        first_request_timeout: float,
-        sink: LoadSink | None,
-        watch_token: WatchToken,
-    ) -> None:
-        self._admission = admission
+    def __init__(self, admission: Admission, first_request_timeout: float, sink: LoadSink | None) -> None:
+        self._authenticator = admission.authenticator
         self._timeout_s = first_request_timeout
         self._sink = sink
-        self._watch_token = watch_token
+        self._watch_token = admission.watch_token
         self._quota = Quota()
         self._open: set[Call] = set()
 
@@ -125,7 +120,7 @@ class LoadStreams:
         node = NodeInfo(request.node.id)
         if not node.id:
             raise StreamRefused("INVALID_ARGUMENT", "node.id: must be set in the first request of a stream")
-        await self._admission.admit(node, stream.call.headers)
+        await self._authenticator.admit(node, stream.call.headers)
         on_admitted(node.id)
         self._quota.admit(stream.call, node.id)
         if self._sink is not None:
@@ -138,7 +133,7 @@ class LoadStreams:
         if data is None:
             return False
         if stream.handle is not None and stream.handle.has_changed():
-            await self._admission.admit(node, AdmittedHeaders(stream.call.headers))
+            await self._authenticator.admit(node, AdmittedHeaders(stream.call.headers))
         _deliver(stream, _decoded(without_node(data)))
         return True
 

@@ -9,33 +9,22 @@ once the source has a snapshot.
 from __future__ import annotations
 
 import asyncio
-import itertools
 import logging
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
-from xds.config_source import (
-    Admission,
-    AdmitAll,
-    AlwaysFresh,
-    ConfigSource,
-    Freshness,
-    NodeInfo,
-    ProxyHandle,
-    StreamRefused,
-)
+from xds.config_source import ConfigSource, NodeInfo, ProxyHandle, StreamRefused
 from xds.limits import FIRST_REQUEST_CHECKS, FIRST_REQUEST_TIMEOUT_S
 from xds.protocol.effects import Effect, Opened, Refuse, Send
 from xds.protocol.session import Session
 from xds.protocol.status import StreamStatus
-from xds.server.doubts import Doubts
 from xds.server.pacing import Pacer
-from xds.server.stream_admission import Gate
+from xds.server.stream_admission import STAGES, Admission, Peer
+from xds.server.unconfirmed import UnconfirmedResources
 from xds.types import Delta, Snapshot
 
 log = logging.getLogger(__name__)
-_ids = itertools.count(1)
 
 
 class Transport(Protocol):
@@ -61,48 +50,34 @@ class Observer(Protocol):
         """An admitted stream ended."""
 
 
+@dataclass(frozen=True, slots=True)
+class StreamContext:
+    """What the streams of one server share. first_request_timeout: in seconds."""
+
+    source: ConfigSource
+    admission: Admission
+    observers: Sequence[Observer] = ()
+    first_request_timeout: float = FIRST_REQUEST_TIMEOUT_S
+    pacer: Pacer = field(default_factory=lambda: Pacer(lambda job: asyncio.get_running_loop().call_soon(job)))
+    unconfirmed: UnconfirmedResources = field(default_factory=UnconfirmedResources)
+
+
 class Stream:
     """One open stream of one proxy."""
 
-    def __init__(
-        self,
-        session: Session,
-        transport: Transport,
-        source: ConfigSource,
-        admission: Admission,
-        headers: Mapping[str, str],
-        observers: Sequence[Observer] = (),
-        first_request_timeout: float = FIRST_REQUEST_TIMEOUT_S,
-        gate: Gate | None = None,
-        pacer: Pacer | None = None,
-        address: str = "",
-        freshness: Freshness | None = None,
-        authentication: Admission | None = None,
-        doubts: Doubts | None = None,
-        on_authenticated: Callable[[str], None] = lambda node_id: None,
-        on_admitted: Callable[[str], None] = lambda node_id: None,
-    ) -> None:
-        """on_admitted: called before the proxy gets its configuration; may raise StreamRefused."""
-        self._on_authenticated, self._on_admitted = on_authenticated, on_admitted
-        self._doubts = doubts if doubts is not None else Doubts()
-        self._freshness = freshness if freshness is not None else AlwaysFresh()
-        self._authentication = authentication if authentication is not None else AdmitAll()
-        self._address = address
-        self._gate = gate if gate is not None else Gate()
-        self.id = next(_ids)
+    def __init__(self, session: Session, transport: Transport, peer: Peer, context: StreamContext) -> None:
         self.session = session
-        self.headers = headers
+        self.peer = peer
+        self.id, self.headers = peer.id, peer.headers
         self._transport = transport
-        self._source = source
-        self._admission = admission
-        self._observers = observers
+        self._context = context
+        self._observers, self._pacer = context.observers, context.pacer
         self._loop = asyncio.get_running_loop()
-        self._pacer = pacer if pacer is not None else Pacer(self._loop.call_soon)
         self._handle: ProxyHandle | None = None
         self._opening: asyncio.Task[None] | None = None
         self._closed = False
         self._timer: asyncio.TimerHandle | None = None
-        self._expect_request(first_request_timeout / FIRST_REQUEST_CHECKS, FIRST_REQUEST_CHECKS)
+        self._expect_request(context.first_request_timeout / FIRST_REQUEST_CHECKS, FIRST_REQUEST_CHECKS)
 
     @property
     def status(self) -> StreamStatus:
@@ -155,8 +130,10 @@ class Stream:
         if self._opening is not None:
             self._opening.cancel()
         if self._handle is not None:
-            self._doubts.keep(self.node_id, self.session.doubtful())
+            self._context.unconfirmed.keep(self.node_id, self.session.doubtful())
             self._handle.close()
+        self.peer.close()  # first: the registration records what the observers know of the stream
+        if self._handle is not None:
             for observer in self._observers:
                 observer.stream_closed(self)
 
@@ -183,20 +160,17 @@ class Stream:
             self._pacer.submit(self._tick)
 
     async def _open(self, node: NodeInfo, resumed: bool) -> None:
-        # The same object until the stream ends: other modules distinguish the streams of a proxy by its identity.
-        node = self.session.status.node = replace(node, address=self._address, resumed=resumed)
+        peer, admission = self.peer, self._context.admission
+        node = peer.node = self.session.status.node = replace(node, address=peer.address, resumed=resumed)
         try:
-            self.session.only_certificates = await self._freshness.wait(resumed, node.id)
-            # First, so that no proxy has to wait behind clients without a valid token.
-            await self._authentication.admit(node, self.headers)
-            self._on_authenticated(node.id)
-            await self._gate.enter(resumed)
-            await self._admission.admit(node, self.headers)
-            if self._closed:
-                return
-            self._on_admitted(node.id)
-            self._handle = self._source.connect(node, self._on_change)
-            self.session.doubt(self._doubts.take(node.id))
+            for stage in STAGES:
+                await stage(admission, peer)
+                if self._closed:
+                    peer.close()
+                    return
+            self.session.only_certificates = peer.only_certificates
+            self._handle = self._context.source.connect(node, self._on_change)
+            self.session.doubt(self._context.unconfirmed.take(node.id))
             for observer in self._observers:
                 observer.stream_opened(self)
         except StreamRefused as refusal:
@@ -209,7 +183,7 @@ class Stream:
             return
         self._on_change(())
         if self.session.only_certificates:
-            await self._freshness.catch_up(node.id)
+            await admission.freshness.catch_up(node.id)
             self.session.only_certificates = False
             self._on_change(())
 

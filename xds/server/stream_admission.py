@@ -1,22 +1,27 @@
-"""Limits the rate at which streams are admitted: a token bucket with two queues.
+"""The admission of an ADS stream: the stages that it passes before it gets any configuration (ADR 89).
+
+`STAGES` is their order, and `Admission` what they ask. The rate is limited by a token bucket with two queues.
 
 When a replica fails, all its proxies reconnect to the others at once. Each new stream takes some milliseconds of
 work (authentication, registration, deriving configuration that is not shared), which block the event loop. So
 streams are admitted at a limited rate; a waiting proxy keeps its connection and its last configuration. Proxies
 without any configuration cannot serve traffic yet, so they are admitted first.
 
-`Bucket` is pure; `Gate` is its asyncio shell, with one timer.
+`Bucket` is pure; `RateLimiter` is its asyncio shell, with one timer.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 
+from xds.config_source import Authenticator, Freshness, NodeInfo, WatchToken
 from xds.limits import ADMITTED_AT_ONCE
+from xds.server.call_budgets import TokenId
 
 
 @dataclass(slots=True)
@@ -57,8 +62,8 @@ class Bucket:
 Waiter = asyncio.Future[None]
 
 
-class Gate:
-    """Admits streams at a limited rate: `await gate.enter(resumed)`. Cancelling it leaves the queue.
+class RateLimiter:
+    """Admits streams at a limited rate: `await limiter.enter(resumed)`. Cancelling it leaves the queue.
 
     rate, burst: as of a Bucket. clock: monotonic seconds.
     """
@@ -110,3 +115,93 @@ class Gate:
             if queue:
                 return queue
         return None
+
+
+@dataclass(eq=False, slots=True)
+class Peer:
+    """The client of one stream.
+
+    Attributes:
+        headers: The call's initial metadata, with lower-case names.
+        address: The IP address of the client; "" if it is unknown.
+        on_authenticated: Called with the node id once the token is known to be valid.
+        on_admitted: Called with the node id before the proxy gets its configuration. May raise StreamRefused.
+        node: What the first request says about the client; set before the first stage.
+        only_certificates: Its configuration may be newer than that of this replica; see `Freshness.wait`.
+    """
+
+    headers: Mapping[str, str]
+    address: str
+    on_authenticated: Callable[[str], None]
+    on_admitted: Callable[[str], None]
+    id: int = field(default_factory=itertools.count(1).__next__)
+    node: NodeInfo = field(init=False)
+    only_certificates: bool = False
+    _undo: list[Callable[[], None]] = field(default_factory=list)
+
+    def on_close(self, undo: Callable[[], None]) -> None:
+        """Call a function when the stream ends, whether or not it was admitted."""
+        self._undo.append(undo)
+
+    def close(self) -> None:
+        """Undo the work of the stages, the last one first. Idempotent."""
+        while self._undo:
+            self._undo.pop()()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Admission:
+    """What decides on the streams of one server. No part has a default.
+
+    Attributes:
+        freshness: Delays a stream while this replica may be behind its client.
+        authenticator: Checks the token against the node, and against the stored resource of its proxy.
+        rate_limiter: Limits how many ADS streams per second go on to be registered.
+        register: Registers the proxy of an ADS stream, and arranges with `Peer.on_close` to undo that.
+        token_id: Identifies the token of a call, for the budgets in call_budgets.py.
+        streams_per_token: The limit of admitted calls with one token; 0 for none.
+        watch_token: Ends a health or load stream when its token is no longer valid.
+    """
+
+    freshness: Freshness
+    authenticator: Authenticator
+    rate_limiter: RateLimiter
+    register: Callable[[Peer], Awaitable[None]]
+    token_id: TokenId
+    streams_per_token: int
+    watch_token: WatchToken
+
+
+async def wait_until_current(admission: Admission, peer: Peer) -> None:
+    """Wait until this replica is not behind the client. A stale view may also lack the key of its token."""
+    peer.only_certificates = await admission.freshness.wait(peer.node.resumed, peer.node.id)
+
+
+async def authenticate(admission: Admission, peer: Peer) -> None:
+    """Check the token before the queue, so that no proxy has to wait behind clients without a valid one."""
+    await admission.authenticator.admit(peer.node, peer.headers)
+    peer.on_authenticated(peer.node.id)
+
+
+async def rate_limit(admission: Admission, peer: Peer) -> None:
+    """Wait in the queue of the rate limiter."""
+    await admission.rate_limiter.enter(peer.node.resumed)
+
+
+async def register(admission: Admission, peer: Peer) -> None:
+    """Register the proxy, and wait until its resource is stored."""
+    await admission.register(peer)
+
+
+async def authorize_stored(admission: Admission, peer: Peer) -> None:
+    """Check the token again: what is stored now may need another one than what was stored before, or was sent."""
+    await admission.authenticator.admit(peer.node, peer.headers)
+
+
+async def count_for_token(admission: Admission, peer: Peer) -> None:
+    """Count the stream against the limits of its token."""
+    peer.on_admitted(peer.node.id)
+
+
+STAGES = (wait_until_current, authenticate, rate_limit, register, authorize_stored, count_for_token)
+"""Each stage returns to let the stream go on, or raises StreamRefused."""

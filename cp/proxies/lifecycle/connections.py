@@ -16,10 +16,10 @@ from typing import Any
 
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.insights import HeldChanges
-from xds.config_source import NodeInfo
 from xds.protocol.effects import Acked, Effect, Nacked, Send
 from xds.protocol.status import TypeStatus
 from xds.server.stream import Stream
+from xds.server.stream_admission import Peer
 from xds.types import CLUSTER, SECRET
 
 
@@ -104,10 +104,9 @@ class Connections:
         """Whether its stream is still open."""
         return isinstance(connection, Connection) and self._open.get(connection.stream.id) is connection
 
-    def of(self, node: NodeInfo) -> Connection | None:
-        """The stream that was opened with this NodeInfo object."""
-        connections = self._by_node.get(node.id, ())
-        return next((each for each in connections if each.stream.node is node), None)
+    def of(self, peer: Peer) -> Connection | None:
+        """Return the connection of a peer; None unless its stream is admitted and open."""
+        return self._open.get(peer.id)
 
     def take_changed(self, limit: int, *, only_urgent: bool = False) -> list[Connection]:
         """The newest stream of each node whose status has changed since the last call, the urgent ones first."""

@@ -18,10 +18,10 @@ from mesh import naming
 from mesh.kinds.observability.insights import DiscoverySubscription
 from mesh.resource import Resource
 from mesh.view import View
-from xds.config_source import NodeInfo
 from xds.protocol.effects import Acked, Effect, Nacked
 from xds.protocol.session import Session
 from xds.server.stream import Stream
+from xds.server.stream_admission import Peer
 from xds.types import CLUSTER, LISTENER, ROUTE, SECRET
 
 # A stream that needs nothing acknowledges nothing, so it is looked at after this time, until its Envoy listens.
@@ -113,7 +113,7 @@ def with_listening(stream: DiscoverySubscription, found: Listening) -> Discovery
 class ListeningObserver:
     """Calls `report` when what a stream shows has changed (xds.server.stream.Observer)."""
 
-    def __init__(self, view: Callable[[], View], report: Callable[[NodeInfo, Listening], None]) -> None:
+    def __init__(self, view: Callable[[], View], report: Callable[[Peer, Listening], None]) -> None:
         self._view = view
         self._report = report
         self._loop = asyncio.get_running_loop()
@@ -145,7 +145,7 @@ class ListeningObserver:
         found = listening_of(stream.session, proxy, had_answered=before.has_answered)
         if found != before:
             self._shown[stream.id] = _ALL_WELL if found == _ALL_WELL else found
-            self._report(stream.node, self._shown[stream.id])
+            self._report(stream.peer, self._shown[stream.id])
         return found
 
 

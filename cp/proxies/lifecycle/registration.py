@@ -5,8 +5,8 @@ unless it reconnects, to this replica or another. Cores without I/O decide what 
 (cp/proxies/lifecycle/served_proxies.py, cp/proxies/lifecycle/departures.py), and it is written repeatedly until it is
 there: docs/adr/0004.
 
-This module is the asyncio shell of the first of them. It implements two interfaces of the ADS server: admission, and
-the source of configuration, which is notified when streams begin and end.
+This module is the asyncio shell of the first of them. It is the stage `register` of a stream's admission
+(xds/server/stream_admission.py).
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
 from cp.proxies.lifecycle.connections import Connections
 from cp.proxies.lifecycle.listening import Listening
-from cp.proxies.lifecycle.node_identity import NodeIdentity, proxy_of
+from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import Slot, stream_status, subscription_id
 from cp.proxies.lifecycle.served_proxies import (
     ADMISSION_S,
@@ -49,9 +49,9 @@ from mesh.resource import SERVING, Resource
 from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit
-from xds.config_source import Admission, ConfigSource, NodeInfo, OnChange, ProxyHandle, StreamRefused
+from xds.config_source import NodeInfo, StreamRefused
 from xds.server.ads_server import STOPPING
-from xds.types import Snapshot
+from xds.server.stream_admission import Peer
 
 # Timeout in which a stopping worker writes the ends of earlier streams.
 STOP_S = 1.0
@@ -60,11 +60,13 @@ Identify = Callable[[NodeInfo, Mapping[str, str]], NodeIdentity]
 
 
 class Registrar:
-    """Admits proxies, registers their Dataplanes, and records their streams.
+    """Registers the Dataplanes of proxies, and records their streams.
 
-    authentication: checked before anything else. As a ConfigSource it wraps `source`, to be notified when streams
-    begin and end. number: of this worker. instance: the name of this process in the insights. identify: the proxy of
-    an authenticated stream, with as much of its resource as it may register.
+    Args:
+        identify: Returns the proxy of a stream, with as much of its resource as its token may register. Raises
+            StreamRefused.
+        instance: The name of this process in the insights.
+        number: Of this worker.
     """
 
     def __init__(
@@ -72,19 +74,15 @@ class Registrar:
         config: Config,
         store: Store,
         live: LiveView,
-        source: ConfigSource,
         connections: Connections,
         *,
-        authentication: Admission,
+        identify: Identify,
         instance: str,
         number: int = 0,
-        identify: Identify = lambda node, headers: proxy_of(node),
     ) -> None:
         self._config = config
         self._live = live
-        self._source = source
         self._connections = connections
-        self._authentication = authentication
         self._identify = identify
         self._budget = TokenBudget(config.dp_server.limits.proxies_per_token)
         self._instance = instance
@@ -93,7 +91,7 @@ class Registrar:
         slot = Slot(config.raft.node_id, number, config.workers)
         self._served = ServedProxies(self._plan, slot, wall_time)
         self._reconciling = ReconcilerDriver(self._served.reconciler, store, live)
-        self._by_node: dict[int, Registration] = {}  # by identity: each stream has a NodeInfo of its own
+        self._registrations: dict[Peer, Registration] = {}
         self._stopping = False
         self._unsubscribe = live.subscribe(self._follow)
         self._tasks = BackgroundTasks()
@@ -117,23 +115,14 @@ class Registrar:
         self._served.changed(view, changes.keys, commit)
         self._reconciling.wake()
 
-    # --- Admission ---
+    async def register(self, peer: Peer) -> None:
+        """Register the proxy of a stream until the stream ends, and wait until the stream may open.
 
-    async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
-        """See xds.config_source.Admission. On any exception the registration of the stream is undone."""
-        await self._authentication.admit(node, headers)
-        registration = self._begin(node, self._identify(node, headers))
-        try:
-            await self._admitted(registration)
-            # What is stored now may need another token than what was stored, or sent.
-            await self._authentication.admit(node, headers)
-        except BaseException:
-            self._end(registration, node)
-            raise
-        self._loop.call_soon(self._expect_connected, node, registration)
-
-    async def _admitted(self, registration: Registration) -> None:
-        """Wait until a stream may open. Raises StreamRefused."""
+        Raises:
+            StreamRefused: The proxy may not register, or the registration was not stored in time.
+        """
+        registration = self._begin(peer, self._identify(peer.node, peer.headers))
+        peer.on_close(lambda: self._end(peer))
         while not self._served.is_admitted(registration, self._live.view, self._loop.time()):
             judged = asyncio.Event()
             registration.judged = judged.set
@@ -141,7 +130,7 @@ class Registrar:
                 async with asyncio.timeout_at(registration.begun_at + ADMISSION_S):
                     await judged.wait()
 
-    def _begin(self, node: NodeInfo, proxy: NodeIdentity) -> Registration:
+    def _begin(self, peer: Peer, proxy: NodeIdentity) -> Registration:
         if self._stopping:
             raise StreamRefused("UNAVAILABLE", STOPPING)
         stream = DiscoverySubscription(
@@ -152,35 +141,29 @@ class Registrar:
             run_id=proxy.run_id,
         )
         registration = Registration(proxy, stream, self._loop.time(), self._live.index)
-        registration.probe = lambda: self._probe(node, registration)
+        registration.probe = lambda: self._probe(peer, registration)
         self._budget.take(registration, self._live.view)
-        self._by_node[id(node)] = registration
+        self._registrations[peer] = registration
         self._served.begin(registration)
         self._reconciling.wake()
         return registration
 
-    def _probe(self, node: NodeInfo, registration: Registration) -> None:
+    def _probe(self, peer: Peer, registration: Registration) -> None:
         def answered() -> None:
             self._served.answered(registration)
             self._reconciling.wake()
 
-        if (connection := self._connections.of(node)) is None:
+        if (connection := self._connections.of(peer)) is None:
             answered()  # it is still being admitted
         else:
             connection.stream.probe(answered)
 
-    def _expect_connected(self, node: NodeInfo, registration: Registration) -> None:
-        """Undo the registration of an admitted stream that has not connected: it has ended."""
-        if not registration.connected:
-            self._end(registration, node)
-
-    def _end(self, registration: Registration, node: NodeInfo) -> None:
-        if self._by_node.get(id(node)) is registration:
-            del self._by_node[id(node)]
+    def _end(self, peer: Peer) -> None:
+        registration = self._registrations.pop(peer)
         self._budget.release(registration)
         if self._stopping:
             return
-        connection = self._connections.of(node)
+        connection = self._connections.of(peer)
         status = None if connection is None else stream_status(connection.stream.status, wall_time())
         if status is not None and connection is not None:
             status = replace(status, held=connection.held)  # the hold also applies if the proxy restarts
@@ -205,29 +188,16 @@ class Registrar:
             return None
         return DataplaneWrite(tuple(made.writes), tuple(made.guards))
 
-    # --- ConfigSource ---
-
-    def connect(self, node: NodeInfo, on_change: OnChange) -> ProxyHandle:
-        """See xds.config_source.ConfigSource."""
-        registration = self._by_node.get(id(node)) or self._begin(node, proxy_of(node))
-        registration.connected = True
-        try:
-            handle = self._source.connect(node, on_change)
-        except BaseException:
-            self._end(registration, node)
-            raise
-        return _Handle(handle, lambda: self._end(registration, node))
-
-    def report(self, node: NodeInfo, report: Report) -> None:
-        """Record the status of a node's stream."""
-        registration = self._by_node.get(id(node))
+    def report(self, peer: Peer, report: Report) -> None:
+        """Record the status of a stream."""
+        registration = self._registrations.get(peer)
         if registration is not None:
             self._served.report(registration, report)
             self._reconciling.wake()
 
-    def listens(self, node: NodeInfo, listening: Listening) -> None:
-        """Record what a node's stream shows about its listeners."""
-        registration = self._by_node.get(id(node))
+    def listens(self, peer: Peer, listening: Listening) -> None:
+        """Record what a stream shows about its listeners."""
+        registration = self._registrations.get(peer)
         if registration is not None:
             self._served.listens(registration, listening)
             self._reconciling.wake()
@@ -241,24 +211,3 @@ def is_stored(document: Mapping[str, object], stored: Resource, config: Config, 
         return False
     has_labels = sent.labels.items() <= stored.labels.items() and FOR_PROXY not in stored.labels
     return bool(sent.spec == stored.spec) and has_labels
-
-
-class _Handle:
-    """The source's handle, which also calls `ended` when the stream has ended."""
-
-    def __init__(self, handle: ProxyHandle, ended: Callable[[], None]) -> None:
-        self._handle = handle
-        self._ended = ended
-        self._closed = False
-
-    def snapshot(self) -> Snapshot | None:
-        return self._handle.snapshot()
-
-    def pending_secrets(self) -> Collection[str]:
-        return self._handle.pending_secrets()
-
-    def close(self) -> None:
-        if not self._closed:
-            self._closed = True
-            self._handle.close()
-            self._ended()

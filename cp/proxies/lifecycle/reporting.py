@@ -23,6 +23,7 @@ from cp.proxies.lifecycle.served_proxies import Report
 from mesh.documents.codec import rfc3339
 from mesh.kinds.observability.insights import MtlsInsight
 from xds.config_source import NodeInfo
+from xds.server.stream_admission import Peer
 
 # Insights written by one flush: at one flush in ten seconds and 1 KB each, 50 KB/s of the log.
 REPORTS_PER_FLUSH_MAX = 500
@@ -42,7 +43,7 @@ class Reporter:
     def __init__(
         self,
         connections: Connections,
-        report: Callable[[NodeInfo, Report], None],
+        report: Callable[[Peer, Report], None],
         interval_s: float,
         wall_time: Callable[[], str],
         issued: CertificateOf = lambda mesh, dataplane: None,
@@ -78,7 +79,7 @@ class Reporter:
         for connection in taken:
             node = connection.stream.node
             if node is not None:
-                self._report(node, self._report_of(node, connection))
+                self._report(connection.stream.peer, self._report_of(node, connection))
         return len(taken)
 
     def _report_of(self, node: NodeInfo, connection: Connection) -> Report:

@@ -91,8 +91,7 @@ PlanDataplane = Callable[[View, NodeIdentity], DataplaneWrite | None]
 class Registration:
     """One stream and its records in the log, from before its admission until after its end.
 
-    begun_at: seconds; begun_index: of the view. connected: it was admitted and is open. recorded: the log has,
-    or had, the stream.
+    begun_at: seconds; begun_index: of the view. recorded: the log has, or had, the stream.
     current: the stored Dataplane is the one that the proxy sent. judged: called when `is_admitted` may have changed.
     superseded_by: the id of a stream that the log has after this one. is_doubted: the client has not answered since;
     `probe` asks it to.
@@ -102,7 +101,6 @@ class Registration:
     stream: DiscoverySubscription
     begun_at: float
     begun_index: int
-    connected: bool = False
     recorded: bool = False
     current: bool = False
     report: Report | None = None

@@ -47,7 +47,7 @@ from mesh.errors import BadRequest, Invalid
 from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
-from xds.config_source import Admission, AdmitAll, NodeInfo, StreamRefused
+from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.model.inputs.client import LATENCY_FEATURE
 from xds.server.addresses import plain_address
 
@@ -111,9 +111,9 @@ class BootstrapResponse:
 class Bootstrap:
     """Handles bootstrap requests, based on the current view."""
 
-    def __init__(self, settings: Settings, find: Find, admission: Admission | None = None) -> None:
+    def __init__(self, settings: Settings, find: Find, admission: Authenticator) -> None:
         self._settings = settings
-        self._admission = admission if admission is not None else AdmitAll()
+        self._admission = admission
         self._find = find
         self._certificate = x509.load_pem_x509_certificate(settings.cert_pem)
 

@@ -31,7 +31,7 @@ from mesh.resource import ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Txn
-from xds.config_source import Admission, NodeInfo, StreamRefused
+from xds.config_source import Authenticator, NodeInfo, StreamRefused
 from xds.server.stream_admission import Bucket
 
 TIMEOUT_S = 5.0
@@ -57,7 +57,7 @@ class Report(msgspec.Struct, frozen=True, rename="camel"):
 class RunnerReports:
     """Handles the requests of one worker. authentication: checks the token; has no side effects."""
 
-    def __init__(self, store: Store, live: LiveView, authentication: Admission) -> None:
+    def __init__(self, store: Store, live: LiveView, authentication: Authenticator) -> None:
         self._store = store
         self._live = live
         self._authentication = authentication

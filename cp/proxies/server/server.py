@@ -34,7 +34,7 @@ from raftstore.port import Store
 from xds.envoy.proxies.mesh_sources import MeshSources
 from xds.server.ads_server import AdsServer
 from xds.server.load_reports import LoadSink
-from xds.server.stream_admission import Gate
+from xds.server.stream_admission import Admission, RateLimiter
 
 
 class Proxies:
@@ -61,12 +61,10 @@ class Proxies:
             config,
             store,
             live,
-            source,
             connections,
-            authentication=self._admission,
+            identify=self._admission.identify,
             instance=instance,
             number=number,
-            identify=self._admission.identify,
         )
         self._reporter = Reporter(
             connections,
@@ -79,33 +77,36 @@ class Proxies:
         self._balancer = Balancer(
             store, connections, streams, instance, config.raft.node_id, alone=config.workers == 1
         )
-        gate = Gate(streams.admission_per_second, streams.admission_burst)
+        limiter = RateLimiter(streams.admission_per_second, streams.admission_burst)
         self._catch_up = CatchUp(store, live, source.when_derived, config.raft.election_timeout)
         self.holds = Holds(live, connections, source.certificate_names)
-        self._publish(metrics, gate)
+        self._publish(metrics, limiter)
         self._background = metrics.background_tasks()
         hds = config.dp_server.hds
         self._health = HealthChecks(hds, store, live) if hds.enabled else None
         listening = ListeningObserver(lambda: live.view, self._registrar.listens)
-        self._ads = AdsServer(
-            self._registrar,
-            self._registrar,
-            [connections, self.holds, XdsMetrics(metrics, connections), self._tokens, listening],
-            control_plane=instance,
-            gate=gate,
-            drain_rate=streams.drain_per_second,
+        admission = Admission(
             freshness=self._catch_up,
-            authentication=self._admission,
+            authenticator=self._admission,
+            rate_limiter=limiter,
+            register=self._registrar.register,
             token_id=self._admission.token_id,
             streams_per_token=streams.per_token,
+            watch_token=self._tokens.watching,
+        )
+        self._ads = AdsServer(
+            source,
+            admission,
+            [connections, self.holds, XdsMetrics(metrics, connections), self._tokens, listening],
+            control_plane=instance,
+            drain_rate=streams.drain_per_second,
             health=self._health,
             loads=loads,
-            watch_token=self._tokens.watching,
         )
         self._server: DpServer | None = None
 
-    def _publish(self, metrics: Metrics, gate: Gate) -> None:
-        metrics.gauge("xds_streams_waiting", "Streams that wait for admission.", lambda: len(gate))
+    def _publish(self, metrics: Metrics, limiter: RateLimiter) -> None:
+        metrics.gauge("xds_streams_waiting", "Streams that wait for admission.", lambda: len(limiter))
         metrics.gauge(
             "xds_streams_sent_away",
             "Streams ended because other replicas serve fewer.",

@@ -59,7 +59,7 @@ class _Verdict(NamedTuple):
 
 
 class TokenAdmission:
-    """Admits proxies by token, unless the settings disable it (xds.config_source.Admission).
+    """Admits proxies by token, unless the settings disable it (xds.config_source.Authenticator).
 
     renews: whether a node will renew this token. The constructor raises Unusable if a configured key is invalid.
     """

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from chaos.memory.admission import admit_all
 from dp.ports import free_port
 from tests.support.waiting import eventually
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener, route
@@ -79,7 +80,7 @@ async def rig(
             listener("in", port, "r"),
             route("r", "backend"),
         )
-        server = AdsServer(source, observers=[journal, *observers])
+        server = AdsServer(source, admit_all(), observers=[journal, *observers])
         ads_port = await server.start("127.0.0.1:0")
         stack.push_async_callback(server.stop, 0)
         config = bootstrap(ads_port, free_port(), "default.dp-1", api_type)

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import grpc.aio
 
 from chaos.fake_envoy import END_OF_STREAM
+from chaos.memory.admission import admit_all
 from tests.support.xds.fixtures import StaticSource
 from tests.support.xds.playbook import NODE
 from xds.encode import encode
@@ -55,7 +56,7 @@ class Wire:
         self._loop = loop
         self._sotw = sotw
         self._source = StaticSource(known=False)
-        self._server = AdsServer(self._source)
+        self._server = AdsServer(self._source, admit_all())
         self._call: Any = None
         self._asked = 0
         self._nonce = ""

@@ -12,14 +12,13 @@ from collections.abc import Callable
 import pytest
 
 from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.admission import admit_all
 from tests.support.virtualtime import MEETINGS, run
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener, route
-from xds.config_source import AdmitAll
+from tests.support.xds.streams import open_stream
 from xds.limits import FIRST_REQUEST_TIMEOUT_S, ORDER_WAIT_S, RESUME_WAIT_S
 from xds.proto import msg
-from xds.protocol.delta import DeltaSession
-from xds.server.stream import Stream
-from xds.server.stream_admission import Gate
+from xds.server.stream_admission import RateLimiter
 from xds.types import CLUSTER, ENDPOINT
 
 MINUTE = 60.0
@@ -28,14 +27,14 @@ MINUTE = 60.0
 class Wire:
     """Joins a stream to a proxy, which answers in the next iteration; responses of `held` types arrive on `release`."""
 
-    def __init__(self, source: StaticSource, envoy: FakeEnvoy, gate: Gate | None = None) -> None:
+    def __init__(self, source: StaticSource, envoy: FakeEnvoy, gate: RateLimiter | None = None) -> None:
         self.envoy = envoy
         self.source = source
         self.ends: list[str] = []
         self.is_broken = False
         self.held: set[str] = set()
         self._kept: list[bytes] = []
-        self.stream = Stream(DeltaSession(), self, source, AdmitAll(), {}, gate=gate)
+        self.stream = open_stream(self, source, admit_all(rate_limiter=gate or RateLimiter()))
 
     def say_hello(self, since: int = 0, until: int | None = None) -> None:
         """Send the first requests, or some of them."""
@@ -192,7 +191,7 @@ def test_the_time_that_a_removal_waits_for_who_comes_back(event: str, offset: fl
 def test_the_time_until_the_gate_opens(event: str, offset: float) -> None:
     async def work() -> None:
         loop = asyncio.get_running_loop()
-        gate = Gate(rate=1, burst=1, clock=loop.time)
+        gate = RateLimiter(rate=1, burst=1, clock=loop.time)
         source = world()
         first, second, third = (Wire(source, FakeEnvoy(f"default.dp-{n}"), gate) for n in range(3))
         first.say_hello()

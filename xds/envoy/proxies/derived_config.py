@@ -7,10 +7,7 @@ the engine reports changed results, the layers that hold them are updated and th
 a changed plan needs for the first time is derived before (precompute.py), then all of it is applied at once. A
 proxy that connects, or whose own Dataplane changes, does not queue behind a change of the whole mesh.
 
-Work is done in slices, each run by `later` (the event loop's call_soon), so the writer of a change is answered before
-the first one. A slice ends after a fixed number of derivations. If changes never stop, the source moves to newer
-views at a pace at which older changes are finished (xds/engine/pending_views.py), and every few slices are
-reserved for proxies without priority: so every proxy is notified within a bounded number of slices.
+The order and the pace of this work are decided in scheduler.py.
 
 When the last stream of a proxy ends, what was derived for it alone is kept until `linger` (the loop's
 call_later) calls back: most proxies that disconnect reconnect at once, which then costs nothing.
@@ -20,8 +17,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import math
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
@@ -30,11 +25,11 @@ from mesh.reader import Reader
 from xds.config_source import NodeInfo, OnChange, StreamRefused
 from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
-from xds.engine.pending_views import Changes, PendingViews
+from xds.engine.pending_views import Changes
 from xds.engine.turns import SHARED, Breakers
 from xds.envoy.explain.config_dump import derived, render
 from xds.envoy.explain.dependencies import Explanation, explain
-from xds.envoy.limits import APPLY_COST, OTHERS_EVERY, PROXIES_MAX, SLICE
+from xds.envoy.limits import PROXIES_MAX
 from xds.envoy.plans.fallback import current_permissions, with_permissions
 from xds.envoy.plans.sidecar import ProxyPlan, sidecar_plan
 from xds.envoy.proxies.connected_proxy import ConnectedProxy
@@ -44,13 +39,12 @@ from xds.envoy.proxies.plan_queries import key_of, name_of, plan_of
 from xds.envoy.proxies.precompute import ConfigTooLarge, Precomputation
 from xds.envoy.proxies.proxy_secrets import ProxySecrets
 from xds.envoy.proxies.resource_layers import Change
+from xds.envoy.proxies.scheduler import Later, Scheduler, Work
 from xds.model.identity.provider import IdentityProvider, NoIdentities
 from xds.model.inputs.client import Client
 from xds.types import SECRET, Delta, Snapshot
 
 log = logging.getLogger(__name__)
-
-Later = Callable[[Callable[[], None]], object]
 
 
 class ProxyStream:
@@ -104,7 +98,7 @@ class DerivedConfigSource:
         self._layers = DerivedLayers(self.engine)
         self._secrets = ProxySecrets(identities or NoIdentities(), self._layers, self._notify)
         self._neighbours = neighbours or (lambda: (self,))
-        self._later = later
+        self._halts = later is not None
         self._linger = linger
         # Proxies without a stream that are kept for a while; each with the number of its last disconnect.
         self._lingering: dict[ConnectedProxy, int] = {}
@@ -116,23 +110,10 @@ class DerivedConfigSource:
         self._proxies: dict[Query, ConnectedProxy] = {}
         # Proxies by the key of their Dataplane.
         self._by_dataplane: dict[Key, dict[ConnectedProxy, None]] = {}
-        # Changed plans and groups that have to be applied. Those in `_priority`, of proxies that just connected or
-        # whose own Dataplane changed, are applied first; they are numbered in the order of their arrival.
-        self._priority: dict[Query, int] = {}
-        self._queue: dict[Query, None] = {}
-        self._changed_groups: dict[Query, None] = {}
-        self._priority_count = 0
-        # Newer views, and the last number in `_priority` when the source moved to the current view.
-        self._pending_views = PendingViews()
-        self._priority_count_of_view = 0
-        # (number of a view, function to call when it is derived).
-        self._callbacks: deque[tuple[int, Callable[[], object]]] = deque()
-        self._slices = 0
-        # The engine's count of derivations at which the slice of this event-loop iteration ends, including the work
-        # for proxies that connect in it.
-        self._slice_end = 0
+        self._scheduler = Scheduler(
+            self.engine, self._layers, later, Work(self._plans_of, self._dispatch, self._apply, self._notify)
+        )
         self._precomputation = Precomputation(self.engine)
-        self._slice_scheduled = False
         # The plans that cannot be derived, by the query for the permissions of their proxies.
         self._failed_plans: dict[Query, Query] = {}
 
@@ -167,10 +148,10 @@ class DerivedConfigSource:
                 )
             proxy = self._proxies[query] = ConnectedProxy(query)
             self._by_dataplane.setdefault(key_of(query), {})[proxy] = None
-            self._prioritise(query)
-            if self._apply_at_once(query):
+            self._scheduler.prioritize(query)
+            if self._scheduler.apply_at_once(query):
                 self._layers.pending.pop(proxy, None)
-            self._schedule()
+            self._scheduler.schedule()
         self._lingering.pop(proxy, None)
         stream = ProxyStream(self, proxy, on_change)
         proxy.streams[stream] = None
@@ -186,15 +167,6 @@ class DerivedConfigSource:
         if oldest is not None:
             self._forget(oldest)
         return oldest is not None
-
-    def _apply_at_once(self, query: Query) -> bool:
-        """Apply the plan of a proxy that connects, if this iteration's budget is not used up."""
-        if self._later is None:
-            return self._apply(query, math.inf)
-        if not self._slice_scheduled:
-            self._slice_end = self.engine.ran + SLICE
-            self._arm()
-        return self.engine.ran < self._slice_end and self._apply(query, self._slice_end)
 
     def disconnect(self, stream: ProxyStream) -> None:
         """Remove a stream. Some time after the last stream of a proxy, what was derived for it alone is dropped."""
@@ -217,7 +189,6 @@ class DerivedConfigSource:
         if not of_dataplane:
             del self._by_dataplane[key_of(proxy.query)]
         self._layers.pending.pop(proxy, None)
-        self._priority.pop(proxy.query, None)
         self._dequeue(proxy.query)
         if proxy.watched:
             self.engine.unwatch(proxy.query)
@@ -229,7 +200,7 @@ class DerivedConfigSource:
         self._secrets.set_identities(proxy, ())
         proxy.own.users.clear()
         proxy.secrets.users.clear()
-        self._schedule()
+        self._scheduler.schedule()
 
     # --- inspection ------------------------------------------------------------------------------
 
@@ -267,146 +238,42 @@ class DerivedConfigSource:
     # --- updating --------------------------------------------------------------------------------
 
     def advance(self, view: Reader, changes: Changes) -> None:
-        """Move to a newer view, at once or after older changes. Proxies are notified slice by slice, those whose own
-        resource changed first."""
-        is_unaffected = self._later is not None and self.settled and not self.engine.reads_any(changes)
-        self._pending_views.offer(view, changes)
-        self._move_to_newest()
-        if is_unaffected and not self._pending_views:
-            self._pending_views.slice_done(finished=True)
-            self._run_callbacks()
-            return
-        if self._later is None:
-            self._run()
-        elif not self._slice_scheduled:
-            self._arm()
+        """Move to a newer view; see `Scheduler.advance`."""
+        self._scheduler.advance(view, changes)
 
     def resume(self) -> None:
         """Continue after the mesh was halted."""
-        self._move_to_newest()
-        self._schedule()
+        self._scheduler.resume()
 
     def when_derived(self, call: Callable[[], object]) -> None:
-        """Call a function once the newest view is derived. Until then a proxy that connects may get an older state."""
-        self._callbacks.append((self._pending_views.offered, call))
-        self._run_callbacks()
+        """Call a function once the newest view is derived; see `Scheduler.when_derived`."""
+        self._scheduler.when_derived(call)
 
-    def _run_callbacks(self) -> None:
-        while self._callbacks and self._callbacks[0][0] <= self._pending_views.derived:
-            self._callbacks.popleft()[1]()
-
-    def _move_to_newest(self) -> None:
-        """Move to the newest view, unless older changes have to be finished first."""
-        newer = self._pending_views.take(at_once=self.engine.halted)
-        if newer is None:
-            return
-        self.engine.begin(newer.view, newer)
-        for key in newer.keys:
-            for proxy in self._by_dataplane.get(key, ()):
-                self._prioritise(proxy.query)
-        self._priority_count_of_view = self._priority_count
-
-    def _prioritise(self, query: Query) -> None:
-        self._priority_count += 1
-        self._priority.setdefault(query, self._priority_count)
+    @property
+    def settled(self) -> bool:
+        """Whether everything is derived from the newest view, and all proxies are notified."""
+        return self._scheduler.settled
 
     @property
     def failures(self) -> Mapping[Query, str]:
         """Derivations that failed, with the error. Their previous results stay in effect."""
         return self._layers.failures
 
-    @property
-    def settled(self) -> bool:
-        """Whether everything is derived from the newest view, and all proxies are notified."""
-        return not (
-            self._pending_views
-            or self._layers.pending
-            or self._priority
-            or self._layers.deleted
-            or not self._derived
-        )
-
-    @property
-    def _derived(self) -> bool:
-        """Whether all changes of the current view are applied, not counting proxies that connected since."""
-        first = next(iter(self._priority.values()), None)
-        of_view = first is not None and first <= self._priority_count_of_view
-        return not (of_view or self._queue or self._changed_groups or self.engine.pending)
-
-    def _schedule(self) -> None:
-        if self._slice_scheduled or self.settled or self.engine.halted:
-            return
-        if self._later is None:
-            self._run()
-            return
-        self._arm()
-
-    def _arm(self) -> None:
-        assert self._later is not None
-        self._slice_scheduled = True
-        self._later(self._run_scheduled)
-
-    def _run_scheduled(self) -> None:
-        self._slice_scheduled = False
-        self._run()
-
-    def _run(self) -> None:
-        """Run one slice (without `later`: all slices), and notify the proxies of the results."""
-        while True:
-            self._move_to_newest()
-            self._slice()
-            self._notify()
-            if self._later is not None or self.settled:
-                break
-        self._schedule()
-
-    def _slice(self) -> None:
-        """Serve the proxies with priority first, then the others; in every n-th slice the other way round."""
-        end = self._slice_end = self.engine.ran + SLICE
-        self._slices += 1
-        if self._slices % OTHERS_EVERY == 0:
-            self._advance_rest(end)
-            self._apply_queued(self._priority, end)
-        elif self._apply_queued(self._priority, end):
-            self._advance_rest(end)
-        if self._layers.deleted and self._derived:
-            deleted, self._layers.deleted = self._layers.deleted, {}
-            for query in deleted:
-                self._layers.refresh(query)
-        self._pending_views.slice_done(finished=self._derived and not self._layers.deleted)
-        self._run_callbacks()
-
-    def _advance_rest(self, end: int) -> None:
-        """Spend the budget on the engine's update and on changed plans, and then on changed groups.
-
-        Groups are last because a change may move a proxy to another group. The group that it leaves has the new
-        policies with the old profile: a configuration that belongs to no view, and that the proxy must not get.
-        """
-        self._apply_queued(self._queue, end - SLICE // 2)
-        self._dispatch(self.engine.step(max(1, end - self.engine.ran)))
-        if not self._queue and not self.engine.pending:
-            self._apply_queued(self._changed_groups, end)
-
-    def _apply_queued(self, queue: dict[Query, Any], end: int) -> bool:
-        """Apply queued changes until the engine has run `end` derivations. Returns whether the queue is empty."""
-        while queue:
-            if self.engine.ran >= end or not self._apply(next(iter(queue)), end):
-                return False
-            end -= APPLY_COST
-        return True
+    def _plans_of(self, keys: Iterable[Key]) -> Iterator[Query]:
+        return (proxy.query for key in keys for proxy in self._by_dataplane.get(key, ()))
 
     def _dispatch(self, changed: Iterable[Query]) -> None:
         """Update the layers that hold changed results; changed plans and groups are queued."""
         for query in changed:
             if query in self._proxies:
                 applied = self._proxies[query].plan
-                is_new = applied is None and query in self._priority
+                is_new = applied is None and self._scheduler.has_priority(query)
                 if not is_new and self._layers.value(query) is not applied:
-                    self._queue[query] = None
+                    self._scheduler.enqueue_plan(query)
             elif query in self._failed_plans:
-                self._queue[self._failed_plans[query]] = None
+                self._scheduler.enqueue_plan(self._failed_plans[query])
             elif query in self._layers.groups:
-                self._changed_groups[query] = None
+                self._scheduler.enqueue_group(query)
             elif self._layers.holds(query) and self._layers.value(query) is None:
                 self._layers.deleted[query] = None
             else:
@@ -427,7 +294,7 @@ class DerivedConfigSource:
             if value is not None and not self._precomputation.advance(query, value, needs, until):
                 return False
         except ConfigTooLarge as error:
-            if self._later is None:
+            if not self._halts:
                 raise
             self.engine.halt(str(error))
             return False
@@ -435,14 +302,11 @@ class DerivedConfigSource:
             self._replan(proxy)
         else:
             self._layers.regroup(query)
-        self._priority.pop(query, None)
         self._dequeue(query)
         return True
 
     def _dequeue(self, query: Query) -> None:
-        """Remove a plan or group from the queue."""
-        self._queue.pop(query, None)
-        self._changed_groups.pop(query, None)
+        self._scheduler.dequeue(query)
         self._precomputation.end(query)
 
     def _needs_of_plan(self, plan: ProxyPlan) -> Iterator[Query]:

@@ -17,7 +17,8 @@ from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes
 from xds.engine.turns import Breakers, Turns
 from xds.envoy.limits import LINGER_S, PAUSE_AFTER, PAUSE_S_PER_RUN
-from xds.envoy.proxies.derived_config import DerivedConfigSource, Later, ProxyStream
+from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
+from xds.envoy.proxies.scheduler import Later
 
 Call = Callable[[], object]
 

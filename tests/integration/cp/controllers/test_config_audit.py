@@ -13,6 +13,7 @@ import pytest
 
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.admission import admit_all
 from cp.controllers.config_audit import Auditor
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
@@ -98,7 +99,7 @@ def test_a_proxy_whose_dataplane_is_gone_is_not_judged() -> None:
 async def connected(
     source: DerivedConfigSource, connections: Connections, name: str = "web"
 ) -> AsyncIterator[None]:
-    server = AdsServer(source, observers=[connections])
+    server = AdsServer(source, admit_all(), observers=[connections])
     channel = grpc.aio.insecure_channel(f"127.0.0.1:{await server.start('127.0.0.1:0')}")
     client = Client(FakeEnvoy(f"default.{name}"), channel, {})
     await client.until(lambda envoy: API in envoy.resources.get(CLUSTER, {}))

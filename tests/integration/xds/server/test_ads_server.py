@@ -11,6 +11,7 @@ import grpc.aio
 import pytest
 
 from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.admission import admit_all
 from tests.support.waiting import eventually
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints, listener
 from tests.support.xds.server.ads_server import TokenAdmission, complete, has, mesh, serving
@@ -20,7 +21,7 @@ from xds.proto import msg, serialize
 from xds.protocol.effects import Acked, Effect, Nacked, Send
 from xds.server.ads_server import SERVICE, SOTW_METHOD, STOPPING, AdsServer
 from xds.server.stream import Stream
-from xds.server.stream_admission import Gate
+from xds.server.stream_admission import RateLimiter
 from xds.types import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 # For streams that the server refuses at once. gRPC's client loses the status of a stream that ends while it writes
@@ -53,14 +54,14 @@ class BrokenAdmission:
 
 
 async def test_a_proxy_receives_everything_it_refers_to() -> None:
-    async with serving(AdsServer(mesh())) as connect:
+    async with serving(AdsServer(mesh(), admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1", {"dataplane.proxyType": "dataplane"}, "backend")
         await connect(envoy).until(complete)
 
 
 async def test_the_source_sees_the_node() -> None:
     source = mesh()
-    async with serving(AdsServer(source)) as connect:
+    async with serving(AdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1", {"dataplane.proxyType": "ingress"}, "backend")
         await connect(envoy).until(complete)
         node = source.handles[0].node
@@ -73,7 +74,7 @@ async def test_the_source_sees_the_node() -> None:
 
 async def test_a_change_reaches_every_proxy() -> None:
     source = mesh()
-    async with serving(AdsServer(source)) as connect:
+    async with serving(AdsServer(source, admit_all())) as connect:
         connections = [connect(FakeEnvoy(f"default.dp-{i}")) for i in range(5)]
         for connection in connections:
             await connection.until(complete)
@@ -90,7 +91,7 @@ async def acknowledged(server: AdsServer) -> None:
 
 async def test_a_proxy_that_reconnects_is_sent_nothing() -> None:
     source = mesh()
-    async with serving(server := AdsServer(source)) as connect:
+    async with serving(server := AdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1")
         first = connect(envoy)
         await first.until(complete)
@@ -107,7 +108,7 @@ async def test_a_proxy_that_reconnects_is_sent_nothing() -> None:
 
 async def test_a_proxy_that_reconnects_to_a_replica_without_its_configuration_keeps_it() -> None:
     source = mesh()
-    async with serving(server := AdsServer(source)) as connect:
+    async with serving(server := AdsServer(source, admit_all())) as connect:
         envoy = FakeEnvoy("default.dp-1")
         first = connect(envoy)
         await first.until(complete)
@@ -125,7 +126,7 @@ async def test_a_proxy_that_reconnects_to_a_replica_without_its_configuration_ke
 
 async def test_rejections_are_observed_and_stay_with_one_proxy() -> None:
     source, journal = mesh(), Journal()
-    server = AdsServer(source, observers=[journal])
+    server = AdsServer(source, admit_all(), observers=[journal])
     async with serving(server) as connect:
         picky = FakeEnvoy(
             "default.picky", judge=lambda t, name, _: "no such filter" if name == "bad" else None
@@ -145,7 +146,7 @@ async def test_rejections_are_observed_and_stay_with_one_proxy() -> None:
 
 async def test_observers_see_streams_come_and_go_and_what_they_do() -> None:
     journal = Journal()
-    async with serving(AdsServer(mesh(), observers=[journal])) as connect:
+    async with serving(AdsServer(mesh(), admit_all(), observers=[journal])) as connect:
         connection = connect(FakeEnvoy("default.dp-1"))
         await connection.until(complete)
         await eventually(lambda: sum(isinstance(effect, Acked) for effect in journal.effects) == 4)
@@ -157,7 +158,7 @@ async def test_observers_see_streams_come_and_go_and_what_they_do() -> None:
 
 async def test_admission_decides() -> None:
     source, journal = mesh(), Journal()
-    async with serving(AdsServer(source, TokenAdmission(), [journal])) as connect:
+    async with serving(AdsServer(source, admit_all(authenticator=TokenAdmission()), [journal])) as connect:
         await connect(FakeEnvoy("default.dp-1"), authorization="secret").until(complete)
         refused = connect(FakeEnvoy("default.dp-2", wildcards=ONE_REQUEST), authorization="wrong")
         code, detail = await refused.ended()
@@ -169,7 +170,7 @@ async def test_admission_decides() -> None:
 async def test_an_error_in_admission_ends_the_stream_without_its_details(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async with serving(AdsServer(mesh(), BrokenAdmission())) as connect:
+    async with serving(AdsServer(mesh(), admit_all(authenticator=BrokenAdmission()))) as connect:
         code, detail = await connect(FakeEnvoy("default.dp-1")).ended()
         assert code == "INTERNAL"
         assert "fire" not in detail
@@ -177,7 +178,7 @@ async def test_an_error_in_admission_ends_the_stream_without_its_details(
 
 
 async def test_stopping_tells_the_proxies() -> None:
-    server = AdsServer(mesh())
+    server = AdsServer(mesh(), admit_all())
     async with serving(server) as connect:
         connection = connect(FakeEnvoy("default.dp-1"))
         await connection.until(complete)
@@ -193,7 +194,7 @@ async def test_who_has_no_valid_token_may_send_short_messages_only(token: str) -
     def token_id(headers: Mapping[str, str]) -> str | None:
         return "one" if headers.get("authorization") == "secret" else None
 
-    server = AdsServer(mesh(), TokenAdmission(), token_id=token_id)
+    server = AdsServer(mesh(), admit_all(authenticator=TokenAdmission(), token_id=token_id))
     async with serving(server) as connect:
         envoy = FakeEnvoy(
             "default.dp-1",
@@ -210,8 +211,8 @@ async def test_who_has_no_valid_token_may_send_short_messages_only(token: str) -
 
 async def test_clients_without_a_token_do_not_queue_before_proxies() -> None:
     """Who waits holds up those behind, and who has nothing goes first: a few such clients kept all proxies out."""
-    gate = Gate(rate=0.001, burst=1)
-    server = AdsServer(mesh(), TokenAdmission(), authentication=TokenAdmission(), gate=gate)
+    gate = RateLimiter(rate=0.001, burst=1)
+    server = AdsServer(mesh(), admit_all(authenticator=TokenAdmission(), rate_limiter=gate))
     async with serving(server) as connect:
         for number in range(3):
             unknown = connect(FakeEnvoy(f"default.unknown-{number}", wildcards=ONE_REQUEST))
@@ -223,7 +224,7 @@ async def test_clients_without_a_token_do_not_queue_before_proxies() -> None:
 async def test_in_a_storm_everybody_is_let_in_and_who_has_nothing_first() -> None:
     """Ten proxies come back with what they have, then two come with nothing; one is let in at a time."""
     journal = Journal()
-    server = AdsServer(mesh(), observers=[journal], gate=Gate(rate=100, burst=1))
+    server = AdsServer(mesh(), admit_all(rate_limiter=RateLimiter(rate=100, burst=1)), [journal])
     async with serving(server) as connect:
         first = FakeEnvoy("default.first")
         await connect(first).until(lambda envoy: ROUTE in envoy.resources)
@@ -244,7 +245,7 @@ async def test_in_a_storm_everybody_is_let_in_and_who_has_nothing_first() -> Non
 
 
 async def test_streams_are_sent_away_one_after_the_other() -> None:
-    server = AdsServer(mesh(), drain_rate=5)
+    server = AdsServer(mesh(), admit_all(), drain_rate=5)
     async with serving(server) as connect:
         connections = []
         for number in range(4):
@@ -259,7 +260,7 @@ async def test_streams_are_sent_away_one_after_the_other() -> None:
 
 
 async def test_the_grace_is_kept_when_the_drain_rate_is_too_slow_for_it() -> None:
-    server = AdsServer(mesh(), drain_rate=0.1)
+    server = AdsServer(mesh(), admit_all(), drain_rate=0.1)
     async with serving(server) as connect:
         connections = [connect(FakeEnvoy(f"default.dp-{number}")) for number in range(4)]
         for connection in connections:
@@ -269,12 +270,12 @@ async def test_the_grace_is_kept_when_the_drain_rate_is_too_slow_for_it() -> Non
 
 
 async def test_a_request_without_a_node_ends_the_stream() -> None:
-    async with serving(AdsServer(mesh())) as connect:
+    async with serving(AdsServer(mesh(), admit_all())) as connect:
         assert (await connect(FakeEnvoy("", wildcards=ONE_REQUEST)).ended())[0] == "INVALID_ARGUMENT"
 
 
 async def test_a_silent_client_is_sent_away() -> None:
-    async with serving(AdsServer(mesh(), first_request_timeout=0.05)) as connect:
+    async with serving(AdsServer(mesh(), admit_all(), first_request_timeout=0.05)) as connect:
         silent = FakeEnvoy("default.dp-1", wildcards=())
         assert (await connect(silent).ended())[0] == "DEADLINE_EXCEEDED"
 
@@ -283,12 +284,12 @@ async def test_a_large_configuration_arrives_whole() -> None:
     source = StaticSource()
     source.put(*(cluster(f"c{i}") for i in range(2000)))
     source.put(*(endpoints(f"c{i}", 80) for i in range(2000)))
-    async with serving(AdsServer(source)) as connect:
+    async with serving(AdsServer(source, admit_all())) as connect:
         await connect(FakeEnvoy("default.dp-1")).until(lambda e: len(e.resources.get(ENDPOINT, ())) == 2000)
 
 
 async def test_state_of_the_world_is_served_too() -> None:
-    server = AdsServer(mesh())
+    server = AdsServer(mesh(), admit_all())
     port = await server.start("127.0.0.1:0")
     try:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
@@ -307,6 +308,6 @@ async def test_state_of_the_world_is_served_too() -> None:
 
 
 async def test_an_address_that_is_taken_is_an_error() -> None:
-    async with serving(AdsServer(mesh())):
+    async with serving(AdsServer(mesh(), admit_all())):
         with pytest.raises(OSError, match=r"256\.0\.0\.1:1: .*listen"):
-            await AdsServer(mesh()).start("256.0.0.1:1")
+            await AdsServer(mesh(), admit_all()).start("256.0.0.1:1")

@@ -9,10 +9,11 @@ import grpc
 import grpc.aio
 import pytest
 
+from chaos.memory.admission import AlwaysFresh, admit_all
 from tests.support.virtualtime import run
 from tests.support.xds.fixtures import StaticSource
 from tests.support.xds.server.ads_server import TokenAdmission
-from xds.config_source import AdmitAll, AlwaysFresh, NodeInfo, StreamRefused
+from xds.config_source import NodeInfo, StreamRefused
 from xds.limits import HEALTH_ADMISSION_S, HEALTH_REPORT_PAUSE_S, STREAMS_PER_PROXY_MAX
 from xds.proto import msg, serialize
 from xds.server.ads_server import HEALTH_METHOD, HEALTH_SERVICE, STOPPING, AdsServer
@@ -44,7 +45,7 @@ async def ended(streams: HealthStreams, *messages: bytes, address: str = "") -> 
 
 
 async def test_it_is_kept_waiting_until_the_end() -> None:
-    server = AdsServer(StaticSource(), authentication=TokenAdmission())
+    server = AdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
     port = await server.start("127.0.0.1:0")
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(30):
         call = channel.stream_stream(f"/{HEALTH_SERVICE}/{HEALTH_METHOD}")(metadata=TOKEN)
@@ -58,7 +59,7 @@ async def test_it_is_kept_waiting_until_the_end() -> None:
 
 
 async def test_who_has_no_token_is_sent_away() -> None:
-    server = AdsServer(StaticSource(), authentication=TokenAdmission())
+    server = AdsServer(StaticSource(), admit_all(authenticator=TokenAdmission()))
     port = await server.start("127.0.0.1:0")
     try:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(30):
@@ -71,7 +72,7 @@ async def test_who_has_no_token_is_sent_away() -> None:
 
 def test_who_says_nothing_or_nonsense_is_sent_away() -> None:
     async def work() -> None:
-        streams = HealthStreams(AdmitAll(), 10.0)
+        streams = HealthStreams(admit_all(), 10.0)
         assert await ended(streams) == "DEADLINE_EXCEEDED"
         assert asyncio.get_running_loop().time() == pytest.approx(10.0)
         assert await ended(streams, b"") == "INVALID_ARGUMENT"
@@ -91,7 +92,7 @@ def test_a_token_that_is_revoked_later_ends_the_stream() -> None:
 
     async def work() -> None:
         admission = ControlledAdmission()
-        streams = HealthStreams(admission, 10.0)
+        streams = HealthStreams(admit_all(authenticator=admission), 10.0)
         stream = asyncio.create_task(ended(streams, asking()))
         await asyncio.sleep(10 * HEALTH_ADMISSION_S)
         assert not stream.done()
@@ -103,7 +104,7 @@ def test_a_token_that_is_revoked_later_ends_the_stream() -> None:
 
 def test_a_proxy_has_so_many_and_the_newest_live() -> None:
     async def work() -> None:
-        streams = HealthStreams(AdmitAll(), 10.0)
+        streams = HealthStreams(admit_all(), 10.0)
         opened = [asyncio.create_task(ended(streams, asking())) for _ in range(STREAMS_PER_PROXY_MAX + 2)]
         other = asyncio.create_task(ended(streams, asking("default.dp-2")))
         await asyncio.sleep(1)
@@ -148,7 +149,7 @@ def reporting(status: str) -> bytes:
 def test_a_proxy_is_told_what_to_check_and_reports() -> None:
     async def work() -> None:
         checks, sent = Checks(), []
-        streams = HealthStreams(AdmitAll(), 10.0, checks)
+        streams = HealthStreams(admit_all(), 10.0, checks)
 
         async def send(data: bytes) -> None:
             sent.append(data)
@@ -181,7 +182,7 @@ def test_a_proxy_is_told_what_to_check_and_reports() -> None:
 def test_reports_are_read_at_a_limited_rate() -> None:
     async def work() -> None:
         checks = Checks()
-        streams = HealthStreams(AdmitAll(), 10.0, checks)
+        streams = HealthStreams(admit_all(), 10.0, checks)
         many = [asking(), *[reporting("HEALTHY")] * 1000]
         serving = asyncio.create_task(streams.serve(requests(*many), {}, "", sent_nowhere))
         await asyncio.sleep(10)
@@ -205,7 +206,7 @@ def test_a_replica_without_a_quorum_ends_a_new_stream_and_one_with_a_new_result(
 
     async def work() -> None:
         checks = Checks()
-        streams = HealthStreams(AdmitAll(), 10.0, checks, freshness=Quorum())
+        streams = HealthStreams(admit_all(freshness=Quorum()), 10.0, checks)
         results = map(reporting, ("HEALTHY", "HEALTHY", "HEALTHY", "TIMEOUT"))
         assert await ended(streams, asking(), *results) == "UNAVAILABLE"
         assert (len(checks.reports), checks.is_open) == (received, False)

@@ -8,6 +8,7 @@ import grpc
 import pytest
 
 from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.admission import admit_all
 from tests.support.xds.server.ads_server import complete, mesh, serving
 from xds.limits import STREAMS_PER_PROXY_MAX
 from xds.server.ads_server import AdsServer
@@ -58,7 +59,7 @@ def test_one_too_many_of_a_proxy_ends_its_oldest() -> None:
 
 
 async def test_a_proxy_that_comes_again_and_again_keeps_its_newest_streams() -> None:
-    async with serving(AdsServer(mesh())) as connect:
+    async with serving(AdsServer(mesh(), admit_all())) as connect:
         connections = []
         for _ in range(STREAMS_PER_PROXY_MAX + 1):
             connections.append(connect(FakeEnvoy("default.dp-1")))

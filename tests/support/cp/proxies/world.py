@@ -16,9 +16,11 @@ from typing import Any, Literal
 from google.protobuf.json_format import ParseDict
 from msgspec.structs import replace
 
+from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
 from cp.proxies.lifecycle import removal
 from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.node_identity import proxy_of
 from cp.proxies.lifecycle.presence import insight_key, is_open, newest
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.served_proxies import Report
@@ -34,9 +36,9 @@ from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.port import Member, Status
 from raftstore.types import Event, FeedItem, Op, Outcome, Txn
 from tests.support.cp.runtime.controllers import run_controller
-from xds.config_source import AdmitAll, NodeInfo, OnChange, ProxyHandle
+from tests.support.xds.streams import open_stream
+from xds.config_source import NodeInfo, OnChange, ProxyHandle
 from xds.proto import msg
-from xds.protocol.delta import DeltaSession
 from xds.server.stream import Stream
 from xds.types import CLUSTER, Snapshot
 
@@ -149,9 +151,8 @@ class Replica:
             self.config,
             self.link,
             self.live,
-            EmptySource(),
             self.connections,
-            authentication=AdmitAll(),
+            identify=lambda node, headers: proxy_of(node),
             instance=f"host-{self.link.node_id}-1",
         )
         removing = run_controller(removal.CONTROLLER, self.link, self.live, config=self.config)
@@ -180,8 +181,8 @@ class Client:
         self.node = node
         self.ended: tuple[str, str] | None = None
         self._replica = replica
-        self.stream = Stream(
-            DeltaSession(), self, replica.registrar, replica.registrar, {}, [replica.connections]
+        self.stream = open_stream(
+            self, EmptySource(), admit_all(register=replica.registrar.register), {}, [replica.connections]
         )
         replica.streams.add(self.stream)
         request = ParseDict(
@@ -201,7 +202,7 @@ class Client:
         """Have the log told that the proxy accepted what it was sent."""
         assert self.stream.node is not None
         accepted = DiscoverySubscriptionStatus(total=DiscoveryServiceStats(responses_acknowledged="1"))
-        self._replica.registrar.report(self.stream.node, Report(accepted))
+        self._replica.registrar.report(self.stream.peer, Report(accepted))
 
     def end(self, code: str, detail: str) -> None:
         if self.ended is None:

@@ -10,9 +10,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
+from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
 from cp.proxies.lifecycle import removal
 from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.node_identity import proxy_of
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.reporting import Reporter
 from cp.proxies.lifecycle.served_proxies import Registration
@@ -32,14 +34,13 @@ from tests.support.cp.runtime.controllers import run_controller
 from tests.support.peers import documents
 from tests.support.peers.documents import MESH
 from tests.support.virtualtime import run
-from xds.config_source import AdmitAll
+from tests.support.xds.streams import open_stream
 from xds.engine.node import Node
 from xds.engine.turns import Breakers
 from xds.envoy.limits import LINGER_S
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.envoy.proxies.resource_layers import Layer
 from xds.proto import msg
-from xds.protocol.delta import DeltaSession
 from xds.server.stream import Stream
 from xds.types import CLUSTER, LISTENER
 
@@ -49,9 +50,11 @@ DISCOVERY = "envoy.service.discovery.v3.DeltaDiscovery"
 class Proxy:
     """The transport of a stream, which acknowledges its clusters and listeners."""
 
-    def __init__(self, number: int, registrar: Registrar, connections: Connections) -> None:
+    def __init__(self, number: int, replica: Replica) -> None:
         self.number = number
-        self.stream = Stream(DeltaSession(), self, registrar, registrar, {}, [connections])
+        self.stream = open_stream(
+            self, replica.source, admit_all(register=replica.registrar.register), {}, [replica.connections]
+        )
         for type_url in (CLUSTER, LISTENER):
             self._request(node={"id": f"{MESH}.dp-{number}"}, type_url=type_url)
 
@@ -79,7 +82,12 @@ class Replica:
         live.subscribe(lambda view, changes, _: self.source.advance(view, changes))
         self.connections = Connections()
         self.registrar = Registrar(
-            config, store, live, self.source, self.connections, authentication=AdmitAll(), instance="cp"
+            config,
+            store,
+            live,
+            self.connections,
+            identify=lambda node, headers: proxy_of(node),
+            instance="cp",
         )
         self.write = partial(ResourceWriter(store, live, config, Metrics()).write, origin=Origin("operator"))
         self.proxies: deque[Proxy] = deque()
@@ -88,7 +96,7 @@ class Replica:
     async def add_proxy(self) -> int:
         number = next(self._numbers)
         await self.write([PutOp(documents.dataplane(number, self.size))])
-        self.proxies.append(Proxy(number, self.registrar, self.connections))
+        self.proxies.append(Proxy(number, self))
         return number
 
     async def churn(self, rounds: int) -> None:

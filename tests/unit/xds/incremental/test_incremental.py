@@ -31,7 +31,8 @@ from xds import proto
 from xds.config_source import NodeInfo
 from xds.engine import Derivation
 from xds.envoy.messages.secrets import authority_secret, certificate_secret
-from xds.envoy.proxies.derived_config import DerivedConfigSource, Later, ProxyStream
+from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
+from xds.envoy.proxies.scheduler import Later
 from xds.model.identity.provider import Identity
 from xds.types import Delta, Encoded, Snapshot
 

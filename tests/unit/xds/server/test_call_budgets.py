@@ -10,6 +10,7 @@ from typing import cast
 import pytest
 from h2 import events
 
+from chaos.memory.admission import admit_all
 from tests.support.xds.frames import grpc_message
 from tests.support.xds.server.ads_server import mesh
 from tests.support.xds.server.grpc_connection import HEADERS, Client, virtual
@@ -43,7 +44,9 @@ class Tokens:
 def server_of(chunk_s: float = 0.0, streams_per_token: int = 0) -> ads.AdsServer:
     """chunk_s: what each piece of input costs."""
     tokens, readings = Tokens(), itertools.count()
-    server = ads.AdsServer(mesh(), tokens, token_id=tokens.id_of, streams_per_token=streams_per_token)
+    server = ads.AdsServer(
+        mesh(), admit_all(authenticator=tokens, token_id=tokens.id_of, streams_per_token=streams_per_token)
+    )
     server.budgets = ConnectionBudgets(clock=lambda: next(readings) * chunk_s)
     return server
 

@@ -9,10 +9,9 @@ import pytest
 
 from tests.support.xds.fixtures import StaticSource, cluster, listener
 from tests.support.xds.server.stream import Wire, settle
-from xds.config_source import AdmitAll
+from tests.support.xds.streams import open_stream
 from xds.limits import SENT_AT_ONCE
 from xds.proto import msg, serialize
-from xds.protocol.delta import DeltaSession
 from xds.server.pacing import Pacer
 from xds.server.stream import Stream
 from xds.types import CLUSTER, LISTENER
@@ -142,7 +141,7 @@ async def connected(count: int) -> tuple[Turns, StaticSource, list[tuple[Stream,
     found = []
     for number in range(count):
         wire = Wire()
-        stream = Stream(DeltaSession(), wire, source, AdmitAll(), {}, pacer=pacer)
+        stream = open_stream(wire, source, pacer=pacer)
         stream.on_message(request(CLUSTER, node=f"default.dp-{number}"))
         await settle()
         turns.take_all()

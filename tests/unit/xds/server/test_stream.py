@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping
+from dataclasses import MISSING, fields
 
+from chaos.memory.admission import admit_all
 from tests.support.xds.fixtures import StaticSource, cluster
 from tests.support.xds.server.stream import Wire, first_request, settle
-from xds.config_source import AdmitAll, NodeInfo, StreamRefused
+from tests.support.xds.streams import open_stream
+from xds.config_source import NodeInfo, StreamRefused
 from xds.proto import msg, serialize
-from xds.protocol.delta import DeltaSession
 from xds.protocol.effects import Effect
 from xds.server.stream import Stream
+from xds.server.stream_admission import Admission, Peer
 from xds.types import CLUSTER
 
 
@@ -34,7 +37,7 @@ def mesh() -> StaticSource:
 
 async def test_nothing_is_sent_before_admission() -> None:
     wire, source, admission = Wire(), mesh(), ControlledAdmission()
-    stream = Stream(DeltaSession(), wire, source, admission, {})
+    stream = open_stream(wire, source, admit_all(authenticator=admission))
     stream.on_message(first_request())
     await settle()
     assert (wire.sent, source.handles, stream.admitted) == ([], [], False)
@@ -46,7 +49,7 @@ async def test_nothing_is_sent_before_admission() -> None:
 
 async def test_a_refusal_ends_the_stream_with_its_status() -> None:
     wire, source, admission = Wire(), mesh(), ControlledAdmission()
-    stream = Stream(DeltaSession(), wire, source, admission, {})
+    stream = open_stream(wire, source, admit_all(authenticator=admission))
     stream.on_message(first_request())
     await settle()
     admission.opened.set_exception(StreamRefused("PERMISSION_DENIED", "not you"))
@@ -66,7 +69,7 @@ async def test_an_observer_that_fails_leaves_no_stream_open_that_is_sent_nothing
             return
 
     wire, source = Wire(), mesh()
-    stream = Stream(DeltaSession(), wire, source, AdmitAll(), {}, [Broken()])
+    stream = open_stream(wire, source, observers=[Broken()])
     stream.on_message(first_request())
     await settle()
     assert [code for code, _ in wire.ends] == ["INTERNAL"]
@@ -75,7 +78,7 @@ async def test_an_observer_that_fails_leaves_no_stream_open_that_is_sent_nothing
 
 async def test_a_client_that_leaves_during_admission_is_not_connected() -> None:
     source, admission = mesh(), ControlledAdmission()
-    stream = Stream(DeltaSession(), Wire(), source, admission, {})
+    stream = open_stream(Wire(), source, admit_all(authenticator=admission))
     stream.on_message(first_request())
     await settle()
     stream.on_close()
@@ -85,7 +88,7 @@ async def test_a_client_that_leaves_during_admission_is_not_connected() -> None:
 
 async def test_that_the_loop_was_busy_is_not_taken_for_silence() -> None:
     wire = Wire()
-    stream = Stream(DeltaSession(), wire, mesh(), AdmitAll(), {}, first_request_timeout=0.05)
+    stream = open_stream(wire, mesh(), first_request_timeout=0.05)
     asyncio.get_running_loop().call_soon(time.sleep, 0.2)  # the loop stands still; the request arrives
     await settle()  # what it takes from the socket to the stream
     stream.on_message(first_request())
@@ -96,7 +99,7 @@ async def test_that_the_loop_was_busy_is_not_taken_for_silence() -> None:
 
 async def test_closing_lets_go_of_the_source_once() -> None:
     source, wire = mesh(), Wire()
-    stream = Stream(DeltaSession(), wire, source, AdmitAll(), {})
+    stream = open_stream(wire, source)
     stream.on_message(first_request())
     await settle()
     stream.on_close()
@@ -108,7 +111,7 @@ async def test_closing_lets_go_of_the_source_once() -> None:
 
 async def test_a_change_is_sent_when_it_happens() -> None:
     source, wire = mesh(), Wire()
-    stream = Stream(DeltaSession(), wire, source, AdmitAll(), {})
+    stream = open_stream(wire, source)
     stream.on_message(first_request())
     await settle()
     ack = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest")(type_url=CLUSTER, response_nonce="1")
@@ -120,7 +123,7 @@ async def test_a_change_is_sent_when_it_happens() -> None:
 
 async def test_a_broken_protocol_ends_the_stream() -> None:
     wire = Wire()
-    stream = Stream(DeltaSession(), wire, mesh(), AdmitAll(), {})
+    stream = open_stream(wire, mesh())
     stream.on_message(first_request(node=""))
     assert [code for code, _ in wire.ends] == ["INVALID_ARGUMENT"]
     stream.on_close()
@@ -129,7 +132,7 @@ async def test_a_broken_protocol_ends_the_stream() -> None:
 async def test_the_clock_releases_what_waits() -> None:
     """A removal on a resumed stream waits for types that never come; the timer sends it."""
     source, wire = mesh(), Wire()
-    stream = Stream(DeltaSession(), wire, source, AdmitAll(), {})
+    stream = open_stream(wire, source)
     request = msg("envoy.service.discovery.v3.DeltaDiscoveryRequest").FromString(first_request())
     request.initial_resource_versions["old"] = "1"
     request.initial_resource_versions["a"] = source.state[CLUSTER]["a"].version
@@ -142,3 +145,28 @@ async def test_the_clock_releases_what_waits() -> None:
     response = msg("envoy.service.discovery.v3.DeltaDiscoveryResponse").FromString(wire.sent[0])
     assert list(response.removed_resources) == ["old"]
     stream.on_close()
+
+
+def test_no_part_of_an_admission_has_a_default() -> None:
+    """A server that was built without one would admit everybody."""
+    assert all(each.default is each.default_factory is MISSING for each in fields(Admission))
+
+
+async def test_a_stage_is_undone_when_a_later_one_refuses() -> None:
+    events: list[str] = []
+
+    class OnlyAtFirst:
+        async def admit(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
+            if events:
+                raise StreamRefused("UNAUTHENTICATED", "not for what is stored")
+
+    async def register(peer: Peer) -> None:
+        events.append("registered")
+        peer.on_close(lambda: events.append("undone"))
+
+    wire, source = Wire(), mesh()
+    open_stream(wire, source, admit_all(authenticator=OnlyAtFirst(), register=register)).on_message(
+        first_request()
+    )
+    await settle()
+    assert (events, wire.ends[0][0], source.handles) == (["registered", "undone"], "UNAUTHENTICATED", [])

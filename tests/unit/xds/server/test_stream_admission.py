@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from xds.limits import ADMITTED_AT_ONCE
-from xds.server.stream_admission import Bucket, Gate
+from xds.server.stream_admission import Bucket, RateLimiter
 
 FAST = 2_000.0  # tokens a second: a test waits half a millisecond for each
 
@@ -51,7 +51,7 @@ class Arrivals:
     """
 
     def __init__(self, rate: float) -> None:
-        self.gate = Gate(rate, burst=1, clock=lambda: time.monotonic() if self.moving else 0.0)
+        self.gate = RateLimiter(rate, burst=1, clock=lambda: time.monotonic() if self.moving else 0.0)
         self.moving = False
         self.entered: list[str] = []
         self.tasks: dict[str, asyncio.Task[None]] = {}
@@ -101,7 +101,7 @@ async def test_a_gate_without_a_rate_lets_everybody_in_at_once() -> None:
 
 async def test_a_loop_that_fell_behind_lets_in_a_few_in_each_turn() -> None:
     now = 0.0
-    gate, entered = Gate(rate=1000.0, burst=100, clock=lambda: now), []
+    gate, entered = RateLimiter(rate=1000.0, burst=100, clock=lambda: now), []
 
     async def enter(number: int) -> None:
         await gate.enter(resumed=False)

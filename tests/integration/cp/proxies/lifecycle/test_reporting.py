@@ -12,9 +12,11 @@ import pytest
 
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
 from cp.pki.certificates.issuer import Issued
 from cp.proxies.lifecycle.connections import Connections
+from cp.proxies.lifecycle.node_identity import proxy_of
 from cp.proxies.lifecycle.registration import Registrar
 from cp.proxies.lifecycle.reporting import Reporter
 from cp.proxies.server.xds_metrics import XdsMetrics
@@ -29,7 +31,6 @@ from raftstore.errors import Unavailable
 from tests.support.cp.proxies.world import node
 from tests.support.xds.envoy.worlds import MTLS
 from tests.support.xds.fixtures import StaticSource, cluster, endpoints
-from xds.config_source import AdmitAll
 from xds.server.ads_server import AdsServer
 from xds.server.stream import Observer
 from xds.types import CLUSTER, ENDPOINT
@@ -51,9 +52,8 @@ class Rig:
             Config(),
             self.store,
             self.live,
-            self.source,
             self.connections,
-            authentication=AdmitAll(),
+            identify=lambda node, headers: proxy_of(node),
             instance="cp",
         )
         self.issued: dict[tuple[str, str], Issued] = {}
@@ -65,7 +65,7 @@ class Rig:
             lambda mesh, name: self.issued.get((mesh, name)),
         )
         observers: list[Observer] = [self.connections, XdsMetrics(self.metrics, self.connections)]
-        self.server = AdsServer(self.registrar, self.registrar, observers)
+        self.server = AdsServer(self.source, admit_all(register=self.registrar.register), observers)
         self.tasks = [asyncio.create_task(self.live.run())]
         self.channel: grpc.aio.Channel
 

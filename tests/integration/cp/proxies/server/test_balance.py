@@ -15,6 +15,7 @@ import pytest
 
 from chaos.fake_envoy import Connection as Client
 from chaos.fake_envoy import FakeEnvoy
+from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource
 from cp.proxies.lifecycle.connections import Connections
@@ -135,7 +136,7 @@ async def test_streams_are_ended_with_a_reason_until_the_surplus_is_gone() -> No
     source.put(cluster("a"))
     settings = Streams(balance_per_second=1000, balance_interval=0.005)
     balancer = Balancer(store, connections, settings, "h-cp-1-1", "cp-1", alone=True)
-    async with serving(AdsServer(source, observers=[connections])) as connect:
+    async with serving(AdsServer(source, admit_all(), observers=[connections])) as connect:
         clients = [connect(FakeEnvoy(f"default.p{number}")) for number in range(40)]
         async with asyncio.timeout(60):
             while sum(each.stream.status.acked == each.responses > 0 for each in connections) < 40:

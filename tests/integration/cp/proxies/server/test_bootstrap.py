@@ -16,6 +16,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from cryptography.hazmat.primitives import hashes, serialization
 
+from chaos.memory.admission import AdmitAll
 from cp.limits import BODY_BYTES_MAX
 from cp.proxies.server.bootstrap import NOT_A_CA, TOKEN_REQUIRED, Bootstrap, Settings
 from cp.proxies.server.bootstrap_config import Admin, Parameters, build, socket_path
@@ -24,7 +25,7 @@ from mesh.resource import Resource
 from raftstore.net.certificate_parts import certificate_builder, common_name, new_ec_key
 from tests.support.certificates import make_certificate
 from xds import proto
-from xds.config_source import Admission, NodeInfo, StreamRefused
+from xds.config_source import Authenticator, NodeInfo, StreamRefused
 
 DATAPLANE = {
     "type": "Dataplane",
@@ -52,12 +53,14 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> bytes:
 
 @asynccontextmanager
 async def serving(
-    settings: Settings, *stored: Resource, admission: Admission | None = None
+    settings: Settings, *stored: Resource, admission: Authenticator | None = None
 ) -> AsyncIterator[TestClient[Any, Any]]:
     known = {(resource.kind, resource.mesh, resource.name): resource for resource in stored}
     app = web.Application()
     app.add_routes(
-        Bootstrap(settings, lambda kind, mesh, name: known.get((kind, mesh, name)), admission).routes()
+        Bootstrap(
+            settings, lambda kind, mesh, name: known.get((kind, mesh, name)), admission or AdmitAll()
+        ).routes()
     )
     async with TestClient(TestServer(app)) as client:
         yield client

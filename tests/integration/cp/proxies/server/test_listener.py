@@ -23,6 +23,7 @@ import yaml
 from aiohttp import web
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.memory.admission import AdmitAll, admit_all
 from cp.net.listener import PREFACE, DpServer, ProtocolDetector
 from cp.proxies.server.bootstrap import Bootstrap, Settings
 from dp.ports import free_port
@@ -74,7 +75,7 @@ async def serving(
     port: int = 0,
     **limits: Any,
 ) -> AsyncIterator[Rig]:
-    ads = AdsServer(source, observers=observers)
+    ads = AdsServer(source, admit_all(), observers=observers)
     listening = socket.create_server(("127.0.0.1", port))
     bound: int = listening.getsockname()[1]
     settings = Settings(
@@ -84,7 +85,7 @@ async def serving(
         hds=False,
     )
     app = web.Application()
-    app.add_routes(Bootstrap(settings, lambda kind, mesh, name: None).routes())
+    app.add_routes(Bootstrap(settings, lambda kind, mesh, name: None, AdmitAll()).routes())
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate.cert_path, certificate.key_path)
     server = DpServer(ads, app, tls, first_bytes_timeout, **limits)
@@ -265,11 +266,12 @@ class Decrypted(asyncio.Transport):
 
 @pytest.mark.parametrize("offset", MEETINGS)
 @pytest.mark.parametrize("data", [PREFACE[:3], PREFACE, b""])
-def test_the_timeout_of_the_first_bytes_meets_them(tmp_path: Path, data: bytes, offset: float) -> None:
+def test_the_timeout_of_the_first_bytes_meets_them(data: bytes, offset: float) -> None:
     async def work() -> None:
-        ads = AdsServer(mesh())
-        server = DpServer(ads, web.Application(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
-        front = ProtocolDetector(server, str(tmp_path / "nobody-listens"))
+        server = DpServer(
+            AdsServer(mesh(), admit_all()), web.Application(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        )
+        front = ProtocolDetector(server)
         transport = Decrypted(front)
         front.connection_made(transport)
         happen = partial(transport.deliver, data) if data else transport.close

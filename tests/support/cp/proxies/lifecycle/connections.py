@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from cp.proxies.lifecycle.connections import Connections
 from tests.support.xds.fixtures import StaticSource
-from xds.config_source import AdmitAll, NodeInfo
-from xds.protocol.delta import DeltaSession
+from tests.support.xds.streams import open_stream
+from xds.config_source import NodeInfo
 from xds.protocol.effects import Acked, Nacked
 from xds.server.stream import Stream
 from xds.types import CLUSTER
@@ -28,8 +28,8 @@ class Silent:
 
 def stream(name: str) -> Stream:
     headers: Mapping[str, str] = {}
-    made = Stream(DeltaSession(), Silent(), StaticSource(), AdmitAll(), headers)
-    made.session.status.node = NodeInfo(f"default.{name}")
+    made = open_stream(Silent(), StaticSource(), headers=headers)
+    made.peer.node = made.session.status.node = NodeInfo(f"default.{name}")
     return made
 
 

@@ -63,7 +63,7 @@ def test_urgent_reports_take_no_others_along_and_do_not_postpone_them() -> None:
     async def story() -> None:
         connections, reported = Connections(), Counter[str]()
         urgent, *others = opened(connections, *map(str, range(1 + REPORTS_PER_FLUSH_MAX)))
-        reporter = Reporter(connections, lambda node, _: reported.update([node.id]), 10.0, lambda: "")
+        reporter = Reporter(connections, lambda peer, _: reported.update([peer.node.id]), 10.0, lambda: "")
         reporting = asyncio.create_task(reporter.run())
         for _ in range(25):
             for each in others:

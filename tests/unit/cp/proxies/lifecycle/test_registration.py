@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from chaos.memory.admission import admit_all
 from chaos.stored_resources import transaction_of
 from cp.auth.tokens import dataplane_claims, key_document, new_key, of_dataplanes, sign
 from cp.proxies.lifecycle.presence import RECONNECT_S, belongs_to_proxy
@@ -18,9 +19,10 @@ from cp.runtime.settings.schema import SilentProxies
 from mesh.documents.codec import to_document
 from mesh.proxies.self_registration import FOR_PROXY
 from raftstore.types import Op
-from tests.support.cp.proxies.world import OPERATOR, Client, EmptySource, World, document, node
+from tests.support.cp.proxies.world import OPERATOR, Client, World, document, node
 from tests.support.virtualtime import run
 from xds.config_source import NodeInfo, StreamRefused
+from xds.server.stream_admission import STAGES, Peer
 
 DELAY_S = 10.0
 
@@ -61,14 +63,21 @@ def test_a_proxy_that_is_registered_while_it_waits_is_checked_like_any_other() -
             await world.put(key_document(of_dataplanes("default"), pem))
             admission = TokenAdmission(replica.live, replica.config)
             registrar = Registrar(
-                *(replica.config, replica.link, replica.live, EmptySource(), replica.connections),
-                authentication=admission,
+                *(replica.config, replica.link, replica.live, replica.connections),
+                identify=admission.identify,
                 instance="cp",
             )
             claims = dataplane_claims("web", "default", {"kuma.io/service": ["web"]}, "dataplane")
             headers = {"authorization": sign(pem, "1", claims, int(time.time()), 600)}
             await asyncio.sleep(1.0)
-            arriving = world.spawn(registrar.admit(node(with_resource=False), headers))
+            peer = Peer(headers, "", lambda node_id: None, lambda node_id: None)
+            peer.node = node(with_resource=False)
+
+            async def arrive() -> None:
+                for stage in STAGES:
+                    await stage(admit_all(authenticator=admission, register=registrar.register), peer)
+
+            arriving = world.spawn(arrive())
             await asyncio.sleep(1.0)
             await world.put(document(service="bank"))
             with pytest.raises(StreamRefused, match="'bank' which is not allowed"):

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from chaos.memory.admission import admit_all
 from cp.auth.proxy_binding import bound_claims
 from cp.auth.token_watch import TokenWatch
 from cp.auth.tokens import ZONE, dataplane_claims, key_document, of_dataplanes, sign, zone_claims
@@ -31,10 +32,9 @@ from tests.support.cp.proxies.world import EmptySource, World
 from tests.support.identity.documents import identity
 from tests.support.virtualtime import run
 from tests.support.xds.server.stream import Wire
+from tests.support.xds.streams import open_stream
 from xds.config_source import NodeInfo
 from xds.proto import msg
-from xds.protocol.delta import DeltaSession
-from xds.server.stream import Stream
 from xds.types import CLUSTER
 
 Json = dict[str, Any]
@@ -89,8 +89,7 @@ class Plane:
         self.admission = admission = TokenAdmission(replica.live, config)
         self._watch = ProxyTokens(TokenWatch(replica.live), admission.check)
         self.registrar = Registrar(
-            *(config, replica.link, replica.live, EmptySource(), replica.connections),
-            authentication=admission,
+            *(config, replica.link, replica.live, replica.connections),
             identify=admission.identify,
             instance="cp",
         )
@@ -109,7 +108,13 @@ class Plane:
         if sends:
             request.node.metadata["dataplane.resource"] = json.dumps(document)
         headers = {"authorization": token if isinstance(token, str) else signed(token)}
-        stream = Stream(DeltaSession(), wire, self.registrar, self.registrar, headers, [self._watch])
+        stream = open_stream(
+            wire,
+            EmptySource(),
+            admit_all(authenticator=self.admission, register=self.registrar.register),
+            headers,
+            [self._watch],
+        )
         stream.on_message(request.SerializeToString())
         await asyncio.sleep(1.0)
         return wire

@@ -10,6 +10,7 @@ from typing import Any
 import jwt
 import pytest
 
+from chaos.memory.admission import admit_all
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, view_of
 from cp.auth.token_watch import TokenWatch
@@ -24,9 +25,8 @@ from tests.support.identity.documents import identity, sidecar
 from tests.support.virtualtime import MEETINGS, run
 from tests.support.xds.fixtures import StaticSource, cluster
 from tests.support.xds.server.stream import Wire, first_request, settle
-from xds.config_source import Admission
-from xds.protocol.delta import DeltaSession
-from xds.server.stream import Stream
+from tests.support.xds.streams import open_stream
+from xds.config_source import Authenticator
 
 NOW = 1_700_000_000
 KEYS = of_dataplanes("default")
@@ -63,10 +63,12 @@ class World:
         data = base64.b64encode(ids.encode()).decode()
         self.put({"type": KEYS.kind, "mesh": KEYS.mesh, "name": KEYS.revocations, "data": data})
 
-    async def connect(self, token: str, admission: Admission | None = None) -> Wire:
+    async def connect(self, token: str, admission: Authenticator | None = None) -> Wire:
         wire = Wire()
         headers = {"authorization": f"Bearer {token}"}
-        stream = Stream(DeltaSession(), wire, self.source, admission or self.admission, headers, [self.watch])
+        stream = open_stream(
+            wire, self.source, admit_all(authenticator=admission or self.admission), headers, [self.watch]
+        )
         stream.on_message(first_request())
         await settle()
         return wire

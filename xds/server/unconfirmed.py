@@ -16,7 +16,7 @@ Names = Mapping[str, Collection[str]]
 """Type URL -> names of resources."""
 
 
-class Doubts:
+class UnconfirmedResources:
     """The doubtful resources of proxies without a stream, by node id."""
 
     def __init__(self) -> None:
