@@ -1,10 +1,17 @@
-"""RFC 6902 (without `test`) for JSON values, and merging of messages, which is similar to RFC 7396."""
+"""JSON patches (RFC 6902, without `test`), and merging of messages, which is similar to RFC 7396.
+
+Two extensions of the RFC: missing parents of a new value are created, because the JSON form of a message omits those
+that are not set; and a negative index counts from the end of a list.
+"""
 
 from __future__ import annotations
 
 import copy
 from collections.abc import Iterable, Mapping
 from typing import Any
+
+from jsonpatch import JsonPatchException, apply_patch
+from jsonpointer import JsonPointer, JsonPointerException
 
 
 class PatchError(ValueError):
@@ -17,81 +24,41 @@ def apply(document: Any, operations: Iterable[Mapping[str, Any]]) -> Any:
     for operation in operations:
         try:
             result = _apply(result, operation)
-        except (KeyError, IndexError, TypeError, ValueError) as error:
+        except (JsonPatchException, JsonPointerException, LookupError, TypeError, ValueError) as error:
             place = f"{operation.get('op')} {operation.get('path')}"
             raise PatchError(f"{place}: {type(error).__name__}: {error}") from None
     return result
 
 
 def _apply(document: Any, operation: Mapping[str, Any]) -> Any:
-    path = _parts(operation["path"])
-    match operation["op"]:
-        case "add":
-            return _add(document, path, copy.deepcopy(operation.get("value")))
-        case "remove":
-            return _remove(document, path)
-        case "replace":
-            _get(document, path)
-            return _set(document, path, copy.deepcopy(operation.get("value")))
-        case "move":
-            source = _parts(operation["from"])
-            value = _get(document, source)
-            return _add(_remove(document, source), path, value)
-        case "copy":
-            return _add(document, path, copy.deepcopy(_get(document, _parts(operation["from"]))))
-        case other:
-            raise ValueError(f"unknown operation {other!r}")
+    op, value = operation["op"], operation.get("value")
+    if op not in ("add", "remove", "replace", "move", "copy"):
+        raise ValueError(f"unknown operation {op!r}")
+    if op in ("move", "copy"):  # in steps, because the parents of the target are those after the removal
+        source = _standard(document, operation["from"], create=False)
+        value = copy.deepcopy(JsonPointer(source).resolve(document))
+        if op == "move":
+            document = apply_patch(document, [{"op": "remove", "path": source}], in_place=True)
+        op = "add"
+    path = _standard(document, operation["path"], create=op == "add")
+    return apply_patch(document, [{"op": op, "path": path, "value": value}], in_place=True)
 
 
-def _parts(pointer: str) -> list[str]:
-    if pointer == "":
-        return []
-    if not pointer.startswith("/"):
-        raise ValueError(f"{pointer!r} is no JSON pointer: it has to begin with /")
-    return [part.replace("~1", "/").replace("~0", "~") for part in pointer[1:].split("/")]
-
-
-def _get(document: Any, path: list[str]) -> Any:
-    for part in path:
-        document = document[int(part)] if isinstance(document, list) else document[part]
-    return document
-
-
-def _add(document: Any, path: list[str], value: Any) -> Any:
-    """Add a value to an object, or between the elements of a list. Missing objects are created."""
-    if not path:
-        return value
-    parent = document
-    for part in path[:-1]:
-        if isinstance(parent, list):
-            parent = parent[int(part)]
+def _standard(document: Any, pointer: str, *, create: bool) -> str:
+    """Return a pointer without negative indexes. create: it leads to a new value, whose missing parents are added."""
+    parts = JsonPointer(pointer).parts
+    for at, part in enumerate(parts):
+        if isinstance(document, list) and part.startswith("-") and not (create and part == "-"):
+            parts[at] = str(len(document) + int(part))
+        if at == len(parts) - 1:
+            break
+        if isinstance(document, list):
+            document = document[int(parts[at])]
         else:
-            parent = parent.setdefault(part, {})
-    last = path[-1]
-    if isinstance(parent, list):
-        index = len(parent) if last == "-" else int(last)
-        if index > len(parent):
-            raise IndexError(f"index {index} of a list of {len(parent)}")
-        parent.insert(index, value)
-    else:
-        parent[last] = value
-    return document
-
-
-def _set(document: Any, path: list[str], value: Any) -> Any:
-    if not path:
-        return value
-    parent = _get(document, path[:-1])
-    parent[int(path[-1]) if isinstance(parent, list) else path[-1]] = value
-    return document
-
-
-def _remove(document: Any, path: list[str]) -> Any:
-    if not path:
-        raise ValueError("the whole document cannot be removed")
-    parent = _get(document, path[:-1])
-    del parent[int(path[-1]) if isinstance(parent, list) else path[-1]]
-    return document
+            document = (
+                document.setdefault(part, {}) if create and isinstance(document, dict) else document[part]
+            )
+    return str(JsonPointer.from_parts(parts).path)
 
 
 def merged(target: Any, patch: Any) -> Any:

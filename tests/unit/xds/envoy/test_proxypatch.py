@@ -195,6 +195,8 @@ def test_others_are_left_alone() -> None:
         ({"op": "add", "path": "/a/-", "value": 9}, {"a": [1, 2, 9], "b": {"c": 3}}),
         ({"op": "add", "path": "/n/m", "value": 9}, {"a": [1, 2], "b": {"c": 3}, "n": {"m": 9}}),
         ({"op": "replace", "path": "/b/c", "value": 9}, {"a": [1, 2], "b": {"c": 9}}),
+        ({"op": "remove", "path": "/a/-1"}, {"a": [1], "b": {"c": 3}}),
+        ({"op": "copy", "from": "/a/-1", "path": "/n/m"}, {"a": [1, 2], "b": {"c": 3}, "n": {"m": 2}}),
         ({"op": "remove", "path": "/a/0"}, {"a": [2], "b": {"c": 3}}),
         ({"op": "move", "from": "/b/c", "path": "/d"}, {"a": [1, 2], "b": {}, "d": 3}),
         ({"op": "copy", "from": "/b", "path": "/a/0"}, {"a": [{"c": 3}, 1, 2], "b": {"c": 3}}),
