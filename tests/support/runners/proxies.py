@@ -21,7 +21,7 @@ from tests.support.runners.planes import Plane
 
 INBOUND_PORT, OUTBOUND_PORT, IDLE_PORT = 8080, 8081, 8082
 DRAIN_S = 5
-MEMORY_MB_MAX = 40
+MEMORY_MB_MAX = 30
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,9 +35,9 @@ class Runner:
     dns_port: int
 
     def memory_mb(self) -> float:
-        """Resident, without Envoy."""
-        pages = int(Path(f"/proc/{self.process.pid}/statm").read_text().split()[1])
-        return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+        """Private memory: what the runner has written, and so cannot share. Without Envoy."""
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.partition("RssAnon:")[2].split()[0]) / 1024
 
     def end(self) -> None:
         os.kill(self.process.pid, signal.SIGTERM)
