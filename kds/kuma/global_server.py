@@ -302,6 +302,7 @@ def _options(message_bytes_max: int) -> tuple[tuple[str, int], ...]:
         ("grpc.max_concurrent_streams", CALLS_MAX),
         ("grpc.keepalive_time_ms", int(PING_INTERVAL_S * 1000)),
         ("grpc.keepalive_timeout_ms", int(PING_TIMEOUT_S * 1000)),
+        ("grpc.http2.ping_timeout_ms", int(PING_TIMEOUT_S * 1000)),
         ("grpc.keepalive_permit_without_calls", 1),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.http2.min_recv_ping_interval_without_data_ms", int(CLIENT_PING_INTERVAL_MIN_S * 1000)),

@@ -234,3 +234,9 @@ def test_the_control_plane_sends_requests_in_one_way() -> None:
     """cp/net/fetch.py has the limits, and follows no redirect. The client of our own API is for commands."""
     sending = r"ClientSession\(|\bsession\.(get|post|put|request)\(|urlopen\("
     assert _modules_with(sending, "cp", "kds", "xds") - {"cp/net/api_client.py"} == {"cp/net/fetch.py"}
+
+
+def test_grpc_keepalives_have_the_timeout_that_takes_effect() -> None:
+    """Otherwise a dead peer is noticed a minute late (findings/grpcio-keepalive-timeout-has-no-effect.sh)."""
+    texts = [text for path in modules() if '("grpc.keepalive_timeout_ms"' in (text := path.read_text())]
+    assert texts and all('("grpc.http2.ping_timeout_ms"' in text for text in texts)
