@@ -1,1 +1,73 @@
-"""raftmesh: a service-mesh control plane for Envoy that needs no database."""
+"""raftmesh: a service-mesh control plane for Envoy that needs no database.
+
+This package exports the Python client of its API (docs/client.md):
+
+    import raftmesh
+
+    client = raftmesh.connect()
+    print(client.get("Mesh", "default").document)
+
+The client is imported when one of its names is first used, because every command and the runner import this package.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from raftmesh.client.client import Client, connect
+    from raftmesh.client.contexts import ControlPlane
+    from raftmesh.client.errors import (
+        ApiError,
+        Compacted,
+        Conflict,
+        Error,
+        NotFound,
+        UnknownOutcome,
+        Unreachable,
+    )
+    from raftmesh.client.models import (
+        Commit,
+        Delete,
+        Document,
+        Event,
+        Plan,
+        Put,
+        Result,
+        Snapshot,
+        Stored,
+        Written,
+    )
+else:
+
+    def __getattr__(name):
+        for module in ("errors", "models", "contexts", "client") if name in __all__ else ():
+            if value := getattr(import_module(f"raftmesh.client.{module}"), name, None):
+                return value
+        raise AttributeError(f"module 'raftmesh' has no attribute {name!r}")
+
+    def __dir__():
+        return __all__
+
+
+__all__ = [
+    "ApiError",
+    "Client",
+    "Commit",
+    "Compacted",
+    "Conflict",
+    "ControlPlane",
+    "Delete",
+    "Document",
+    "Error",
+    "Event",
+    "NotFound",
+    "Plan",
+    "Put",
+    "Result",
+    "Snapshot",
+    "Stored",
+    "UnknownOutcome",
+    "Unreachable",
+    "Written",
+    "connect",
+]

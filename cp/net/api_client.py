@@ -1,7 +1,7 @@
-"""The client of our own HTTP API: for commands that follow a stream, the demo, and the faults and benchmarks.
+"""An asynchronous client of our own HTTP API, for the demo, fault injection and benchmarks.
 
-Each call sends one request to one replica. The caller decides about retries and other replicas: a command tries each
-address once, a stream reconnects until it succeeds, and a test has to know which replica responded.
+Each call sends one request to one replica. The caller decides about retries and other replicas: a test has to know
+which replica responded. Commands and users have raftmesh/client, which fails over.
 """
 
 from __future__ import annotations
@@ -10,27 +10,24 @@ import os
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
 from typing import Any
 
 import aiohttp
 import orjson
 
-from cp.net.api_response import CONNECT_S, READ_BYTES, Answer, certificate_problem, check_size, decoded_body
-
-EVENT_BYTES_MAX = 64 << 20  # one commit is one line
+from cp.net.api_response import (
+    CONNECT_S,
+    READ_BYTES,
+    Answer,
+    Event,
+    EventReader,
+    certificate_problem,
+    check_size,
+    decoded_body,
+)
 
 # Raised by every call if the replica cannot be reached, or its response is incomplete.
 FAILURES = (aiohttp.ClientError, TimeoutError)
-
-
-@dataclass(frozen=True, slots=True)
-class Event:
-    """One server-sent event. name: snapshot, commit, bookmark or compacted. data: JSON."""
-
-    name: str
-    index: int
-    data: str
 
 
 class ApiClient:
@@ -118,22 +115,14 @@ async def events(response: aiohttp.ClientResponse) -> AsyncIterator[Event]:
 
     Raises aiohttp.ClientPayloadError for one larger than EVENT_BYTES_MAX.
     """
-    fields: dict[str, str] = {}
-    line = bytearray()
+    reader = EventReader()
     async for data in response.content.iter_any():
-        *ended, rest = data.split(b"\n")
-        for each in ended:
-            line += each
-            name, _, value = line.decode().partition(": ")
-            line.clear()
-            if name:
-                fields[name] = value
-            elif fields.keys() >= {"event", "id", "data"}:
-                yield Event(fields["event"], int(fields["id"]), fields["data"])
-                fields = {}
-        line += rest
-        if len(line) > EVENT_BYTES_MAX:
-            raise aiohttp.ClientPayloadError(f"event: exceeds the limit of {EVENT_BYTES_MAX} bytes")
+        try:
+            complete = reader.feed(data)
+        except ValueError as error:
+            raise aiohttp.ClientPayloadError(str(error)) from None
+        for event in complete:
+            yield event
 
 
 def why(error: Exception, *, is_replica: bool = True) -> str:

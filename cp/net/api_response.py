@@ -1,4 +1,4 @@
-"""A response of our own HTTP API, and the limits of its clients (api_client.py, raftmesh/cli/transport.py)."""
+"""A response of our own HTTP API, and the limits of its clients (api_client.py, raftmesh/client)."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import orjson
 from cp.net.headers import INDEX_HEADER
 
 ANSWER_BYTES_MAX = 256 << 20
+EVENT_BYTES_MAX = 64 << 20  # one commit is one line
 READ_BYTES = 1 << 16
 CONNECT_S = 5.0  # short, so that an address that drops packets leaves time for the others
 
@@ -36,6 +37,40 @@ class Answer:
         """The log index of the write, or of the view that was read; 0 if the response has none."""
         written = self.headers.get(INDEX_HEADER, "")
         return int(written) if written.isdecimal() else 0
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """One server-sent event. name: snapshot, commit, bookmark or compacted. data: JSON."""
+
+    name: str
+    index: int
+    data: str
+
+
+class EventReader:
+    """Parses a stream of server-sent events. An event is complete when its empty line has arrived."""
+
+    def __init__(self) -> None:
+        self._fields: dict[str, str] = {}
+        self._line = bytearray()
+
+    def feed(self, data: bytes) -> list[Event]:
+        """Return the events that `data` completes. Raises ValueError if one is invalid or too large."""
+        complete = []
+        *ended, rest = data.split(b"\n")
+        for part in ended:
+            name, _, value = (self._line + part).decode().partition(": ")
+            self._line.clear()
+            if name in ("event", "id", "data"):
+                self._fields[name] = value
+            elif not name and len(self._fields) == 3:
+                complete.append(Event(self._fields["event"], int(self._fields["id"]), self._fields["data"]))
+                self._fields = {}
+        self._line += rest
+        if len(self._line) > EVENT_BYTES_MAX:
+            raise ValueError(f"event: exceeds the limit of {EVENT_BYTES_MAX} bytes")
+        return complete
 
 
 def check_size(content: bytearray) -> None:

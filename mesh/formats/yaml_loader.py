@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 import yaml
@@ -71,6 +72,31 @@ def load_all(text: str, *, values_max: int = YAML_VALUES_MAX) -> Iterator[Any]:
         raise (YamlError(reason, mark.line + 1, mark.column + 1) if mark else YamlError(reason)) from None
     except (yaml.YAMLError, UnicodeEncodeError) as error:
         raise YamlError(" ".join(str(error).split())[:200]) from None
+
+
+def line_of(text: str, path: Sequence[str | int]) -> int:
+    """Return the line of a value in a text that `load_all` has accepted; the first line is 1.
+
+    path: the position of the document, then keys and positions. The line is that of the last of them that exists.
+    """
+    node: Any = _nodes(text)[int(path[0])]
+    mark = node.start_mark
+    for step in path[1:]:
+        if isinstance(node, yaml.SequenceNode) and isinstance(step, int) and step < len(node.value):
+            node = node.value[step]
+            mark = node.start_mark
+        elif isinstance(node, yaml.MappingNode) and (
+            pairs := [each for each in node.value if each[0].value == step]
+        ):
+            mark, node = pairs[0][0].start_mark, pairs[0][1]
+        else:
+            break
+    return int(mark.line) + 1
+
+
+@lru_cache(maxsize=1)  # one file may have many errors
+def _nodes(text: str) -> list[yaml.Node]:
+    return list(yaml.compose_all(text, Loader=yaml.CSafeLoader))
 
 
 class _Anchored(NamedTuple):

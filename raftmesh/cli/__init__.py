@@ -33,13 +33,17 @@ SECTIONS = {
     },
     "Read and change resources": {
         "get": "resources.get:get",
+        "describe": "resources.describe:describe",
         "plan": "resources.plan:plan",
         "apply": "resources.apply:apply",
+        "edit": "resources.edit:edit",
         "delete": "resources.apply:delete",
+        "sync": "sync.command:sync",
         "lint": "resources.lint:lint",
         "export": "resources.export:export",
     },
     "Observe and troubleshoot": {
+        "status": "inspection.status:status",
         "doctor": "doctor.command:doctor",
         "top": "inspection.top:top",
         "inspect": "inspection.inspect:inspect",
@@ -49,7 +53,8 @@ SECTIONS = {
     "History": {
         "history": "resources.history:history",
         "diff": "resources.history:diff",
-        "watch": "resources.watch:watch",
+        "watch": "resources.history:watch",
+        "undo": "resources.rollback:undo",
         "rollback": "resources.rollback:rollback",
     },
     "Security": {

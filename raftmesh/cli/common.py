@@ -1,30 +1,40 @@
-"""What the commands that talk to the API share: connection flags, the kind argument, lists."""
+"""What the commands that talk to the API share: connection flags, and the warnings of the client."""
 
 from __future__ import annotations
 
 import logging
-import os
 import sys
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-from urllib.parse import parse_qs, urlsplit
+from typing import Any
 
 import click
 
-from raftmesh.cli.client import Client
-from raftmesh.cli.contexts import ContextFile, ControlPlane, address_of, default_path
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import DURATION, FILE, flag, pass_flags
+from raftmesh.client.client import Client
+from raftmesh.client.contexts import (
+    ContextFile,
+    ControlPlane,
+    addresses_in_environment,
+    default_path,
+    select_control_plane,
+)
 
-if TYPE_CHECKING:
-    from mesh.registry import Kind
-
-PAGE_SIZE = 1_000  # the largest that the API gives
-ITEMS_MAX = 1_000_000
 LOG_LEVELS = ("off", "info", "debug")
 _CA_HELP = "the CA of the API (PEM), for https"
+
+
+class _Warnings(logging.Handler):
+    """Prints the client's warnings as a command prints its own."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        warn(record.getMessage())
+
+
+logging.getLogger("raftmesh.client").addHandler(_Warnings(logging.WARNING))
 
 
 def open_contexts(config_file: str) -> ContextFile:
@@ -84,33 +94,13 @@ class Connection:
             logging.basicConfig(
                 stream=sys.stderr, level=self.log_level.upper(), format="%(levelname)s %(message)s"
             )
-        token = os.environ.get("RAFTMESH_CP_TOKEN", "")
-        if addresses := self._addresses():
-            named = ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
-        else:
-            file = self.context_file()
-            named = file.current(self.context) if file else ControlPlane()
-            if named == ControlPlane():  # a user who names a token must not act with the local one
-                named = ControlPlane(token=token)
-        if self.cp_ca_cert_file:
-            if not any(address.startswith("https:") for address in named.addresses):
-                remedy = "use an address such as https://HOST:5682"
-                raise CommandError(
-                    f"the CA has no effect on {named.addresses[0]}, which has no TLS; {remedy}"
-                )
-            return replace(named, ca_cert_file=self.cp_ca_cert_file, skip_verify=False)
-        return replace(
-            named, ca_cert_file=named.ca_cert_file or os.environ.get("RAFTMESH_CP_CA_CERT_FILE", "")
-        )
+        file = None if self.no_config else Path(self.config_file or default_path())
+        return select_control_plane(self.cp_addresses, file, self.context, self.cp_ca_cert_file)
 
     def context_file(self) -> ContextFile | None:
         """Return the file that names the control plane; None if flags or the environment do."""
-        return None if self.no_config or self._addresses() else open_contexts(self.config_file)
-
-    def _addresses(self) -> Sequence[str]:
-        return self.cp_addresses or [
-            part for part in os.environ.get("RAFTMESH_CP_ADDRESS", "").split(",") if part
-        ]
+        is_named_elsewhere = self.no_config or self.cp_addresses or addresses_in_environment()
+        return None if is_named_elsewhere else open_contexts(self.config_file)
 
 
 @dataclass(frozen=True)
@@ -132,45 +122,3 @@ def served_kinds(body: Any) -> list[dict[str, Any]] | None:
     return [
         each for each in (*body["resources"], *(more or ())) if isinstance(each, dict) and each.get("name")
     ]
-
-
-def kind_of(argument: str) -> Kind:
-    """The kind that a TYPE argument names, by its singular, plural, path or kind name."""
-    # Declaring the kinds is a sixth of the time of a command, and many commands name none.
-    from mesh.kinds.removed import removed_kind
-    from mesh.registry import KINDS, kind_by_arg
-
-    kind = kind_by_arg(argument)
-    if kind is None:
-        if removed := removed_kind(argument):
-            raise CommandError(removed.detail)
-        allowed = ", ".join(sorted(kind.arg for kind in KINDS.values() if kind.arg))
-        raise CommandError(f"unknown TYPE: {argument}. Allowed values: {allowed}")
-    return kind
-
-
-def path_of(kind: Kind, mesh: str, name: str = "") -> str:
-    """The API path of a kind's collection, or of one resource in it."""
-    base = f"/meshes/{mesh}/{kind.path}" if kind.scope == "mesh" else f"/{kind.path}"
-    return f"{base}/{name}" if name else base
-
-
-def all_items(client: Client, path: str, params: Mapping[str, str] | None = None) -> list[Mapping[str, Any]]:
-    """Every item of a list, from all of its pages. Raises CommandError if the response is not a list."""
-    found: list[Mapping[str, Any]] = []
-    offset = "0"
-    while True:
-        asked = {**(params or {}), "size": str(PAGE_SIZE), "offset": offset}
-        page = client.call("GET", path, params=asked).body
-        items = page.get("items") if isinstance(page, dict) else None
-        if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
-            raise CommandError(f"{path}: the response is not a list of resources")
-        found += items
-        if len(found) > ITEMS_MAX:
-            raise CommandError(f"{path}: more than {ITEMS_MAX} resources")
-        if not page.get("next"):
-            return found
-        following = parse_qs(urlsplit(str(page["next"])).query).get("offset", [""])[0]
-        if not following.isdecimal() or int(following) <= int(offset):
-            raise CommandError(f"{path}: the link to the next page is invalid: {str(page['next'])[:200]}")
-        offset = following

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import click
 
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import group
 from raftmesh.cli.common import complete_contexts, open_contexts
-from raftmesh.cli.contexts import ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import FILE, TABLE, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
+from raftmesh.client.contexts import ControlPlane, address_of
 
 # A comma separates two pairs only where another name and "=" follow.
 _PAIRS = re.compile(r",(?=[A-Za-z][\w.-]*=)")

@@ -1,4 +1,4 @@
-"""Names of resources: their completion in a shell, and the stored name of a copy.
+"""Names of resources: their completion in a shell, suggestions for misspelled ones, and the stored name of a copy.
 
 A pod `web-7d9f` of the namespace `shop` is stored on Global as `web-7d9f-HASH`. Commands also take `web-7d9f` and
 `web-7d9f.shop`. A stored name always takes precedence.
@@ -12,11 +12,13 @@ import io
 import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import PAGE_SIZE, Connection, all_items, kind_of, path_of
+from cp.limits import PAGE_SIZE_MAX
+from raftmesh.cli.common import Connection
 from raftmesh.cli.errors import CommandError
+from raftmesh.client.client import Client, kind_of, path_of
+from raftmesh.client.errors import NotFound, closest
+from raftmesh.client.models import Stored
 
 if TYPE_CHECKING:
     from mesh.registry import Kind
@@ -45,8 +47,8 @@ def names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: str
     settings: dict[str, Any] = {**given, "timeout_s": COMPLETION_TIMEOUT_S, "log_level": "off"}
     try:
         with contextlib.redirect_stderr(io.StringIO()):
-            path = path_of(kind_of(kind_name), quote(params.get("mesh") or "default", safe=""))
-            query = {"size": str(PAGE_SIZE)} | ({"name": incomplete} if incomplete else {})
+            path = path_of(kind_of(kind_name), params.get("mesh") or "default")
+            query = {"size": str(PAGE_SIZE_MAX)} | ({"name": incomplete} if incomplete else {})
             items = Connection(**settings).client().call("GET", path, params=query).body["items"]
             names = [str(each["name"]) for each in items]
     except (CommandError, KeyError, TypeError):
@@ -54,15 +56,50 @@ def names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: str
     return [name for name in names if name.startswith(incomplete) and _SAFE_IN_SHELL.fullmatch(name)]
 
 
-def stored_name(client: Client, kind: Kind, mesh: str, name: str) -> str:
-    """Return `name` if a resource is stored under it, otherwise `copy_name`. Raises CommandError."""
+def kind_and_name(argument: str, name: str) -> tuple[Kind, str]:
+    """Return the kind and name of `TYPE NAME`, or of `TYPE/NAME` as `-o name` prints it. Raises CommandError."""
+    kind_name, _, joined = argument.partition("/")
+    if joined and name:
+        raise CommandError(f"NAME: {argument} already names a resource")
+    return kind_of(kind_name), name or joined
+
+
+def similar_name(client: Client, kind: Kind, mesh: str, name: str) -> str:
+    """Return a line to add to the error about a missing resource, with the name or mesh that was probably meant."""
+    try:
+        items = client.call("GET", path_of(kind, None), params={"size": str(PAGE_SIZE_MAX)}).body["items"]
+        keys = [(str(each.get("mesh", mesh)), str(each["name"])) for each in items]
+    except (CommandError, KeyError, TypeError):
+        return ""
+    meshes = [f"--mesh {other}" for other, each in keys if each == name and other != mesh]
+    similar = meshes[0] if meshes else closest(name, (each for other, each in keys if other == mesh))
+    return f"\nDid you mean {similar}?" if similar else ""
+
+
+def get_stored(client: Client, kind: Kind, mesh: str, name: str) -> Stored:
+    """Return the resource or copy with this name. Raises CommandError."""
+    try:
+        return client.get(kind.name, stored_name(client, kind, mesh, name), mesh=mesh)
+    except NotFound:
+        hint = similar_name(client, kind, mesh, name)
+        raise CommandError(f'there is no {kind.name} with name "{name}"{hint}') from None
+
+
+def stored_name(client: Client, kind: Kind, mesh: str, name: str, *, suggest: bool = False) -> str:
+    """Return `name` if a resource is stored under it, otherwise `copy_name`. Raises CommandError.
+
+    suggest: fail if there is no such resource, but one with a similar name.
+    """
     if not name:
         return name
     try:
-        client.call("GET", path_of(kind, quote(mesh, safe=""), quote(name, safe="")))
+        client.call("GET", path_of(kind, mesh, name))
     except CommandError as error:
         if error.status == 404:
-            return copy_name(client, kind, mesh, name)
+            copy = copy_name(client, kind, mesh, name)
+            if suggest and copy == name and (hint := similar_name(client, kind, mesh, name)):
+                raise CommandError(f"{error}{hint}") from None
+            return copy
         if error.status not in (400, 401, 403, 410):  # the command's own request explains these
             raise
     return name
@@ -94,9 +131,7 @@ def _copies(client: Client, kind: Kind, mesh: str, display_name: str) -> list[Do
     from mesh.naming import HASHED_NAME_CHARS_MAX
 
     try:
-        documents = all_items(
-            client, path_of(kind, quote(mesh, safe="")), {f"filter[labels.{DISPLAY_NAME}]": display_name}
-        )
+        documents = client.items(path_of(kind, mesh), {f"filter[labels.{DISPLAY_NAME}]": display_name})
     except CommandError as error:
         if 400 <= error.status < 500:  # no such mesh, or no right to list
             return []

@@ -21,8 +21,8 @@ import click
 # The colour of a line of a plan or a diff, by its first word.
 _COLOURS = {
     **dict.fromkeys(("+", "create", "add"), "green"),
-    **dict.fromkeys(("-", "delete", "remove"), "red"),
-    **dict.fromkeys(("~", "update", "warning:"), "yellow"),
+    **dict.fromkeys(("-", "delete", "remove", "error:"), "red"),
+    **dict.fromkeys(("~", "update", "warning:", "drift:"), "yellow"),
 }
 _DOCUMENT_FORMATS = ("json", "yaml")
 # Control characters, separators of lines, and those that change the direction of text.
@@ -71,10 +71,12 @@ def is_terminal(stream: TextIO) -> bool:
     return stream.isatty()
 
 
-def styled(text: str, colour: str) -> str:
-    """Return printable text for `write_raw`, in one of click's colours if standard output shows colours."""
+def styled(text: str, colour: str, stream: TextIO | None = None) -> str:
+    """Return printable text for `write_raw`, in one of click's colours if the stream (standard output) shows them."""
     has_colours = (
-        is_terminal(sys.stdout) and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+        is_terminal(stream or sys.stdout)
+        and not os.environ.get("NO_COLOR")
+        and os.environ.get("TERM") != "dumb"
     )
     text = printable(text, multiline=True)
     return click.style(text, fg=colour) if colour and has_colours else text
@@ -83,6 +85,11 @@ def styled(text: str, colour: str) -> str:
 def print_coloured(line: str) -> None:
     """Print a line of a plan or a diff, coloured by its first word."""
     write_raw(styled(line, _COLOURS.get(line.lstrip().partition(" ")[0], "")) + "\n")
+
+
+def warn(message: str) -> None:
+    """Print a warning to standard error, in colour at a terminal."""
+    write_raw(styled(f"Warning: {message}", "yellow", sys.stderr) + "\n", sys.stderr)
 
 
 def render(document: Any, output: str) -> str:

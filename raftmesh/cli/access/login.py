@@ -13,13 +13,14 @@ import msgspec
 from cp.auth.tokens import LOGIN, unverified_claims
 from mesh.formats.durations import format_s
 from mesh.formats.urls import is_confidential
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.contexts import ControlPlane
-from raftmesh.cli.errors import CommandError, Unreachable
+from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import render, show
 from raftmesh.cli.parameters import output_option
+from raftmesh.client.client import Client
+from raftmesh.client.contexts import ControlPlane
+from raftmesh.client.errors import Unreachable
 
 T = TypeVar("T")
 

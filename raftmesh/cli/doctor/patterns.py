@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from urllib.parse import quote
 
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.base import no_warnings
 from mesh.registry import POLICY_KINDS
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.doctor.findings import Finding
 from raftmesh.cli.errors import CommandError
+from raftmesh.client.client import Client, path_of
 
 
 def of_policies(client: Client, mesh: str) -> Iterator[Finding]:
@@ -22,7 +20,7 @@ def of_policies(client: Client, mesh: str) -> Iterator[Finding]:
     """
     for kind in (each for each in POLICY_KINDS.values() if each.pattern_warnings is not no_warnings):
         try:
-            documents = all_items(client, path_of(kind, quote(mesh, safe="")) if mesh else f"/{kind.path}")
+            documents = client.items(path_of(kind, mesh) if mesh else f"/{kind.path}")
         except CommandError as error:
             if error.status != 403:
                 raise

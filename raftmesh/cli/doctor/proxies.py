@@ -14,11 +14,10 @@ from mesh.proxies.layout import destinations_of, ports_of
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.doctor import statistics
 from raftmesh.cli.doctor.findings import Finding
 from raftmesh.cli.errors import CommandError
+from raftmesh.client.client import Client, path_of
 
 Json = Mapping[str, Any]
 # Each replica reports these itself.
@@ -73,7 +72,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
     mesh: "" for a zone proxy. during_s: count the failures of this time; 0: all since Envoy started.
     """
     where = f"{mesh}/{name}" if mesh else name
-    path = path_of(KINDS[kind], quote(mesh, safe=""), quote(name, safe=""))
+    path = path_of(KINDS[kind], mesh, name)
     resource = client.call("GET", path, missing_ok=True)
     if resource.status == 404:
         remedy = "check the name and --mesh; if its runner was started, the runner's log has the reason"
@@ -119,7 +118,7 @@ def _outbounds(client: Client, where: str, proxy: Resource) -> Iterator[Finding]
     """An outbound whose backendRef names nothing gets no listener, so Envoy counts no failure of it."""
     outbounds = [each for each in proxy.spec.networking.outbound if each.backend_ref is not None]
     paths = {path_of(KINDS[each.backend_ref.kind], proxy.mesh) for each in outbounds}
-    view = View.of(decode(each) for path in paths for each in all_items(client, path))
+    view = View.of(decode(each) for path in paths for each in client.items(path))
     for outbound in outbounds:
         ref = outbound.backend_ref
         what = f"{ref.kind} {ref.name}" if ref.name else f"{ref.kind} with the labels {ref.labels}"

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmesh.cli.client import Client
 from raftmesh.cli.doctor.findings import Finding
 from raftmesh.cli.errors import CommandError
+from raftmesh.client.client import Client
 
 CLOCK_DIFFERENCE_MAX_S = 2.0
 CLUSTER = "cluster"

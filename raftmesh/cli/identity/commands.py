@@ -21,7 +21,6 @@ from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import allows_plain_text, gap_of
 from mesh.proxies.identity import is_ready
 from mesh.redaction import redacted
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -52,6 +51,7 @@ from raftmesh.cli.parameters import (
     yes_option,
 )
 from raftmesh.cli.resources.documents import decode_document, read
+from raftmesh.client.client import Client
 
 SHOWN_MAX = 50
 

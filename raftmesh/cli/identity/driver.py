@@ -18,14 +18,13 @@ from mesh.documents.codec import decode
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
 from mesh.registry import KINDS
 from mesh.view import View
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.obstacles import KINDS_BY_CLIENT, obstacles
 from raftmesh.cli.identity.steps import MeshState, following, operations, undone, wanted
 from raftmesh.cli.identity.waiting import Ignored, awaited
 from raftmesh.cli.output import Progress
 from raftmesh.cli.resources.preconditions import version_of
+from raftmesh.client.client import Client, path_of
 
 POLL_S = 0.3
 # Seconds between two lines that say what is awaited.
@@ -83,9 +82,7 @@ class Driver:
         for kind in (KINDS[name] for name in (*_OF_PROGRESS, *more)):
             path = f"/{kind.path}" if kind.name in everywhere else path_of(kind, mesh)
             listed = (
-                each
-                for each in map(decode, all_items(self.client, path))
-                if each.zone not in self._without_zones
+                each for each in map(decode, self.client.items(path)) if each.zone not in self._without_zones
             )
             found |= {each.key: each for each in listed if (each.kind, each.name) != ("Secret", RECORD)}
         return MeshState(View.of(found.values()), mesh, self._zone)

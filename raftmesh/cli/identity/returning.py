@@ -17,11 +17,10 @@ from msgspec.structs import replace
 from kds.rules.held_changes import RETURN
 from mesh.formats.pem import certificates_in
 from mesh.kinds.security.transition import RECORD, Side, Step, Transition, transition_of
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.beginnings import has_cross_mesh_gateway
 from raftmesh.cli.identity.driver import Driver
+from raftmesh.client.client import Client
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
 _TITLES = {
@@ -66,7 +65,7 @@ def returns_of(client: Client, links: Sequence[Mapping[str, Any]]) -> list[Retur
     """
     of_kuma = [link["zone"] for link in links if link["language"] == "kds"]  # their proxies report no steps
     found = []
-    for mesh in (str(each["name"]) for each in all_items(client, "/meshes")):
+    for mesh in (str(each["name"]) for each in client.items("/meshes")):
         held = {link["zone"]: link["roots"][mesh].encode() for link in links if mesh in link.get("roots", {})}
         if not held and client.call("GET", f"/meshes/{mesh}/secrets/{RECORD}", missing_ok=True).status == 404:
             continue

@@ -2,6 +2,7 @@
 
 Without a resource: the proxy's Envoy resources, which policies select it, and why the others do not. With a
 resource, or a path into it: the policies and resources that determine it, and those that do not apply.
+Without NAME, the command describes a kind (fields.py).
 """
 
 from __future__ import annotations
@@ -14,11 +15,22 @@ import click
 import orjson
 
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options, kind_of
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.inspection.fields import schema_at, schema_lines
 from raftmesh.cli.names import stored_name
-from raftmesh.cli.output import render
-from raftmesh.cli.parameters import TABLE, at_option, complete_names, mesh_option, output_option
+from raftmesh.cli.output import render, show
+from raftmesh.cli.parameters import (
+    TABLE,
+    at_option,
+    complete_kinds,
+    complete_names,
+    exclusive,
+    mesh_option,
+    output_option,
+)
 from raftmesh.cli.tables import table
+from raftmesh.client.client import kind_of
 
 Document = Mapping[str, Any]
 TYPES = ("cluster", "endpoint", "listener", "route", "secret")
@@ -27,13 +39,12 @@ VALUE_CHARS_MAX = 120
 
 @command()
 @click.argument(
-    "kind",
-    metavar="dataplane",
-    type=click.Choice(("dataplane",)),
-    expose_value=False,
-    help="the kind of the proxy",
+    "subject",
+    metavar="KIND[.FIELD]",
+    shell_complete=complete_kinds,
+    help="a kind or one of its fields, such as meshtimeout.spec.to; with NAME: dataplane",
 )
-@click.argument("name", shell_complete=complete_names("dataplane"), help="the name of the resource")
+@click.argument("name", default="", shell_complete=complete_names("dataplane"), help="the name of a proxy")
 @click.argument("resource", default="", help="the name of an Envoy resource")
 @click.argument("path", default="", help="a field of the resource, e.g. connectTimeout or /a/0/b")
 @mesh_option()
@@ -42,9 +53,11 @@ VALUE_CHARS_MAX = 120
 )
 @at_option
 @click.option("--shadow", is_flag=True, help="include policies in shadow mode")
+@click.option("--recursive", is_flag=True, help="without NAME: list the fields of all levels")
 @output_option(TABLE)
 @connection_options
 def explain(
+    subject: str,
     name: str,
     resource: str,
     path: str,
@@ -52,14 +65,25 @@ def explain(
     resource_type: str | None,
     at: str,
     shadow: bool,
+    recursive: bool,
     output: str,
     connection: Connection,
 ) -> None:
-    """Show which policies and resources determine a proxy's configuration."""
+    """Describe the fields of a kind, or show which policies and resources determine a proxy's configuration."""
+    if not name:
+        exclusive({"a kind without NAME": True, "--type, --at or --shadow": resource_type or at or shadow})
+        described, schema = schema_at(subject)
+        show(output, schema, *schema_lines(described, schema, recursive=recursive))
+        return
+    exclusive({"NAME": name, "--recursive": recursive})
+    if (kind := kind_of(subject)).name != "Dataplane":
+        raise CommandError(
+            f"NAME: only a dataplane can be explained; use `raftmesh describe {subject} {name}`"
+        )
     asked = {"type": resource_type, "resource": resource, "path": path, "at": at}
     params = {key: value for key, value in asked.items() if value}
     params |= {"shadow": "true"} if shadow else {}
-    name = stored_name(connection.client(at=at), kind_of("dataplane"), mesh, name)
+    name = stored_name(connection.client(at=at), kind, mesh, name, suggest=True)
     endpoint = f"/meshes/{mesh}/dataplanes/{name}/_explain"
     answer = connection.client().call("GET", endpoint, params=params).body
     if output != "table":

@@ -18,9 +18,8 @@ from urllib.parse import quote
 import click
 
 from mesh.registry import KINDS, Kind
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, all_items, connection_options, kind_of, path_of
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.inspection.attachments import HEADING, affected_text, attached_text
 from raftmesh.cli.inspection.inspect_tables import SPARE, TABLES, Row
@@ -39,6 +38,7 @@ from raftmesh.cli.parameters import (
     pass_flags,
 )
 from raftmesh.cli.tables import fitted, table
+from raftmesh.client.client import Client, kind_of, path_of
 
 Document = Mapping[str, Any]
 PROXY_TYPES = ("policies", "config", "config-dump", "stats", "clusters", "status", *ASPECTS)
@@ -133,7 +133,7 @@ def inspect(
     kind = kind_of(_PROXIES.get(kind_name, kind_name))
     if kind_name in _PROXIES:
         aspect = _checked_aspect(kind, flags, at)
-        name = stored_name(client, kind, mesh, name)
+        name = stored_name(client, kind, mesh, name, suggest=True)
         if is_about_a_part(aspect, part):
             sys.stdout.write(part_text(client, path_of(kind, mesh, name), aspect, part, output))
         elif aspect == "status":
@@ -156,7 +156,7 @@ def _list(client: Client, kind_name: str, mesh: str, flags: InspectFlags, output
     path = _LISTS[kind_name]
     path = path if path.startswith("/") else f"/meshes/{mesh}/{path}"
     params = {"gateway": "true"} if flags.gateway else {}
-    items = all_items(client, path + _tags(flags.tags), params)
+    items = client.items(path + _tags(flags.tags), params)
     if flags.ingress:
         items = [each for each in items if _is_ingress(each)]
     if output == "name":
@@ -246,7 +246,7 @@ def _affected(client: Client, kind: Kind, mesh: str, name: str, flags: InspectFl
     is_named_only = flags.new_api and kind.is_policy
     if flags.offset and not is_named_only:
         print("Warning: --offset: has no effect without --new-api", file=sys.stderr)
-    name = stored_name(client, kind, mesh, name)
+    name = stored_name(client, kind, mesh, name, suggest=True)
     path = f"{path_of(kind, mesh, name)}/{'_resources/' if is_named_only else ''}dataplanes"
     page = client.call(
         "GET", path, params={"offset": str(flags.offset)} if flags.offset and is_named_only else {}

@@ -10,7 +10,7 @@ from typing import Any
 from mesh.documents.codec import decode
 from mesh.overview import dataplane_status
 from mesh.resource import Resource
-from raftmesh.cli.resources.get import tags_of
+from raftmesh.cli.resources.columns import tags_of
 from raftmesh.cli.tables import age
 
 Document = Mapping[str, Any]

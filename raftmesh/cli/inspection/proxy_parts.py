@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
-from raftmesh.cli.client import Client
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import render
 from raftmesh.cli.parameters import flag
 from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
 
 Document = Mapping[str, Any]
 ASPECTS = ("layout", "rules", "routes")

@@ -6,19 +6,29 @@ _EXAMPLES = """
 up  # see it work: three replicas, two services, and traffic
 up --zones 2  # a demo with two zones and a global control plane
 apply -f timeout.yaml --reason "slow peers"  # write all documents of a file, or none
-apply -f policies/ --prune -l team=web  # also delete this team's resources that are not in the folder
+apply -R -f policies/ --prune -l team=web  # also delete this team's resources that are not in the folder
 plan -f timeout.yaml  # which fields, proxies and calls a file would change
 lint -f policies/ --strict  # in CI: fail on errors and warnings
 get dataplanes  # the proxies of the mesh "default"
 get meshtimeout slow -o yaml --at 2026-05-04T10:00:00Z  # a resource as it was
+get policies -l team=web --watch  # a table of all kinds of policies, and then each change
+describe meshtimeout slow  # with the proxies that it selects, and its last changes
+edit meshtimeout slow --reason "slow peers"  # in your editor
+sync mesh/ --reason "commit 4f2a9c1"  # write what changed in a folder, and delete what is gone from it
+sync mesh/ --check  # in CI: fail if the control plane differs from the folder
+delete -f timeout.yaml  # all resources of a file, or none
 delete meshtimeout slow --reason "not needed"  # delete it, and record why
 delete dataplanes --silent  # delete all that lost their stream without a goodbye
 export --profile all -a > all.yaml  # everything, with secrets
+history  # the latest changes by users
 history meshtimeout slow  # who changed it, when and why
 history --all -o jsonl --since 42 --follow  # the audit log, as a stream
 diff meshtimeout slow --from 40 --to 42  # what changed between two log indexes
 watch meshtimeout --mesh default  # all changes of a kind
+undo  # print the plan to revert the latest change; --yes carries it out
+undo 42 --yes  # revert the transaction with that log index
 rollback --mesh default --to 2026-05-04T10:00:00Z  # print the plan; --yes carries it out
+status  # replicas, meshes and problems on one screen
 doctor  # what is broken, and what to do
 doctor dataplane web-1 --during 10s  # why requests through this proxy fail now
 doctor replicas --wait 2m --quiet  # after a restart: wait until all replicas have caught up
@@ -27,6 +37,7 @@ top  # who calls whom, live
 top backend --window 10m --once  # the means of one service
 inspect dataplanes  # state, version and certificate of each proxy
 inspect dataplane web-1 --type status  # what Envoy acknowledged and rejected
+explain meshtimeout.spec.to.default  # the fields of a kind
 explain dataplane web-1  # which policies select a proxy, and why others do not
 explain dataplane web-1 localhost:8081 connectTimeout  # the rule behind one value, and its author
 suggest permissions --since 14d > permissions.yaml  # allow only the callers that were seen

@@ -22,11 +22,10 @@ from mesh.kinds.base import Kds
 from mesh.records import CLUSTER_ID
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ENV, ORIGIN, ZONE
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document, Inventory, at, take_inventory
 from raftmesh.cli.migration.selection import key_of
+from raftmesh.client.client import Client
 
 
 class ZoneThere(NamedTuple):
@@ -151,7 +150,7 @@ def _as_zones_know_it(document: Document, namespace: str) -> Document:
 
 
 def _zones(client: Client) -> Iterator[ZoneThere]:
-    for overview in all_items(client, "/zones/_overview"):
+    for overview in client.items("/zones/_overview"):
         subscriptions = at(overview, "zoneInsight").get("subscriptions") or []
         newest: Document = max(subscriptions, key=lambda each: str(each.get("connectTime", "")), default={})
         yield ZoneThere(

@@ -15,10 +15,9 @@ from mesh.admission.defaults import default_mesh, default_policies, hostname_gen
 from mesh.documents.codec import decode
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.migration.kuma import Inventory
 from raftmesh.cli.migration.selection import key_of
+from raftmesh.client.client import Client, path_of
 
 
 def superfluous(target: Client, source: Inventory) -> Iterator[ResourceKey]:
@@ -54,7 +53,7 @@ def _is_untouched(target: Client, mesh: Resource, initial: list[Resource]) -> bo
         document
         for kind in KINDS.values()
         if kind.path and kind.scope == "mesh" and not kind.read_only
-        for document in all_items(target, path_of(kind, mesh.name))
+        for document in target.items(path_of(kind, mesh.name))
     ]
     keys = of_dataplanes(mesh.name).prefix
     return all(key_of(each) in known or each["name"].startswith(keys) for each in documents)

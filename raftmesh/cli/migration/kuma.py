@@ -16,11 +16,11 @@ from mesh.kinds.removed import REMOVED
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, served_kinds
+from raftmesh.cli.common import served_kinds
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.older.mesh import Difference
 from raftmesh.cli.migration.older.translation import translate
+from raftmesh.client.client import Client
 
 Document = dict[str, Any]
 UNKNOWN = "this control plane does not have the kind"
@@ -78,7 +78,7 @@ def take_inventory(
             found.left[name] = (_count(client, path), COMPUTED if read_only else UNKNOWN)
             continue
         try:
-            items = all_items(client, f"/{path}")
+            items = client.items(f"/{path}")
         except CommandError as error:
             if error.status in _DENIED:
                 found.denied[name] = "access denied; use the --token of an administrator"
@@ -103,7 +103,7 @@ def take_inventory(
 def _self_registered(client: Client, kind: str, path: str) -> set[ResourceKey]:
     """The proxies of a kind whose insights, at `path`, show that they sent their own resource."""
     try:
-        insights = all_items(client, f"/{path}")
+        insights = client.items(f"/{path}")
     except CommandError:
         return set()
     sent = (each for each in insights if at(each, "metadata").get("dataplane.resource"))

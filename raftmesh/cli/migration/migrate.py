@@ -8,10 +8,8 @@ again copies what changed since. Exit status: 0 if everything that belongs to th
 
 from __future__ import annotations
 
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, TargetConnection
-from raftmesh.cli.contexts import ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration import return_to_kuma, takeover
 from raftmesh.cli.migration.kept_settings import kept_settings
@@ -31,7 +29,8 @@ from raftmesh.cli.migration.reports import (
 from raftmesh.cli.migration.selection import plan, write
 from raftmesh.cli.output import Progress, narration, print_coloured, show
 from raftmesh.cli.parameters import output_option, pass_flags
-from raftmesh.cli.resources.apply import reason_headers
+from raftmesh.client.client import Client, reason_headers
+from raftmesh.client.contexts import ControlPlane, address_of
 
 
 @group()

@@ -12,7 +12,6 @@ from cp.write.field_diff import of_document
 from mesh.health.service_ports import is_about_service
 from mesh.kinds.removed import REMOVED
 from mesh.resource import ResourceKey
-from raftmesh.cli.client import Client
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import what_they_allow
 from raftmesh.cli.migration.kuma import COMPUTED, Inventory
@@ -22,6 +21,7 @@ from raftmesh.cli.output import confirmed, render
 from raftmesh.cli.parameters import FILE, PATH, flag
 from raftmesh.cli.resources.export import USER_KEYS
 from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
 
 INCOMPLETE = 3  # the exit status if something could not be copied
 BREAKING_FLAG = "--allow-breaking-changes"

@@ -19,8 +19,6 @@ from mesh.errors import BadRequest, Invalid
 from mesh.formats.durations import canonical
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, MESH, ORIGIN, Resource, ResourceKey
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration import kubectl_files
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
@@ -29,6 +27,7 @@ from raftmesh.cli.migration.reports import INCOMPLETE, MigrateFlags, Result, pla
 from raftmesh.cli.migration.selection import key_of
 from raftmesh.cli.output import Progress, confirmed, print_coloured
 from raftmesh.cli.resources.export import in_order
+from raftmesh.client.client import Client, path_of
 
 _COMPUTED = frozenset({ORIGIN, MESH, DISPLAY_NAME})
 _COMPUTED_ON_KUBERNETES = _COMPUTED | {ENV, K8S_NAMESPACE, "kuma.io/policy-role"}
@@ -138,7 +137,7 @@ def _own(target: Client, found: GlobalInventory, progress: Progress) -> list[Res
         if kind.name not in found.own.kinds or kind.name in found.own.denied or kind.read_only:
             continue
         progress.show(f"reading {kind.path} here")
-        resources += [decode(document) for document in all_items(target, f"/{kind.path}")]
+        resources += [decode(document) for document in target.items(f"/{kind.path}")]
     return [
         each for each in resources if each.origin != "zone" and not each.name.startswith(_SECRETS_OF_LINKS)
     ]

@@ -16,12 +16,11 @@ from mesh.proxies.self_registration import FOR_PROXY
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS, Kind
 from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Inventory
 from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.export import OWN_AUTHORITIES, USER_KEYS, arranged, in_order
+from raftmesh.client.client import Client
 
 Document = dict[str, Any]
 Action = Literal["create", "update", "keep", "skip", "refuse"]
@@ -61,7 +60,7 @@ class Migration:
 def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Migration:
     """Plan an action for each resource, by dry runs. Raises CommandError if the target cannot do them."""
     made = Migration()
-    present = {mesh["name"]: mesh for mesh in all_items(target, "/meshes")}
+    present = {mesh["name"]: mesh for mesh in target.items("/meshes")}
     wanted: list[Document] = []
     for document in found.documents:
         if reason := _skip_reason(document, found):
@@ -93,9 +92,7 @@ def _only_here(target: Client, found: Inventory) -> Iterator[ResourceKey]:
     for kind in KINDS.values():
         is_proxy = kind.name in INSIGHT_OF_KIND and not found.is_taken_over
         is_listed = kind.is_policy or is_proxy or (found.is_taken_over and _is_for_zones(kind))
-        for document in (
-            all_items(target, f"/{kind.path}") if is_listed and kind.name not in found.denied else ()
-        ):
+        for document in target.items(f"/{kind.path}") if is_listed and kind.name not in found.denied else ():
             key = key_of(document)
             if is_proxy and FOR_PROXY not in (document.get("labels") or {}):
                 continue

@@ -17,8 +17,6 @@ from typing import Any, NamedTuple
 
 from kds.rules.producers import PRODUCER
 from mesh.resource import POLICY_ROLE, ResourceKey
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.initial_resources import superfluous
@@ -40,7 +38,7 @@ from raftmesh.cli.migration.selection import Migration, Outcome, is_user_key, pl
 from raftmesh.cli.migration.zone_copies import Copied, copy_zones
 from raftmesh.cli.migration.zone_moves import Move, moves_of, next_lines, zone_address, zone_lines
 from raftmesh.cli.output import Progress, print_coloured
-from raftmesh.cli.resources.apply import reason_headers
+from raftmesh.client.client import Client, reason_headers
 
 FOLLOW_INTERVAL_S = 5.0
 
@@ -159,7 +157,7 @@ def _planned(
 
 def _other_zones(found: GlobalInventory, target: Client) -> list[str]:
     """The zones that this control plane has served, besides those of the source."""
-    links = all_items(target, "/zone-links")
+    links = target.items("/zone-links")
     return [
         each["zone"] for each in links if each["zone"] not in found.zones and not each.get("awaitsTakeover")
     ]

@@ -11,11 +11,10 @@ from typing import Any, NamedTuple
 
 from mesh.registry import KINDS
 from mesh.resource import ORIGIN, ZONE
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Document
 from raftmesh.cli.resources.batches import batches
+from raftmesh.client.client import Client
 
 
 class Copied(NamedTuple):
@@ -55,7 +54,7 @@ def _stored(target: Client, zones: Iterable[str]) -> dict[str, set[tuple[str, st
     found: dict[str, set[tuple[str, str, str]]] = {zone: set() for zone in zones}
     for kind in KINDS.values():
         if kind.path and kind.kds:
-            for document in all_items(target, f"/{kind.path}"):
+            for document in target.items(f"/{kind.path}"):
                 labels = document.get("labels") or {}
                 if labels.get(ORIGIN) == "zone" and labels.get(ZONE) in found:
                     found[labels[ZONE]].add(_key(document))

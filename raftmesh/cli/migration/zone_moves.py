@@ -7,11 +7,10 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from mesh.proxies.local_addresses import is_local
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items
 from raftmesh.cli.migration.global_source import GlobalInventory, ZoneThere
 from raftmesh.cli.migration.kuma import at
 from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
 
 KDS_PORT = 5685
 
@@ -40,7 +39,7 @@ class Move(NamedTuple):
 
 def moves_of(found: GlobalInventory, target: Client) -> list[Move]:
     """The zones of the source, sorted by name."""
-    here = {str(link.get("zone")): link for link in all_items(target, "/zone-links")}
+    here = {str(link.get("zone")): link for link in target.items("/zone-links")}
     return [_move(zone, here.get(zone.name, {})) for _, zone in sorted(found.zones.items())]
 
 

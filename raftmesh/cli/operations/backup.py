@@ -19,19 +19,17 @@ from typing import BinaryIO
 import click
 import msgspec
 
-from cp.net.api_client import FAILURES, ApiClient, decoded, why
 from cp.pki.certificates.kept_certificate import restore_certificate
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
 from cp.runtime.settings.loader import ConfigError, load
-from raftmesh.cli.client import TRY_ANOTHER, target_of, tls_context
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.contexts import ControlPlane
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, is_terminal, show
 from raftmesh.cli.parameters import PATH, TEXT, flag, output_option, pass_flags
-from raftmesh.cli.transport import RequestFailed
+from raftmesh.client.client import Client
+from raftmesh.client.errors import Unreachable
 from raftstore.build import TooOld
 from raftstore.errors import Corrupt, StoreError
 from raftstore.net.certificates import CA_CERT, check_node_id, cluster_id
@@ -42,7 +40,6 @@ from raftstore.state.records import State
 from raftstore.state.snapshot import Header, SnapshotReader
 from raftstore.types import Record
 
-READ_BYTES = 1 << 18
 _AFTER_RESTORE = (
     "Warning: tokens and signing keys that were revoked or deleted after the backup are valid again, and later "
     "signing keys are lost; see docs/operations.md#tokens-after-a-restore.\n"
@@ -82,7 +79,7 @@ def backup(path: Path, report: str, connection: Connection) -> None:
                 size += file.write(data)
                 progress.show(f"received {size / 1e6:.1f} MB")
 
-            asyncio.run(_download(connection.control_plane(), take, connection.timeout_s))
+            _download(connection.client(), take)
             header = reader.finish().header
     except OSError as error:
         raise CommandError(f"--output {path}: cannot write: {error.strerror or error}") from error
@@ -108,35 +105,16 @@ def _content(header: Header) -> str:
     return f"{header.records} records of cluster {header.cluster_id}"
 
 
-async def _download(control_plane: ControlPlane, take: Callable[[bytes], None], timeout_s: float) -> None:
-    """Download from the first replica that answers. Raises CommandError, and what `take` raises.
-
-    timeout_s: between two reads, 0 for no limit; the whole backup may take as long as it needs.
-    """
-    failures: list[str] = []
-    tls = tls_context(control_plane)
-    async with ApiClient(tls=tls, timeout_s=None, read_timeout_s=timeout_s or None) as api:
-        for address in control_plane.addresses:
-            begun = False
-            try:
-                target = await asyncio.to_thread(target_of, control_plane, address, tls, timeout_s)
-                async with api.open(
-                    "GET", target.url + "/cluster/backup", headers=target.headers
-                ) as response:
-                    if response.status == 200:
-                        begun = True
-                        async for data in response.content.iter_chunked(READ_BYTES):
-                            take(data)
-                        return
-                    error = target.error(response.status, await decoded(response))
-                if response.status not in TRY_ANOTHER:
-                    raise error
-                failures.append(f"{address}: {error}")
-            except (RequestFailed, *FAILURES) as broken:
-                if begun:
-                    raise Corrupt(f"{address}: {why(broken)}") from broken
-                failures.append(f"{address}: {why(broken)}")
-    raise CommandError("cannot reach the control plane: " + "; ".join(failures))
+def _download(client: Client, take: Callable[[bytes], None]) -> None:
+    """Pass on the backup of the first replica that responds. The timeout applies to each read, not to the whole."""
+    has_begun = False
+    try:
+        with client.stream("/cluster/backup") as chunks:
+            has_begun = True
+            for chunk in chunks:
+                take(chunk)
+    except Unreachable as error:
+        raise Corrupt(str(error)) if has_begun else error from None
 
 
 # --- restore ---------------------------------------------------------------------------------

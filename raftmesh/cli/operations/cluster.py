@@ -19,15 +19,15 @@ import click
 import yaml
 
 from mesh.formats.durations import format_s
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.contexts import ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import held
 from raftmesh.cli.output import render, show
 from raftmesh.cli.parameters import DURATION, FILE, PATH, TABLE, flag, output_option, pass_flags
 from raftmesh.cli.tables import table
+from raftmesh.client.client import Client
+from raftmesh.client.contexts import ControlPlane, address_of
 from raftstore.build import FIRST_RELEASE, FIRST_VERSION
 from raftstore.errors import StoreError
 from raftstore.membership import join_protocol

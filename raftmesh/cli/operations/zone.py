@@ -14,9 +14,8 @@ from urllib.parse import quote
 import click
 
 from mesh.formats.durations import format_s
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import group
-from raftmesh.cli.common import Connection, all_items, connection_options
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import zone_confirm, zone_join, zone_permissions
 from raftmesh.cli.operations.zone_confirm import any_zone_argument, zone_argument
@@ -24,6 +23,7 @@ from raftmesh.cli.operations.zone_permissions import PermissionFlags
 from raftmesh.cli.output import show
 from raftmesh.cli.parameters import LIFETIME, TABLE, output_option, pass_flags
 from raftmesh.cli.tables import age, table
+from raftmesh.client.client import Client
 
 Document = Mapping[str, Any]
 
@@ -73,7 +73,7 @@ def status(zone: str, output: str, connection: Connection) -> int:
     The exit status is 1 if a link needs attention: it is not connected, waits, holds differences or has refusals.
     """
     client = connection.client()
-    links = [client.call("GET", _path(zone)).body] if zone else all_items(client, "/zone-links")
+    links = [client.call("GET", _path(zone)).body] if zone else client.items("/zone-links")
     if output != "table":
         show(output, links[0] if zone else links, *(link["zone"] for link in links))
     elif zone:
@@ -239,5 +239,5 @@ def allow(zone: str, flags: PermissionFlags, output: str, connection: Connection
 
 
 def _unknown(zone: str, client: Client) -> CommandError:
-    known = ", ".join(str(each["name"]) for each in all_items(client, "/zones"))
+    known = ", ".join(str(each["name"]) for each in client.items("/zones"))
     return CommandError(f"there is no zone {zone}; known: {known or 'none'}")

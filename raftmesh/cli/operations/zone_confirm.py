@@ -15,9 +15,8 @@ from urllib.parse import quote
 
 import click
 
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, all_items, connection_options
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.operations import zone_permissions
 from raftmesh.cli.output import confirmed, narration, show
@@ -31,6 +30,7 @@ from raftmesh.cli.parameters import (
     output_option,
     pass_flags,
 )
+from raftmesh.client.client import Client
 
 if TYPE_CHECKING:
     from raftmesh.cli.identity.returning import Return
@@ -172,7 +172,7 @@ def _confirm(
     is_global = client.call("GET", "/config").body.get("mode") == "global"
     if takes_over and not is_global:
         raise CommandError("this is not a global control plane; give the address of Global with --cp-address")
-    every = list(all_items(client, "/zone-links"))
+    every = list(client.items("/zone-links"))
     chosen = [each for each in every if zone in ("", each["zone"])]
     if zone and not chosen and not takes_over:
         raise CommandError(f"there is no zone {zone}; see `raftmesh zone status`")
@@ -259,7 +259,7 @@ def _print_plan(
         print(f"mesh {each.mesh!r}: all zones change to the CA that Global has, in three steps")
         print("  if it was retired because it leaked, see docs/zones.md#after-a-restore first")
     if zones:
-        meshes = ", ".join(str(each["name"]) for each in all_items(client, "/meshes")) or "none"
+        meshes = ", ".join(str(each["name"]) for each in client.items("/meshes")) or "none"
         print(
             f"Warning: {', '.join(zones)} will delete every mesh that this Global lacks, with everything in it, "
             f"and the policies and keys that it lacks. The meshes here ({meshes}) replace those of the same name, "
@@ -273,7 +273,7 @@ def _await_zones(client: Client, change: Return, timeout_s: float) -> None:
     """Wait until the zones no longer hold the CA of a mesh. Raises CommandError, unless timeout_s is 0."""
     deadline = time.monotonic() + timeout_s
     while timeout_s:
-        links = all_items(client, "/zone-links")
+        links = client.items("/zone-links")
         late = [
             each["zone"] for each in links if each["zone"] in change.zones and change.mesh in each["roots"]
         ]

@@ -24,7 +24,6 @@ import click
 from cp.zones.joining import KINDS_TO_COPY, Comparison, compare, faults_of_global
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
 from raftmesh.cli.common import (
     Connection,
@@ -34,11 +33,12 @@ from raftmesh.cli.common import (
     open_contexts,
     served_kinds,
 )
-from raftmesh.cli.contexts import ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, confirmed, narration, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, flag, output_option, pass_flags, yes_option
 from raftmesh.cli.resources.export import read
+from raftmesh.client.client import Client
+from raftmesh.client.contexts import ControlPlane, address_of
 
 TOKEN_VALID_FOR = "87600h"
 CERTIFICATE_BYTES_MAX = 1 << 20

@@ -1,63 +1,77 @@
-"""`raftmesh apply` and `raftmesh delete`: write resources through whichever replica answers.
+"""`raftmesh apply` and `raftmesh delete`.
 
-All documents of one `apply` are one transaction. `--dry-run` prints them as kumactl does, for use in
-a pipe; what they would change is printed between them, in comments.
+All documents of one command are one transaction. `apply` plans first, and does not write what is unchanged, so a
+repeated `apply` leaves versions and the history alone. `--dry-run` prints the documents as kumactl does, for use in a
+pipe; what they would change is printed between them, in comments.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Iterable, Sequence
 
 import click
+import msgspec
 
-from cp.limits import REASON_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
-from cp.net.headers import REASON_HEADER
+from cp.limits import TRANSACTION_DOCUMENTS_MAX
 from mesh.documents.codec import decode, to_document
 from mesh.kinds.base import Kind
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, all_items, connection_options, kind_of, path_of
-from raftmesh.cli.errors import CommandError, Unreachable
-from raftmesh.cli.names import copy_name
-from raftmesh.cli.output import render
-from raftmesh.cli.parameters import complete_kinds, complete_names, mesh_option, reason_option
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import copy_name, kind_and_name, similar_name
+from raftmesh.cli.output import render, show, warn
+from raftmesh.cli.parameters import (
+    FILE,
+    complete_kinds,
+    complete_names,
+    exclusive,
+    mesh_option,
+    output_option,
+    reason_option,
+)
 from raftmesh.cli.resources.batches import batches
-from raftmesh.cli.resources.documents import file_option, resources_of, var_option
-from raftmesh.cli.resources.plan import Answer, dry_run, proxy_lines, resource_lines, results_lines
+from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
+from raftmesh.cli.resources.locations import annotated_warning, locating
+from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
 from raftmesh.cli.resources.preconditions import (
-    conditions,
-    expected,
+    expected_version,
     if_match_option,
     if_none_match_option,
     version_of,
 )
-from raftmesh.cli.resources.prune import pruned, selector_option
+from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
+from raftmesh.client.client import Client, path_of, reason_headers
+from raftmesh.client.errors import Unreachable
+from raftmesh.client.models import Delete, Operation, Plan, Put, Result
 
-
-@command()
-@file_option
-@var_option
-@click.option("--dry-run", "is_dry_run", is_flag=True, help="print the resources instead of writing them")
-@click.option(
-    "--prune", is_flag=True, help="delete resources that have the labels of -l and are not in the documents"
-)
-@selector_option
-@if_match_option
-@if_none_match_option
-@click.option(
+_OUTPUTS = ("text", "json", "yaml", "name")
+in_batches_option = click.option(
     "--in-batches",
     is_flag=True,
     help=f"write more than {TRANSACTION_DOCUMENTS_MAX} documents in several transactions, each all or none",
 )
+
+
+@command()
+@file_option
+@recursive_option
+@var_option
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="print the resources instead of writing them")
+@prune_option
+@selector_option
+@if_match_option
+@if_none_match_option
+@in_batches_option
 @reason_option
+@output_option(_OUTPUTS)
 @connection_options
 def apply(
     files: Sequence[str],
+    recursive: bool,
     pairs: Sequence[str],
     is_dry_run: bool,
     prune: bool,
@@ -66,96 +80,134 @@ def apply(
     if_none_match: str | None,
     in_batches: bool,
     reason: str,
+    output: str,
     connection: Connection,
-) -> int:
+) -> None:
     """Create or update resources, all or none."""
-    if selector and not prune:
-        raise CommandError("-l: requires --prune")
-    given, client = _written(resources_of(files, pairs)), connection.client()
-    resources = [resource for resource, _ in given]
-    operations = conditions(
-        [{"op": "put", "resource": document} for _, document in given], expected(if_match, if_none_match)
-    )
-    if len(operations) > TRANSACTION_DOCUMENTS_MAX and not in_batches:
+    reason_headers(reason)
+    labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
+    client, writable = connection.client(), given.writable()
+    resources = [resource for resource, _ in writable]
+    version = expected_version(if_match, if_none_match, len(writable))
+    if len(writable) > TRANSACTION_DOCUMENTS_MAX and not in_batches:
         raise CommandError(
-            f"{len(operations)} documents: more than the {TRANSACTION_DOCUMENTS_MAX} of one transaction. "
+            f"{len(writable)} documents: more than the {TRANSACTION_DOCUMENTS_MAX} of one transaction. "
             "Use --in-batches to write several transactions, each all or none"
         )
-    if is_dry_run and not prune:
-        return _show(resources, _planned(client, operations))
-    if prune:
-        operations += pruned(client, resources, selector)
+    pruned = deletions(client, given, resources, labels)
+    keyed: list[tuple[Key, Operation]] = [
+        (resource.key, Put(document, version)) for resource, document in writable
+    ]
+    keyed += [((each.type, each.mesh, each.name), each) for each in pruned]
+    sources: Sources = {resource.key: document for resource, document in writable}
     if is_dry_run:
-        return _show(resources, dry_run(client, operations))
-    for operation in operations:
-        if operation["op"] == "delete":
-            print(f"to be pruned: {_named(operation)}")
-    for batch in batches(operations) if in_batches else [operations]:
-        for result in transact(client, batch, reason):
-            for warning in result.get("warnings") or []:
-                print(f"Warning: {warning}", file=sys.stderr)
-            print(f"resource {_named(result)} {str(result['outcome']).capitalize()}")
-    return 0
-
-
-def _written(given: list[tuple[Resource, dict[str, Any]]]) -> list[tuple[Resource, dict[str, Any]]]:
-    """Without what the control plane computes itself, which `kumactl export` prints, too."""
-    for kind in sorted({resource.kind for resource, _ in given if KINDS[resource.kind].read_only}):
-        print(f"Warning: {kind} has no effect: the control plane computes it itself", file=sys.stderr)
-    return [each for each in given if not KINDS[each[0].kind].read_only]
-
-
-def _named(thing: dict[str, Any]) -> str:
-    return f'type="{thing["type"]}" mesh="{thing["mesh"]}" name="{thing["name"]}"'
-
-
-def _planned(client: Client, operations: list[dict[str, Any]]) -> Answer | None:
-    """The plan; None without a control plane, which printing the documents does not need."""
+        _print_dry_run(client, resources, [operation for _, operation in keyed], sources, output)
+        return
+    for each in pruned if output == "text" else ():
+        print(f"to be pruned: {_named(each)}")
+    results: list[Result] = []
     try:
-        return dry_run(client, operations)
+        for batch in batches(keyed) if in_batches else [keyed]:
+            results += _write_changes(client, batch, reason)
+    finally:  # the batches before a failed one are written
+        if results:
+            print_results(results, sources, output)
+
+
+def _write_changes(client: Client, keyed: Sequence[tuple[Key, Operation]], reason: str) -> list[Result]:
+    """Write the operations that change something, in one transaction. Return a result for each operation."""
+    operations = [operation for _, operation in keyed]
+    with locating(operations):
+        planned = client.plan(operations, proxies=False, linearizable=True)
+    unchanged = {result.key: result for result in planned.results if result.outcome == "unchanged"}
+    # A proxy's resource is written anyway: that makes it the operator's, if the proxy had registered it.
+    needed = [operation for key, operation in keyed if key not in unchanged or key[0] in INSIGHT_OF_KIND]
+    with locating(needed):
+        written = {
+            result.key: result
+            for result in (client.transact(needed, reason=reason).results if needed else ())
+        }
+    return [unchanged.get(key) or written[key] for key, _ in keyed]
+
+
+def print_results(results: Sequence[Result], sources: Sources, output: str) -> None:
+    """Print the outcome of each write in the format of -o, and its warnings to standard error."""
+    for result in results:
+        for warning in result.warnings:
+            warn(annotated_warning(sources.get(result.key), warning))
+    lines = [
+        f"{each.type.lower()}/{each.name}"
+        if output == "name"
+        else f"resource {_named(each)} {each.outcome.capitalize()}"
+        for each in results
+    ]
+    show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
+
+
+def _named(resource: Result | Delete) -> str:
+    return f'type="{resource.type}" mesh="{resource.mesh}" name="{resource.name}"'
+
+
+def _print_dry_run(
+    client: Client,
+    resources: Sequence[Resource],
+    operations: Sequence[Operation],
+    sources: Sources,
+    output: str,
+) -> None:
+    """Print the documents, with the plan as comments, so that the output is valid YAML; with -o json, the plan."""
+    planned = Plan(0, ())
+    try:
+        with locating(operations):
+            planned = client.plan(operations)
     except Unreachable as error:
-        print(f"Warning: cannot show what would change: {error}", file=sys.stderr)
-        return None
-
-
-def _show(resources: list[Resource], plan: Answer | None) -> int:
-    """Print the documents, with the planned changes of each as comments, so that the output is valid YAML."""
-    results = list(plan["results"]) if plan else []
+        if output in ("json", "name"):
+            raise
+        warn(f"cannot show what would change: {error}")
+    if output in ("json", "name"):
+        show(
+            output,
+            msgspec.to_builtins(planned),
+            *(f"{each.type.lower()}/{each.name}" for each in planned.results),
+        )
+        return
+    left = {result.key: result for result in planned.results}
     for n, resource in enumerate(resources):
-        sys.stdout.write("---\n" if n else "")
-        sys.stdout.write(_comments(resource_lines(results[n])) if plan else "")
-        sys.stdout.write(render(to_document(resource), "yaml"))
-    others = results_lines(results[len(resources) :])
-    sys.stdout.write(_comments([*others, *proxy_lines(plan)]) if plan else "")
-    return 0
+        own = [left.pop(resource.key)] if resource.key in left else []
+        sys.stdout.write(
+            "---\n" * bool(n) + _comments(results_lines(own, sources)) + render(to_document(resource), "yaml")
+        )
+    sys.stdout.write(_comments([*results_lines(left.values()), *effect_lines(planned)]))
 
 
-def _comments(lines: Any) -> str:
+def _comments(lines: Iterable[str]) -> str:
     return "".join(f"# {line}\n" for line in lines)
 
 
-def transact(client: Client, operations: list[dict[str, Any]], reason: str) -> list[dict[str, Any]]:
-    """Write all or none; returns the outcome of each operation."""
-    answer = client.call(
-        "POST", "/transactions", body={"operations": operations}, headers=reason_headers(reason)
-    )
-    return list(answer.body["results"])
-
-
-def reason_headers(reason: str) -> dict[str, str]:
-    """The header for --reason. Raises CommandError if a header cannot hold it."""
-    if not reason:
-        return {}
-    if not reason.isprintable() or len(reason.encode(errors="replace")) > REASON_BYTES_MAX:
-        raise CommandError(f"--reason: must be one line of at most {REASON_BYTES_MAX} bytes")
-    return {REASON_HEADER: reason}
+# --- delete ----------------------------------------------------------------------------------
 
 
 @command()
 @click.argument(
-    "kind_name", metavar="TYPE", shell_complete=complete_kinds, help="a kind, such as meshtimeout"
+    "kind_name",
+    metavar="[TYPE]",
+    default="",
+    shell_complete=complete_kinds,
+    help="a kind, such as meshtimeout; or TYPE/NAME",
 )
-@click.argument("name", required=False, shell_complete=complete_names(), help="the name of the resource")
+@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@click.option(
+    "-f",
+    "--file",
+    "files",
+    type=FILE,
+    multiple=True,
+    metavar="FILE|DIR|URL|-",
+    help="in place of TYPE and NAME: delete the resources of these documents, all or none",
+)
+@recursive_option
+@var_option
+@click.option("--ignore-not-found", is_flag=True, help="succeed if a resource does not exist")
 @click.option(
     "--silent",
     is_flag=True,
@@ -164,51 +216,105 @@ def reason_headers(reason: str) -> dict[str, str]:
 @mesh_option()
 @if_match_option
 @reason_option
+@output_option(_OUTPUTS)
 @connection_options
 def delete(
     kind_name: str,
-    name: str | None,
+    name: str,
+    files: Sequence[str],
+    recursive: bool,
+    pairs: Sequence[str],
+    ignore_not_found: bool,
     silent: bool,
     mesh: str,
     if_match: str,
     reason: str,
+    output: str,
     connection: Connection,
-) -> int:
-    """Delete a resource."""
-    kind = kind_of(kind_name)
-    if silent:
-        if name is not None or if_match:
+) -> None:
+    """Delete a resource, or those of files."""
+    exclusive({"TYPE": kind_name, "-f": files}, required=True)
+    if files:
+        is_mesh_given = (
+            click.get_current_context().get_parameter_source("mesh") is not click.ParameterSource.DEFAULT
+        )
+        exclusive({"-f": files, "--silent": silent, "--mesh": is_mesh_given})
+        writable = read_input(files, variables(pairs), recursive=recursive).writable()
+        version = expected_version(if_match, None, len(writable))
+        keys = _existing(client := connection.client(), [each.key for each, _ in writable], ignore_not_found)
+        results = (
+            client.transact([Delete(*key, version) for key in keys], reason=reason).results if keys else ()
+        )
+    elif recursive or pairs:
+        raise CommandError("-R and -v: require -f")
+    else:
+        kind, name = kind_and_name(kind_name, name)
+        mesh = mesh if kind.scope == "mesh" else ""
+        if silent and (name or if_match):
             raise CommandError("--silent: cannot be combined with NAME or --if-match")
-        return _delete_silent(connection.client(), kind, mesh if kind.scope == "mesh" else "", reason)
-    if name is None:
+        if silent:
+            results = _delete_silent(connection.client(), kind, mesh, reason)
+        else:
+            headers = reason_headers(reason) | (
+                {"If-Match": f'"{version_of(if_match, "--if-match")}"'} if if_match else {}
+            )
+            results = _delete_named(connection.client(), kind, mesh, name, headers, ignore_not_found)
+    lines = [
+        f"{each.type.lower()}/{each.name}" if output == "name" else f'deleted {each.type} "{each.name}"'
+        for each in results
+    ]
+    if silent and not results and output == "text":
+        lines = [f"no {kind.name} is silent"]
+    show(output, {"results": msgspec.to_builtins(list(results))}, *lines)
+
+
+def _existing(client: Client, keys: Sequence[Key], ignore_not_found: bool) -> list[Key]:
+    """Return the keys of existing resources, each once. Raises CommandError for another, unless it is ignored."""
+    unique = list(dict.fromkeys(keys))
+    index = client.index()
+    found = [
+        key
+        for key in unique
+        if client.call(
+            "GET", path_of(KINDS[key[0]], *key[1:]), params={"at": str(index)}, missing_ok=True
+        ).status
+        != 404
+    ]
+    if len(found) < len(unique) and not ignore_not_found:
+        kind, _, name = next(key for key in unique if key not in found)
+        raise CommandError(
+            f'there is no {kind} with name "{name}", so nothing was deleted; use --ignore-not-found'
+        )
+    return found
+
+
+def _delete_named(
+    client: Client, kind: Kind, mesh: str, name: str, headers: dict[str, str], ignore_not_found: bool
+) -> tuple[Result, ...]:
+    if not name:
         raise CommandError("NAME: is required, unless --silent is given")
-    headers = reason_headers(reason)
-    if if_match:
-        headers["If-Match"] = f'"{version_of(if_match, "--if-match")}"'
-    client = connection.client()
     answer = client.call("DELETE", path_of(kind, mesh, name), headers=headers, missing_ok=True)
     if answer.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
         if kind.name not in INSIGHT_OF_KIND and copy.startswith(f"{name}-"):
             remedy = f'to delete the copy from another cluster, name it "{copy}"'
             raise CommandError(f'there is no {kind.name} with name "{name}"; {remedy}')
         answer = client.call("DELETE", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
-    if answer.status == 404:
-        raise CommandError(f'there is no {kind.name} with name "{name}"')
-    print(f'deleted {kind.name} "{name}"')
-    return 0
+    if answer.status == 404 and not ignore_not_found:
+        raise CommandError(
+            f'there is no {kind.name} with name "{name}"{similar_name(client, kind, mesh, name)}'
+        )
+    return () if answer.status == 404 else (Result(kind.name, mesh, name, "deleted"),)
 
 
-def _delete_silent(client: Client, kind: Kind, mesh: str, reason: str) -> int:
+def _delete_silent(client: Client, kind: Kind, mesh: str, reason: str) -> tuple[Result, ...]:
     """Delete the proxies whose insights say that they are silent."""
     if kind.name not in INSIGHT_OF_KIND:
         raise CommandError(f"--silent: applies only to {', '.join(INSIGHT_OF_KIND)}")
-    stored = {each["name"] for each in all_items(client, path_of(kind, mesh))}
-    insights = map(decode, all_items(client, path_of(KINDS[INSIGHT_OF_KIND[kind.name]], mesh)))
-    names = [each.name for each in insights if each.spec.is_silent and each.name in stored]
-    operations = [{"op": "delete", "type": kind.name, "mesh": mesh, "name": name} for name in names]
-    for batch in batches(operations) if operations else ():
-        for result in transact(client, batch, reason):
-            print(f'deleted {kind.name} "{result["name"]}"')
-    if not names:
-        print(f"no {kind.name} is silent")
-    return 0
+    stored = {each["name"] for each in client.list(kind.name, mesh=mesh)}
+    insights = map(decode, client.list(INSIGHT_OF_KIND[kind.name], mesh=mesh))
+    operations = [
+        Delete(kind.name, mesh, each.name) for each in insights if each.spec.is_silent and each.name in stored
+    ]
+    return tuple(
+        result for batch in batches(operations) for result in client.transact(batch, reason=reason).results
+    )

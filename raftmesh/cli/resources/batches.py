@@ -1,29 +1,26 @@
-"""Split many operations into transactions within the control plane's limits; each is written all or none."""
+"""Splits many operations into transactions within the control plane's limits; each is written all or none."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import TypeVar
 
-import orjson
+import msgspec
 
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
 
-Operation = dict[str, Any]
+T = TypeVar("T")
 _BYTES_MAX = TRANSACTION_BYTES_MAX // 2  # the store's limit includes guards and keys
 
 
 def batches(
-    operations: Iterable[Operation],
-    *,
-    count_max: int = TRANSACTION_DOCUMENTS_MAX,
-    bytes_max: int = _BYTES_MAX,
-) -> Iterator[list[Operation]]:
+    operations: Iterable[T], *, count_max: int = TRANSACTION_DOCUMENTS_MAX, bytes_max: int = _BYTES_MAX
+) -> Iterator[list[T]]:
     """Yield the operations in order, as many at once as fit into a transaction."""
-    batch: list[Operation] = []
+    batch: list[T] = []
     size = 0
     for operation in operations:
-        weight = len(orjson.dumps(operation))
+        weight = len(msgspec.json.encode(operation))
         if batch and (len(batch) == count_max or size + weight > bytes_max):
             yield batch
             batch, size = [], 0

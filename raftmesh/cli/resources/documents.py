@@ -1,35 +1,38 @@
-"""Read documents from files, directories, URLs or standard input; each may hold several."""
+"""Reads documents from files, folders, URLs or standard input; each may hold several, or lists of them."""
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.formats.yaml_loader import YamlError, load_all
+from mesh.registry import KINDS
 from mesh.resource import Resource
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import FILE
+from raftmesh.cli.resources.locations import Loaded, Steps, annotation, field_lines
+from raftmesh.client.transport import RequestFailed, download
 
 FILE_BYTES_MAX = 64 << 20
 VALUES_MAX = 10_000_000  # of one file: an export of some 300,000 Dataplanes
-_FILES = ("*.yaml", "*.yml", "*.json")
-_NAMED_MAX = 10
 URL_TIMEOUT_S = 10.0  # kumactl's
+_SUFFIXES = (".yaml", ".yml", ".json")
+_NAMED_MAX = 10
+_SEARCHED_FILES_MAX = 10_000  # in a folder that is skipped
 # A comma separates two variables only where another name and "=" follow: values may hold commas.
 _PAIRS = re.compile(r",(?=[A-Za-z_][\w.-]*=)")
 _VARIABLE = re.compile(r"\{\{\s*([A-Za-z_][\w.-]*)\s*\}\}")
-
-
-class Unreadable(CommandError):
-    """A source cannot be read, so it is unknown whether its documents are valid."""
-
+_DECLARED_KIND = re.compile(rb"""\b(?:type|kind)["']?\s*:\s*["']?(\w+)""")
 
 file_option = click.option(
     "-f",
@@ -40,6 +43,7 @@ file_option = click.option(
     metavar="FILE|DIR|URL|-",
     help="where to read documents from; repeat for more (default: standard input)",
 )
+recursive_option = click.option("-R", "--recursive", is_flag=True, help="also read the subfolders of a DIR")
 var_option = click.option(
     "-v",
     "--var",
@@ -50,127 +54,216 @@ var_option = click.option(
 )
 
 
-def resources_of(files: Sequence[str], pairs: Sequence[str]) -> list[tuple[Resource, dict[str, Any]]]:
-    """The resources that the flags name, each with its document. Raises CommandError.
+class Unreadable(CommandError):
+    """A source cannot be read, so it is unknown whether its documents are valid."""
 
-    Send the document: the control plane warns about unknown fields, which the resource does not have.
+
+class Input(NamedTuple):
+    """What a command has read.
+
+    Attributes:
+        documents: Send these, not the decoded resources: the control plane warns about unknown fields.
+        gaps: One sentence for each place that may hold more documents, but was not read.
     """
-    documents = read(files or ["-"], variables(pairs))
-    return [(decode_document(n, document), document) for n, document in enumerate(documents)]
+
+    documents: list[Loaded]
+    gaps: list[str]
+
+    def writable(self) -> list[tuple[Resource, Loaded]]:
+        """Decode the documents, and omit those that the control plane computes. Raises CommandError."""
+        decoded = [(decode_document(n, document), document) for n, document in enumerate(self.documents)]
+        for kind in sorted({resource.kind for resource, _ in decoded if KINDS[resource.kind].read_only}):
+            warn(
+                f"{kind} has no effect: the control plane computes it itself"
+            )  # `kumactl export` prints these
+        return [each for each in decoded if not KINDS[each[0].kind].read_only]
+
+    def check_complete(self) -> None:
+        """Raise CommandError if there are gaps: what is declared there must not be pruned."""
+        if self.gaps:
+            raise CommandError(f"refusing to prune, because not all documents were read: {self.gaps[0]}")
 
 
 def variables(pairs: Sequence[str]) -> dict[str, str]:
-    """`["a=1"]`, kumactl's `a=1,b=2` too. Raises CommandError."""
-    found: dict[str, str] = {}
+    """Parse `["a=1"]`, and kumactl's `a=1,b=2`. Raises CommandError."""
+    values: dict[str, str] = {}
     for pair in pairs:
         for part in _PAIRS.split(pair):
             name, separator, value = part.partition("=")
             if not separator or not name:
                 raise CommandError(f"--var {pair!r}: must be name=value")
-            found[name] = value
-    return found
+            values[name] = value
+    return values
 
 
 def decode_document(position: int, document: Mapping[str, Any]) -> Resource:
-    """One document as a resource, its structure checked. Raises CommandError."""
+    """Return a document as a resource, with its structure checked. Raises CommandError."""
     title = f"resource[{position}]: failed to parse resource"
     try:
         return decode(document)
     except Invalid as invalid:
-        reasons = "".join(f"\n* {error.field}: {error.reason}" for error in invalid.errors)
-        raise CommandError(f"{title}: Resource is not valid{reasons}") from None
+        raise CommandError(f"{title}: Resource is not valid{field_lines(document, invalid.errors)}") from None
     except BadRequest as error:
-        raise CommandError(f"{title}: {error.detail}") from None
+        raise CommandError(f"{title}: {error.detail}{type_annotation(document, error.detail)}") from None
 
 
-def read(sources: Sequence[str], variables: Mapping[str, str]) -> list[dict[str, Any]]:
-    """All documents of all sources, in order. CommandError names the source and the document."""
-    documents: list[dict[str, Any]] = []
-    for source in sources:
-        for name, text in _texts(source):
-            documents += _rendered_and_parsed(name, text, variables)
-    if not documents:
+def type_annotation(document: Mapping[str, Any], reason: str) -> str:
+    """Return the annotation of an error about a whole document, at the line of its kind."""
+    return annotation(document, "kind" if "apiVersion" in document else "type", reason)
+
+
+def read(sources: Sequence[str], values: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Return the documents of all sources, in order. Raises CommandError, which names the source."""
+    return [*read_input(sources, values).documents]
+
+
+def read_input(
+    sources: Sequence[str], values: Mapping[str, str], *, recursive: bool = False, allow_empty: bool = False
+) -> Input:
+    """Read the sources, by default standard input, and warn about gaps. Raises CommandError."""
+    result, folders = Input([], []), _Folders(recursive)
+    for source in sources or ["-"]:
+        names = folders.files(Path(source)) if source != "-" and os.path.isdir(source) else [source]
+        if not names and not allow_empty:
+            remedy = "" if recursive or not folders.skipped else "; use -R to read its subfolders"
+            raise Unreadable(f"{source}: no *.yaml, *.yml or *.json file in this directory{remedy}")
+        for name in names:
+            folders.visited.add(os.path.realpath(name))
+            _add_rendered(result, "standard input" if name == "-" else name, _text(name), values)
+    result.gaps.extend(folders.gaps())
+    for gap in result.gaps:
+        warn(gap)
+    if not result.documents and not allow_empty:
         raise CommandError("no resource(s) passed to apply")
-    return documents
+    return result
 
 
-def _texts(source: str) -> Iterator[tuple[str, str]]:
-    if source == "-":
-        yield "standard input", _limited(sys.stdin.buffer.read(FILE_BYTES_MAX + 1), "standard input")
-        return
-    if source.startswith(("http://", "https://")):
-        yield source, _limited(_fetched(source), source)
-        return
-    path = Path(source)
-    files = sorted(file for pattern in _FILES for file in path.glob(pattern)) if path.is_dir() else [path]
-    if not files:
-        raise Unreadable(f"{path}: no *.yaml, *.yml or *.json file in this directory")
-    for file in files:
+# --- folders ---------------------------------------------------------------------------------
+
+
+class _Folders:
+    """Finds the files of folders, and remembers what it skips: subfolders, or if `recursive`, what is hidden."""
+
+    def __init__(self, recursive: bool) -> None:
+        self._recursive = recursive
+        self.skipped: list[Path] = []
+        self.visited: set[str] = set()  # real paths
+
+    def files(self, folder: Path, parents: tuple[Path, ...] = ()) -> list[str]:
+        """Return the files of documents, sorted. Raises Unreadable."""
+        if folder.resolve() in parents:  # a loop of symbolic links
+            return []
         try:
-            with open(file, "rb") as opened:
-                yield str(file), _limited(opened.read(FILE_BYTES_MAX + 1), str(file))
+            paths = [(path, path.is_dir()) for path in sorted(folder.iterdir()) if path.name != ".git"]
         except OSError as error:
-            raise Unreadable(f"error while reading {file}: {error.strerror}") from None
+            raise Unreadable(f"error while reading {folder}: {error.strerror}") from None
+        names = []
+        for path, is_folder in paths:
+            if not is_folder and not path.name.endswith(_SUFFIXES):
+                continue
+            if path.name.startswith(".") if self._recursive else is_folder:
+                self.skipped.append(path)
+            else:
+                names += self.files(path, (*parents, folder.resolve())) if is_folder else [str(path)]
+        return names
+
+    def gaps(self) -> Iterator[str]:
+        """Describe what was skipped although it may declare resources."""
+        for path in self.skipped:
+            is_hidden = path.name.startswith(".")
+            if self._may_declare(path, is_hidden):
+                remedy = (
+                    "rename it, or move it out of the folder" if is_hidden else "use -R to read subfolders"
+                )
+                yield f"{path} was skipped{' because it is hidden' * is_hidden}; {remedy}"
+
+    def _may_declare(self, path: Path, is_hidden: bool) -> bool:
+        """Hidden files usually configure other tools, so these count only if they name one of our kinds."""
+        errors: list[OSError] = []
+        below = (
+            os.path.join(top, name)
+            for top, _, names in os.walk(path, onerror=errors.append, followlinks=True)
+            for name in names
+        )
+        names = list(islice(below, _SEARCHED_FILES_MAX)) if path.is_dir() else [str(path)]
+        unread = [
+            name for name in names if name.endswith(_SUFFIXES) and os.path.realpath(name) not in self.visited
+        ]
+        if is_hidden:
+            return any(map(_names_a_kind, unread))
+        return bool(unread or errors) or len(names) == _SEARCHED_FILES_MAX
 
 
-def _fetched(url: str) -> bytes:
-    import urllib.error
-    import urllib.request  # slow to import, and seldom needed
-
+def _names_a_kind(name: str) -> bool:
     try:
-        with urllib.request.urlopen(url, timeout=URL_TIMEOUT_S) as response:
-            content: bytes = response.read(FILE_BYTES_MAX + 1)
-            return content
-    except urllib.error.HTTPError as error:
-        raise Unreadable(f"error while retrieving {url}: status {error.code}") from None
-    except (OSError, ValueError) as error:
-        reason = getattr(error, "reason", error)
-        raise Unreadable(f"error while retrieving {url}: {reason}") from None
+        with open(name, "rb") as file:
+            kinds = [KINDS.get(word.decode()) for word in _DECLARED_KIND.findall(file.read(FILE_BYTES_MAX))]
+    except OSError:
+        return True
+    return any(kind and kind.path for kind in kinds)
 
 
-def _limited(content: bytes, name: str) -> str:
-    if len(content) > FILE_BYTES_MAX:
-        raise CommandError(f"{name}: larger than {FILE_BYTES_MAX} bytes")
+# --- texts -----------------------------------------------------------------------------------
+
+
+def _text(name: str) -> str:
     try:
+        if name == "-":
+            name, content = "standard input", sys.stdin.buffer.read(FILE_BYTES_MAX + 1)
+        elif name.startswith(("http://", "https://")):
+            content = download(name, FILE_BYTES_MAX + 1, URL_TIMEOUT_S)
+        else:
+            with open(name, "rb") as file:
+                content = file.read(FILE_BYTES_MAX + 1)
+        if len(content) > FILE_BYTES_MAX:
+            raise CommandError(f"{name}: larger than {FILE_BYTES_MAX} bytes")
         return content.decode()
+    except RequestFailed as error:
+        raise Unreadable(f"error while retrieving {name}: {error}") from None
+    except OSError as error:
+        raise Unreadable(f"error while reading {name}: {error.strerror}") from None
     except UnicodeDecodeError as error:
         raise CommandError(f"{name}: not valid UTF-8 at byte {error.start}") from None
 
 
-def _rendered_and_parsed(name: str, text: str, variables: Mapping[str, str]) -> list[dict[str, Any]]:
-    """The documents of a text. Raises CommandError, which names the variables without a value."""
-    missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if each not in variables))[
-        :_NAMED_MAX
-    ]
+def _add_rendered(result: Input, name: str, text: str, values: Mapping[str, str]) -> None:
+    """Replace mustache variables, and add the documents. A variable without a value becomes empty, as in kumactl."""
+    missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if each not in values))[:_NAMED_MAX]
     problem = f"no value for {', '.join(f'{{{{ {each} }}}}' for each in missing)}"
     remedy = f"set {' '.join(f'-v {each}=VALUE' for each in missing)}"
     try:
-        documents = _parse(name, _render(text, variables))
+        parsed = parse(name, _VARIABLE.sub(lambda match: values.get(match[1], ""), text) if values else text)
     except CommandError as error:
         if not missing:
             raise
-        raise CommandError(
-            f"{name}: {problem}; {remedy}. Without it: {str(error).removeprefix(f'{name}: ')}"
-        ) from None
-    if missing and variables:
-        print(f"Warning: {name}: {problem}, so it is replaced by nothing; {remedy}", file=sys.stderr)
-    return documents
+        reason = str(error).removeprefix(f"{name}: ")
+        raise CommandError(f"{name}: {problem}; {remedy}. Without it: {reason}") from None
+    if missing and values:
+        warn(f"{name}: {problem}, so it is replaced by nothing; {remedy}")
+    result.documents.extend(parsed.documents)
+    result.gaps.extend(parsed.gaps)
 
 
-def _render(text: str, variables: Mapping[str, str]) -> str:
-    """Replace mustache variables; one without a value becomes empty, as in kumactl."""
-    return _VARIABLE.sub(lambda match: variables.get(match.group(1), ""), text) if variables else text
-
-
-def _parse(name: str, text: str) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = []
+def parse(name: str, text: str) -> Input:
+    """Return the documents of a text, and the items of its lists, as `get -o yaml` prints them. Raises CommandError."""
+    result = Input([], [])
     try:
-        for document in load_all(text, values_max=VALUES_MAX):
-            if document is None:
-                continue
-            if not isinstance(document, dict):
-                raise CommandError(f"{name}: resource[{len(found)}]: failed to parse resource: not a mapping")
-            found.append(document)
+        for number, value in enumerate(load_all(text, values_max=VALUES_MAX)):
+            items: list[tuple[Any, Steps]] = [] if value is None else [(value, (number,))]
+            if isinstance(value, list):
+                items = [(item, (number, n)) for n, item in enumerate(value)]
+            elif isinstance(value, dict) and isinstance(value.get("items"), list) and "type" not in value:
+                items = [(item, (number, "items", n)) for n, item in enumerate(value["items"])]
+                if isinstance(total := value.get("total"), int) and (value.get("next") or total > len(items)):
+                    result.gaps.append(
+                        f"{name} holds only {len(items)} of {total} resources; use get --size 1000"
+                    )
+            for item, steps in items:
+                if not isinstance(item, dict):
+                    raise YamlError("not a mapping")
+                result.documents.append(Loaded(item, name, text, steps))
     except YamlError as error:
-        raise CommandError(f"{name}: resource[{len(found)}]: failed to parse resource: {error}") from None
-    return found
+        raise CommandError(
+            f"{name}: resource[{len(result.documents)}]: failed to parse resource: {error}"
+        ) from None
+    return result

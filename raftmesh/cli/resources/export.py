@@ -21,13 +21,13 @@ from mesh.documents.codec import decode, to_kubernetes
 from mesh.errors import BadRequest, Invalid
 from mesh.registry import KINDS, Kind
 from mesh.resource import ORIGIN
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, all_items, connection_options, served_kinds
+from raftmesh.cli.common import Connection, connection_options, served_kinds
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import Progress, render
 from raftmesh.cli.parameters import at_option
 from raftmesh.cli.resources.get import resource_yaml
+from raftmesh.client.client import Client
 
 Document = dict[str, Any]
 PROFILES = ("all", "federation", "federation-with-policies", "no-dataplanes")
@@ -124,7 +124,7 @@ def read(client: Client, kinds: Iterable[Kind], at: str = "") -> list[Document]:
     with Progress() as progress:
         for kind in kinds:
             progress.show(f"reading {kind.path} ({len(found)} resources so far)")
-            found += map(dict, all_items(client, f"/{kind.path}", params))
+            found += map(dict, client.items(f"/{kind.path}", params))
     return found
 
 

@@ -1,111 +1,175 @@
-"""`raftmesh get`: resources as a table, YAML or JSON."""
+"""`raftmesh get`: resources of one kind or several, as a table, names, YAML or JSON, once or as they change."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from functools import partial
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
 import click
+import orjson
 
-from mesh.registry import Kind
-from raftmesh.cli.client import Client
+from mesh.registry import KINDS, Kind
+from mesh.resource import ResourceKey
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options, kind_of, path_of
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import NAMESPACE, ORIGIN_COLUMNS, copy_name, label_of
+from raftmesh.cli.names import NAMESPACE, copy_name, kind_and_name, label_of, similar_name, stored_name
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import (
     TABLE,
     at_option,
     complete_kinds,
     complete_names,
-    flag,
+    exclusive,
     mesh_option,
     output_option,
-    pass_flags,
 )
+from raftmesh.cli.resources.columns import columns_of
 from raftmesh.cli.resources.preconditions import version_of
-from raftmesh.cli.tables import age, table
+from raftmesh.cli.resources.prune import has_labels, key_of, labels_of, selector_option
+from raftmesh.cli.tables import table
+from raftmesh.client.client import Client, kind_of, label_filters, path_of
+from raftmesh.client.models import Commit, Document
 
 NOT_MODIFIED = 304
 _TABLES = ("table", "wide")
-Document = Mapping[str, Any]
-Column = tuple[str, Callable[[Document], str]]
+_HEAD = frozenset({"creationTime", "kri", "labels", "mesh", "modificationTime", "name", "type"})
+_OF_MESH = [each for each in KINDS.values() if each.scope == "mesh" and each.arg and not each.admin_only]
+GROUPS = {
+    "all": [KINDS["Mesh"], *_OF_MESH],
+    "policies": [kind for kind in _OF_MESH if kind.is_policy],
+    "services": [kind for kind in _OF_MESH if kind.is_destination],
+}
 
 
 @dataclass(frozen=True)
-class GetFlags:
-    """Which version or page to show."""
+class _Selection:
+    """The resources that a command line asks for. `mesh` is None for all meshes, and `name` is "" for all names."""
 
-    if_none_match: str = flag(
-        "--if-none-match",
-        default="",
-        metavar="VERSION",
-        help="only if the resource has another version by now",
-    )
-    size: int | None = flag("--size", type=int, help="how many resources at most")
-    offset: str = flag("--offset", default="", help="skip so many resources")
+    kinds: list[Kind]
+    mesh: str | None
+    name: str
+    labels: Mapping[str, str]
+
+    def matches(self, document: Document) -> bool:
+        key = key_of(document)
+        mesh = key.name if key.kind == "Mesh" and self.kinds == GROUPS["all"] else key.mesh
+        is_named = KINDS[key.kind] in self.kinds and self.name in ("", key.name)
+        return is_named and (not mesh or self.mesh in (None, mesh)) and has_labels(document, self.labels)
+
+
+def _complete_types(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    return [name for name in GROUPS if name.startswith(incomplete)] + complete_kinds(ctx, param, incomplete)
 
 
 @command()
 @click.argument(
     "kind_name",
     metavar="TYPE",
-    shell_complete=complete_kinds,
-    help="a kind, e.g. meshes, mesh, dataplanes, meshtimeout",
+    shell_complete=_complete_types,
+    help="a kind, such as meshes or meshtimeout; several with commas; all, policies or services; or TYPE/NAME",
 )
 @click.argument(
     "name", default="", shell_complete=complete_names(), help="the name of one resource (default: all)"
 )
 @mesh_option()
+@click.option("-A", "--all-meshes", is_flag=True, help="list the resources of all meshes")
+@selector_option
 @output_option(
-    (*TABLE, "wide", "etag"),
-    "wide adds display names, namespaces and zones; etag prints the version of one resource",
+    (*TABLE, "wide", "name", "etag"),
+    "wide adds details, display names, namespaces and zones; etag prints the version of one resource",
 )
-@pass_flags(GetFlags)
+@click.option("-w", "--watch", is_flag=True, help="after the list, print each change until interrupted")
+@click.option(
+    "--if-none-match", default="", metavar="VERSION", help="only if the resource has another version by now"
+)
+@click.option("--size", type=int, help="how many resources at most")
+@click.option("--offset", default="", help="skip so many resources")
 @at_option
 @connection_options
 def get(
-    kind_name: str, name: str, mesh: str, output: str, flags: GetFlags, at: str, connection: Connection
+    kind_name: str,
+    name: str,
+    mesh: str,
+    all_meshes: bool,
+    selector: Sequence[str],
+    output: str,
+    watch: bool,
+    if_none_match: str,
+    size: int | None,
+    offset: str,
+    at: str,
+    connection: Connection,
 ) -> None:
     """Show resources."""
-    kind, client = kind_of(kind_name), connection.client(at=at)
-    sys.stdout.write(
-        _get_one(client, kind, mesh, name, output, flags)
-        if name
-        else _get_page(client, kind, mesh, output, flags)
+    kinds, name = _kinds_and_name(kind_name, name)
+    exclusive({"NAME": name, "-l or -A": selector or all_meshes})
+    paging = ({} if size is None else {"size": str(size)}) | ({"offset": offset} if offset else {})
+    is_conditional = output == "etag" or bool(if_none_match)
+    exclusive(
+        {
+            "--watch": watch,
+            "--at, --size, --offset, --if-none-match or -o etag": at or paging or is_conditional,
+        }
     )
+    if is_conditional and not name:
+        raise CommandError("-o etag and --if-none-match: require the NAME of one resource")
+    if len(kinds) > 1 and (name or paging):
+        raise CommandError("NAME, --size and --offset: require a single kind")
+    client = connection.client(at=at)
+    selection = _Selection(kinds, None if all_meshes else mesh, name, labels_of(selector))
+    if watch:
+        _watch(client, replace(selection, name=stored_name(client, kinds[0], mesh, name)), output)
+    elif name:
+        sys.stdout.write(_get_one(client, kinds[0], mesh, name, output, if_none_match))
+    elif len(kinds) == 1:
+        sys.stdout.write(_get_page(client, selection, output, paging))
+    else:
+        documents = _list(client, selection)[1]
+        if kinds == GROUPS["services"] and output in _TABLES and not selector:
+            documents += _services_by_tags(client, selection.mesh, documents)
+        sys.stdout.write(
+            _formatted(kinds, {"total": len(documents), "items": documents, "next": None}, output)
+        )
 
 
-def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, flags: GetFlags) -> str:
-    headers = {}
-    if flags.if_none_match:
-        headers["If-None-Match"] = f'"{version_of(flags.if_none_match, "--if-none-match")}"'
+def _kinds_and_name(argument: str, name: str) -> tuple[list[Kind], str]:
+    if "/" in argument:
+        kind, name = kind_and_name(argument, name)
+        return [kind], name
+    kinds = [kind for word in argument.split(",") for kind in GROUPS.get(word) or [kind_of(word)]]
+    return list(dict.fromkeys(kinds)), name
+
+
+def _get_one(client: Client, kind: Kind, mesh: str, name: str, output: str, if_none_match: str) -> str:
+    headers = {"If-None-Match": f'"{version_of(if_none_match, "--if-none-match")}"'} if if_none_match else {}
     answer = client.call("GET", path_of(kind, mesh, name), headers=headers, missing_ok=True)
     if answer.status == 404 and (copy := copy_name(client, kind, mesh, name)) != name:
         answer = client.call("GET", path_of(kind, mesh, copy), headers=headers, missing_ok=True)
     if answer.status == NOT_MODIFIED:
-        print(f"{kind.name} {name!r} is still at version {flags.if_none_match}", file=sys.stderr)
+        print(f"{kind.name} {name!r} is still at version {if_none_match}", file=sys.stderr)
         return ""
-    if output == "etag" and answer.status == 200:
-        return answer.headers["ETag"].strip('"') + "\n"
     if answer.status == 404:
-        where = f" in {mesh} mesh" if kind.scope == "mesh" else ""
-        raise CommandError(f"No resources found{where}: there is no {kind.name} with name {name!r}")
-    if output in _TABLES:
-        return listing(kind, [answer.body], datetime.now(UTC), is_wide=_is_wide(output, [answer.body]))
-    return resource_yaml(kind, answer.body) if output == "yaml" else render(answer.body, output)
+        where, hint = (
+            f" in {mesh} mesh" if kind.scope == "mesh" else "",
+            similar_name(client, kind, mesh, name),
+        )
+        raise CommandError(f"No resources found{where}: there is no {kind.name} with name {name!r}{hint}")
+    if output == "etag":
+        return answer.headers["ETag"].strip('"') + "\n"
+    if output == "yaml":
+        return resource_yaml(kind, answer.body)
+    return (
+        render(answer.body, output)
+        if output == "json"
+        else _formatted([kind], {"items": [answer.body]}, output)
+    )
 
 
-_HEAD = frozenset({"creationTime", "kri", "labels", "mesh", "modificationTime", "name", "type"})
-
-
-def resource_yaml(kind: Kind, document: Document) -> str:
-    """YAML as kumactl prints it: type, name and labels first, then the fields of an unwrapped spec, each sorted."""
+def resource_yaml(kind: Kind, document: Mapping[str, Any]) -> str:
+    """Return YAML as kumactl prints it: type, name and labels first, then the fields of an unwrapped spec."""
     if kind.wrapped:
         return render(document, "yaml")
     head = {key: value for key, value in document.items() if key in _HEAD}
@@ -113,88 +177,96 @@ def resource_yaml(kind: Kind, document: Document) -> str:
     return render(head, "yaml") + (render(spec, "yaml") if spec else "")
 
 
-def _get_page(client: Client, kind: Kind, mesh: str, output: str, flags: GetFlags) -> str:
-    if output == "etag" or flags.if_none_match:
-        raise CommandError("-o etag and --if-none-match: require the NAME of one resource")
-    params = {}
-    if flags.size is not None:
-        params["size"] = str(flags.size)
-    if flags.offset:
-        params["offset"] = flags.offset
-    page = client.call("GET", path_of(kind, mesh), params=params).body
-    if output not in _TABLES:
-        return render(page, output)
-    text = listing(kind, page["items"], datetime.now(UTC), is_wide=_is_wide(output, page["items"]))
-    if page.get("next"):
+def _get_page(client: Client, selection: _Selection, output: str, paging: Mapping[str, str]) -> str:
+    """Return one page, as kumactl does. Names have no place for a hint at the next page, so they are complete."""
+    path, params = path_of(selection.kinds[0], selection.mesh), label_filters(selection.labels)
+    if output == "name" and not paging:
+        return _formatted(selection.kinds, {"items": client.items(path, params, pin=True)}, output)
+    page = client.call("GET", path, params={**paging, **params}).body
+    text = _formatted(selection.kinds, page, output)
+    if page.get("next") and output in _TABLES:
         offset = str(page["next"]).partition("offset=")[2].partition("&")[0]
         text += f"\nRerun command with --offset={offset} argument to retrieve more resources\n"
     return text
 
 
-def _is_wide(output: str, documents: Sequence[Document]) -> bool:
-    """Scripts get kumactl's columns unless they ask for more."""
-    return output == "wide" or (
-        is_terminal(sys.stdout) and any(label_of(each, NAMESPACE) for each in documents)
+def _list(client: Client, selection: _Selection) -> tuple[int, list[Document]]:
+    """Return a log index, and all selected resources at that index."""
+    index = client.call("GET", "/meshes", params={"size": "1"}).index
+    documents = [
+        document
+        for kind in selection.kinds
+        for document in client.list(kind.name, mesh=selection.mesh, labels=selection.labels, at=index)
+    ]
+    return index, list(filter(selection.matches, documents))
+
+
+def _services_by_tags(client: Client, mesh: str | None, listed: Sequence[Document]) -> list[Document]:
+    """Return rows for the services that exist only as tags of Dataplanes."""
+    known = {key_of(document)[1:] for document in listed}
+    rows = []
+    for insight in client.list("ServiceInsight", mesh=mesh):
+        proxies = insight.get("dataplanes") or {}
+        status = {"dataplaneProxies": {"healthy": proxies.get("online", 0), "total": proxies.get("total", 0)}}
+        if key_of(insight)[1:] not in known:
+            rows.append({"type": "(tag)", "mesh": insight["mesh"], "name": insight["name"], "status": status})
+    return rows
+
+
+def _formatted(kinds: Sequence[Kind], page: Mapping[str, Any], output: str) -> str:
+    if output == "name":
+        return "".join(f"{each['type'].lower()}/{each['name']}\n" for each in page["items"])
+    if output not in _TABLES:
+        return render(page, output)
+    # Scripts get kumactl's columns unless they ask for more.
+    has_namespaces = is_terminal(sys.stdout) and any(label_of(each, NAMESPACE) for each in page["items"])
+    columns = columns_of(kinds, is_wide=output == "wide" or has_namespaces)
+    return table(
+        [name for name, _ in columns], [[cell(each) for _, cell in columns] for each in page["items"]]
     )
 
 
-def listing(kind: Kind, documents: Sequence[Document], now: datetime, *, is_wide: bool = False) -> str:
-    """The table of a kind's resources. is_wide: also where each was written, and under which name."""
-    columns = _COLUMNS.get(kind.name) or (_MESH_SCOPED if kind.scope == "mesh" else _GLOBAL)
-    if is_wide:
-        columns += tuple((heading, partial(label_of, key=key)) for heading, key in ORIGIN_COLUMNS)
-    columns = (*columns, ("AGE", lambda document: age(str(document.get("creationTime", "")), now)))
-    rows = [[value(document) for _, value in columns] for document in documents]
-    return table([name for name, _ in columns], rows)
+# --- watching --------------------------------------------------------------------------------
 
 
-# --- columns ---
+def _watch(client: Client, selection: _Selection, output: str) -> None:
+    """Print the resources and then their changes, with the event types of kubectl."""
+    columns = columns_of(selection.kinds, is_wide=output == "wide")
+    headings = ["EVENT", *(name for name, _ in columns)]
+    widest = ["MODIFIED", *headings[1:]]
+    for n, changes in enumerate(_changes(client, selection)):
+        if output in _TABLES:
+            rows = [[event, *(cell(document) for _, cell in columns)] for event, document in changes]
+            widest = [max(cells, key=len) for cells in zip(widest, *rows, strict=True)]
+            heading, _, *lines = table(headings, [widest, *rows]).splitlines(keepends=True)
+            sys.stdout.write("".join(lines if n else [heading, *lines]))
+        for event, document in () if output in _TABLES else changes:
+            change = {"type": event, "object": document}
+            if output == "name":
+                sys.stdout.write(_formatted(selection.kinds, {"items": [document]}, output))
+            else:
+                sys.stdout.write(
+                    orjson.dumps(change).decode() + "\n"
+                    if output == "json"
+                    else f"---\n{render(change, output)}"
+                )
+        sys.stdout.flush()
 
 
-def _field(name: str) -> Column:
-    return name.upper(), lambda document: str(document.get(name, ""))
-
-
-def _mtls(document: Document) -> str:
-    mtls = document.get("mtls") or {}
-    for backend in mtls.get("backends") or []:
-        if backend["name"] == mtls.get("enabledBackend"):
-            return f"{backend['type']}/{backend['name']}"
-    return "off"
-
-
-def _on_off(*path: str) -> Callable[[Document], str]:
-    def value(document: Document) -> str:
-        found: Any = document
-        for part in path:
-            found = (found or {}).get(part)
-        return "on" if found else "off"
-
-    return value
-
-
-def tags_of(dataplane: Document) -> str:
-    """All tags of its inbounds and gateway: `a=1 b=2,3`, sorted."""
-    networking = dataplane.get("networking") or {}
-    values: dict[str, set[str]] = {}
-    for part in [*(networking.get("inbound") or []), networking.get("gateway") or {}]:
-        for key, value in (part.get("tags") or {}).items():
-            values.setdefault(key, set()).add(value)
-    return " ".join(f"{key}={','.join(sorted(found))}" for key, found in sorted(values.items()))
-
-
-def _address(document: Document) -> str:
-    return str((document.get("networking") or {}).get("address", ""))
-
-
-_GLOBAL: tuple[Column, ...] = (_field("name"),)
-_MESH_SCOPED: tuple[Column, ...] = (_field("mesh"), _field("name"))
-_COLUMNS: dict[str, tuple[Column, ...]] = {
-    "Mesh": (
-        _field("name"),
-        ("mTLS", _mtls),
-        ("LOCALITY", _on_off("routing", "localityAwareLoadBalancing")),
-        ("ZONEEGRESS", _on_off("routing", "zoneEgress")),
-    ),
-    "Dataplane": (_field("mesh"), _field("name"), ("TAGS", tags_of), ("ADDRESS", _address)),
-}
+def _changes(client: Client, selection: _Selection) -> Iterator[list[tuple[str, Document]]]:
+    """Yield the present resources, then the changes of each commit. What loses a selected label counts as deleted."""
+    index, documents = _list(client, selection)
+    known = {key_of(document): document for document in documents}
+    yield [("ADDED", document) for document in documents]
+    is_single = len(selection.kinds) == 1
+    kind, mesh = (selection.kinds[0].name, selection.mesh) if is_single else ("", None)
+    for commit in client.watch(kind, mesh=mesh, since=index):
+        changes = []
+        for event in commit.events if isinstance(commit, Commit) else ():
+            key = ResourceKey(event.type, event.mesh, event.name)
+            if event.resource is not None and event.type in KINDS and selection.matches(event.resource):
+                changes.append(("MODIFIED" if key in known else "ADDED", event.resource))
+                known[key] = event.resource
+            elif key in known:
+                changes.append(("DELETED", known.pop(key)))
+        yield changes

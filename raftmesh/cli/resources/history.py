@@ -1,4 +1,4 @@
-"""`raftmesh history` and `raftmesh diff`: who changed a resource, when, why, and what.
+"""`raftmesh history`, `diff` and `watch`: who changed a resource, when, why, and what.
 
 The history is the audit log. As text it is newest first; as JSON lines it is oldest first and complete, and
 `--follow` continues where the export ends, across broken connections.
@@ -6,49 +6,32 @@ The history is the audit log. As text it is newest first; as JSON lines it is ol
 
 from __future__ import annotations
 
-import asyncio
 import sys
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice, takewhile
 from typing import Any
 
 import click
 import orjson
 
 from cp.net.headers import OLDEST_HEADER
-from cp.write.field_diff import of_document
+from cp.write.field_diff import field_changes, of_document
 from mesh.registry import Kind
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options, kind_of, path_of
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.following import Follower
-from raftmesh.cli.names import stored_name
-from raftmesh.cli.output import print_coloured, printable, render
-from raftmesh.cli.parameters import (
-    MOMENT,
-    complete_kinds,
-    complete_names,
-    flag,
-    mesh_option,
-    output_option,
-    pass_flags,
+from raftmesh.cli.names import similar_name, stored_name
+from raftmesh.cli.output import print_coloured, printable, show, warn
+from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, complete_names, mesh_option, output_option
+from raftmesh.cli.resources.plan import described, results_lines
+from raftmesh.client.client import Client, history_pages, kind_of, path_of
+from raftmesh.client.models import Document, Result, decode_response
+from raftmesh.client.watch import follow
+
+COMMITS_SHOWN = 20  # without a kind and --count
+_since_option = click.option(
+    "--since", type=MOMENT, default="", help="only changes after that log index or time, or in the last 5m"
 )
-from raftmesh.cli.resources.field_diff import field_diff
-
-
-@dataclass(frozen=True)
-class HistoryFlags:
-    """Which events to show."""
-
-    everything: bool = flag("--all", is_flag=True, help="the history of all resources")
-    since: str = flag("--since", type=MOMENT, default="", help="only changes after that log index or time")
-    at: str = flag(
-        "--at", "--until", type=MOMENT, default="", help="only changes up to that log index or time"
-    )
-    actor: str = flag("--actor", default="", help="only changes by this user")
-    follow: bool = flag("--follow", is_flag=True, help="continue with new changes until interrupted")
-    count: int = flag("--count", default=0, metavar="N", help="stop after N events")
 
 
 @command()
@@ -57,110 +40,139 @@ class HistoryFlags:
     metavar="[KIND]",
     default="",
     shell_complete=complete_kinds,
-    help="a kind, such as meshtimeout",
+    help="a kind, such as meshtimeout (default: the latest changes by users)",
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option("", "(default: default, for one resource; else all)")
-@output_option(("text", "json", "jsonl"))
-@pass_flags(HistoryFlags)
+@click.option(
+    "--all", "is_all", is_flag=True, help="all changes of all resources, also those of the control plane"
+)
+@output_option((*TEXT, "jsonl"))
+@_since_option
+@click.option(
+    "--at", "--until", "at", type=MOMENT, default="", help="only changes up to that log index or time"
+)
+@click.option("--actor", default="", help="only changes by this user")
+@click.option("--follow", "is_following", is_flag=True, help="continue with new changes until interrupted")
+@click.option("--count", type=click.IntRange(0), default=0, metavar="N", help="stop after N events")
 @connection_options
 def history(
-    kind_name: str, name: str, mesh: str, output: str, flags: HistoryFlags, connection: Connection
-) -> int:
-    """Show who changed what, when and why: the audit log.
-
-    Events are newest first as text or JSON, and oldest first as JSON lines and with --follow.
-    """
-    params = _filters(connection, kind_name, name, mesh, flags) | {"include": "changes"}
-    if flags.at:
-        params["at"] = flags.at
-    if flags.follow:
-        if flags.at or output == "json":
-            raise CommandError("--follow: cannot be used with --at or -o json")
-        asyncio.run(_follow(connection, params, output, flags.count))
-        return 0
-    if output == "jsonl":
-        return _export(connection, params, flags)
-    events = list(_newest_first(connection.client(), params, flags.count))
-    if not events and name:
-        raise CommandError(f'there is no change of {params["type"]} "{name}" in the history')
-    if output == "json":
-        sys.stdout.write(render(events, "json"))
+    kind_name: str,
+    name: str,
+    mesh: str,
+    is_all: bool,
+    output: str,
+    since: str,
+    at: str,
+    actor: str,
+    is_following: bool,
+    count: int,
+    connection: Connection,
+) -> None:
+    """Show who changed what, when and why: the audit log."""
+    if kind_name and is_all:
+        raise CommandError("KIND and --all exclude each other")
+    if is_following and (at or output not in ("text", "jsonl")):
+        raise CommandError("--follow: cannot be used with --at or -o json")
+    client, kind = connection.client(), kind_of(kind_name) if kind_name else None
+    if kind is not None:
+        name = stored_name(connection.client(at=at), kind, mesh or "default", name)
+        mesh = (mesh or "default") if kind.scope == "mesh" and (mesh or name) else ""
+    given = {
+        "type": kind.name if kind else "",
+        "mesh": mesh,
+        "name": name,
+        "since": since,
+        "actor": actor,
+        "at": at,
+    }
+    params = {key: value for key, value in given.items() if value} | {"include": "changes"}
+    if is_following:
+        events = (event for _, commit in follow(client, "/history", params) for event in commit["events"])
+        _print_events(islice(events, count or None), output)
+    elif output == "jsonl":
+        _export(client, params, count)
+    elif output == "text" and not (kind or is_all):
+        _print_commits(client, params, count)
     else:
-        for event in events:
-            print_event(event)
-    return 0
+        newest = list(islice(history_pages(client, params), count or None))
+        if kind and name and not newest:
+            hint = similar_name(client, kind, mesh, name)
+            raise CommandError(f'there is no change of {kind.name} "{name}" in the history{hint}')
+        if output == "text":
+            _print_events(newest, output)
+        else:
+            show(output, newest)
 
 
-def _filters(
-    connection: Connection, kind_name: str, name: str, mesh: str, flags: HistoryFlags
-) -> dict[str, str]:
-    if bool(kind_name) == flags.everything:
-        raise CommandError("KIND: required; use --all for the history of all resources")
-    found: dict[str, str] = {}
-    if kind_name:
-        kind = kind_of(kind_name)
-        name = stored_name(connection.client(at=flags.at), kind, mesh or "default", name)
-        found["type"] = kind.name
-        if kind.scope == "mesh" and (mesh or name):
-            found["mesh"] = mesh or "default"
-    elif mesh:
-        found["mesh"] = mesh
-    given = {"name": name, "since": flags.since, "actor": flags.actor}
-    return found | {key: value for key, value in given.items() if value}
+def event_lines(event: Document) -> list[str]:
+    """Return one event as text."""
+    what = f"{event['op']} {described((event['type'], event['mesh'], event['name']))}"
+    who = f"by {event['actor'] or 'the control plane'} via {event['via'] or '-'}"
+    return [
+        printable(f"{event['index']}  {event['time']}  {what} {who}"),
+        printable(f"    request {event['requestId']}" + (f": {event['reason']}" if event["reason"] else "")),
+        *(f"    {of_document(change)}" for change in event.get("changes") or ()),
+    ]
 
 
-def _newest_first(client: Client, params: dict[str, str], count: int) -> Iterator[dict[str, Any]]:
-    printed = 0
-    until: dict[str, str] = {}
-    while True:
-        page = client.call("GET", "/history", params=params | until).body
-        for event in page["items"]:
-            yield event
-            printed += 1
-            if printed == count:
-                return
-        if not page.get("next"):
-            return
-        until = {"until": str(page["items"][-1]["index"] - 1)}
+def _print_events(events: Iterable[Document], output: str) -> None:
+    for event in events:
+        for line in event_lines(event) if output == "text" else [orjson.dumps(event).decode()]:
+            print_coloured(line)
 
 
-def print_event(event: dict[str, Any]) -> None:
-    """Print one event as text."""
-    who = event["actor"] or "the control plane"
-    what = f'{event["op"]} {event["type"]} "{event["name"]}"'
-    what += f' in mesh "{event["mesh"]}"' if event["mesh"] else ""
-    lines = [f"{event['index']}  {event['time']}  {what} by {who} via {event['via'] or '-'}"]
-    lines.append(f"    request {event['requestId']}" + (f": {event['reason']}" if event["reason"] else ""))
-    changes = [f"    {of_document(change)}" for change in event.get("changes") or ()]
-    for line in (*map(printable, lines), *changes):
-        print_coloured(line)
-
-
-def _export(connection: Connection, params: dict[str, str], flags: HistoryFlags) -> int:
-    answer = connection.client().call("GET", "/history", params=params | {"format": "jsonl"})
-    # The client has decoded a response of a single line
+def _export(client: Client, params: Mapping[str, str], count: int) -> None:
+    answer = client.call("GET", "/history", params={**params, "format": "jsonl"})
+    # The client has decoded a response of a single line.
     text = answer.body if isinstance(answer.body, str) else orjson.dumps(answer.body).decode() + "\n"
-    lines = text.splitlines(keepends=True)
-    sys.stdout.write("".join(lines[: flags.count or None]))
+    sys.stdout.write("".join(text.splitlines(keepends=True)[: count or None]))
     oldest = answer.headers.get(OLDEST_HEADER, "0")
-    if not flags.since and oldest != "0":
-        print(f"Warning: changes before index {oldest} were compacted", file=sys.stderr)
-    return 0
+    if "since" not in params and oldest != "0":
+        warn(f"changes before index {oldest} were compacted")
 
 
-async def _follow(connection: Connection, params: dict[str, str], output: str, count: int) -> None:
+def commits_by_users(client: Client, params: Mapping[str, str]) -> Iterator[Document]:
+    """Yield the transactions that neither the control plane nor a proxy wrote, newest first."""
+    query = {**params, "automatic": "false", "size": str(COMMITS_SHOWN + 1)}
+    while True:
+        page = client.call("GET", "/history/commits", params=query).body
+        yield from page["items"]
+        if page["older"] is None:
+            return
+        query["at"] = str(page["older"])
+
+
+def commit_heading(commit: Document) -> str:
+    """Return the index, time, author and reason of a transaction."""
+    reason = f": {commit['reason']}" if commit["reason"] else ""
+    return printable(
+        f"{commit['index']}  {commit['time']}  by {commit['actor'] or 'the control plane'}{reason}"
+    )
+
+
+def _print_commits(client: Client, params: Mapping[str, str], count: int) -> None:
+    since = params.get("since", "0")
+    first = (
+        int(since)
+        if since.isdecimal()
+        else client.call("GET", "/meshes", params={"at": since, "size": "1"}).index
+    )
+    limit = count or (None if "since" in params else COMMITS_SHOWN)
+    filters = {name: params[name] for name in ("mesh", "actor", "at") if name in params}
     printed = 0
-    async for message in Follower(connection.control_plane(), "/history", params).messages():
-        for event in orjson.loads(message.data)["events"]:
-            if output == "text":
-                print_event(event)
-            else:
-                print(orjson.dumps(event).decode())
-            sys.stdout.flush()
-            printed += 1
-            if printed == count:
-                return
+    for commit in takewhile(lambda each: each["index"] > first, commits_by_users(client, filters)):
+        if printed == limit:
+            print("Older changes are omitted; use --count N or --since 1h", file=sys.stderr)
+            return
+        print(commit_heading(commit))
+        for line in results_lines(decode_response(commit["results"], list[Result])):
+            print_coloured(f"    {line}")
+        if (more := commit["total"] - len(commit["results"])) > 0:
+            print(f"    and {more} more")
+        printed += 1
+    if not printed:
+        print("No changes by users were found; --all includes those of the control plane", file=sys.stderr)
 
 
 @command()
@@ -169,25 +181,51 @@ async def _follow(connection: Connection, params: dict[str, str], output: str, c
 )
 @click.argument("name", shell_complete=complete_names(), help="the name of the resource")
 @mesh_option()
-@click.option("--from", "--at", "since", type=MOMENT, required=True, help="a log index or time")
+@click.option(
+    "--from", "--at", "since", type=MOMENT, required=True, help="a log index, a time, or an age such as 5m"
+)
 @click.option("--to", type=MOMENT, default="", help="(default: now)")
+@output_option()
 @connection_options
-def diff(kind_name: str, name: str, mesh: str, since: str, to: str, connection: Connection) -> None:
+def diff(
+    kind_name: str, name: str, mesh: str, since: str, to: str, output: str, connection: Connection
+) -> None:
     """Show what changed in a resource between two log indexes or times."""
-    kind, client = kind_of(kind_name), connection.client()
-    stored = stored_name(connection.client(at=to), kind, mesh, name)
-    after = document_at(client, kind, mesh, stored, to)
-    if after is None:
-        stored = stored_name(connection.client(at=since), kind, mesh, name)
-    before = document_at(client, kind, mesh, stored, since)
+    kind, then, now = kind_of(kind_name), connection.client(at=since), connection.client(at=to)
+    stored = stored_name(now, kind, mesh, name)
+    after = _document(now, kind, mesh, stored)
+    before = _document(then, kind, mesh, stored_name(then, kind, mesh, name) if after is None else stored)
     if before is None and after is None:
-        raise CommandError(f'there was no {kind.name} with name "{name}" at either point')
-    for line in field_diff(before, after):
-        print_coloured(line)
+        hint = similar_name(now, kind, mesh, name)
+        raise CommandError(f'there was no {kind.name} with name "{name}" at either point{hint}')
+    changes = field_changes(before, after)
+    if output != "text":
+        show(output, [change.document() for change in changes])
+    for change in changes if output == "text" else ():
+        print_coloured(str(change))
 
 
-def document_at(client: Client, kind: Kind, mesh: str, name: str, at: str) -> Any:
-    """The resource as it was at an index or time ("": now), or None."""
-    params = {"at": at} if at else {}
-    answer = client.call("GET", path_of(kind, mesh, name), params=params, missing_ok=True)
+def _document(client: Client, kind: Kind, mesh: str, name: str) -> Any:
+    answer = client.call("GET", path_of(kind, mesh, name), missing_ok=True)
     return None if answer.status == 404 else answer.body
+
+
+@command()
+@click.argument(
+    "kind_name", metavar="[KIND]", default="", shell_complete=complete_kinds, help="(default: all kinds)"
+)
+@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@mesh_option("", "without KIND: all resources of the mesh (default: of all meshes)")
+@_since_option
+@click.option("--count", type=click.IntRange(0), default=0, metavar="N", help="stop after N lines")
+@connection_options
+def watch(kind_name: str, name: str, mesh: str, since: str, count: int, connection: Connection) -> None:
+    """Print changes as they happen, one JSON object per line."""
+    client, path, params = connection.client(), "/history", {"since": since} if since else {}
+    if kind_name:
+        kind, mesh = kind_of(kind_name), mesh or "default"
+        path = path_of(kind, mesh, stored_name(client, kind, mesh, name))
+    elif mesh:
+        params["mesh"] = mesh
+    for _, message in islice(follow(client, path, params), count or None):
+        print(orjson.dumps(message).decode(), flush=True)

@@ -30,8 +30,18 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.output import warn
 from raftmesh.cli.parameters import output_option
-from raftmesh.cli.resources.documents import Unreadable, file_option, read, var_option, variables
+from raftmesh.cli.resources.documents import (
+    Unreadable,
+    file_option,
+    read_input,
+    recursive_option,
+    type_annotation,
+    var_option,
+    variables,
+)
+from raftmesh.cli.resources.locations import Loaded, annotated_warning, field_lines
 
 VALID, INVALID, UNREADABLE = 0, 1, 2
 
@@ -48,6 +58,7 @@ class Finding(NamedTuple):
 
 @command()
 @file_option
+@recursive_option
 @var_option
 @click.option("--strict", is_flag=True, help="treat warnings as errors")
 @click.option(
@@ -58,10 +69,18 @@ class Finding(NamedTuple):
 )
 @click.option("--zone", default="", help="the zone of the control plane (default: default)")
 @output_option(("text", "json"))
-def lint(files: Sequence[str], pairs: Sequence[str], strict: bool, mode: str, zone: str, output: str) -> int:
+def lint(
+    files: Sequence[str],
+    recursive: bool,
+    pairs: Sequence[str],
+    strict: bool,
+    mode: str,
+    zone: str,
+    output: str,
+) -> int:
     """Check documents without a control plane."""
     try:
-        documents = read(files or ["-"], variables(pairs))
+        documents, gaps = read_input(files, variables(pairs), recursive=recursive)
     except CommandError as error:
         print(f"Error: {error}", file=sys.stderr)
         return UNREADABLE if isinstance(error, Unreadable) else INVALID
@@ -69,12 +88,14 @@ def lint(files: Sequence[str], pairs: Sequence[str], strict: bool, mode: str, zo
     failed = sum(bool(each.title) for each in found)
     warned = sum(bool(each.warnings) for each in found)
     if output == "json":
-        sys.stdout.write(orjson.dumps([_document(each) for each in found]).decode() + "\n")
+        sys.stdout.write(
+            orjson.dumps([_document(each, documents[each.position]) for each in found]).decode() + "\n"
+        )
     else:
         for each in found:
-            _print(each)
+            _print(each, documents[each.position])
         print(f"{len(documents)} checked, {failed} invalid, {warned} with warnings")
-    return INVALID if failed or (strict and warned) else VALID
+    return INVALID if failed or (strict and (warned or gaps)) else VALID
 
 
 def _config(mode: str, zone: str) -> Config:
@@ -134,21 +155,22 @@ def _key(document: Mapping[str, Any]) -> ResourceKey | None:
     return ResourceKey(*texts) if document.get("type") in KINDS else None
 
 
-def _print(found: Finding) -> None:
+def _print(found: Finding, document: Loaded) -> None:
     where = f"resource[{found.position}]"
     if found.title:
         what = f'{found.key.kind} "{found.key.name}"' if found.key else "not a resource:"
         verdict = "is not valid" if found.faults else f"cannot be written: {found.title}"
-        lines = "".join(f"\n* {field}: {reason}" for field, reason in found.faults)
+        lines = field_lines(document, found.faults) or type_annotation(document, found.title)
         print(f"Error: {where}: {what} {verdict}{lines}", file=sys.stderr)
     for warning in found.warnings:
-        print(f"Warning: {where}: {warning}", file=sys.stderr)
+        warn(f"{where}: {annotated_warning(document, warning)}")
 
 
-def _document(found: Finding) -> dict[str, Any]:
+def _document(found: Finding, document: Loaded) -> dict[str, Any]:
     key = found.key or ResourceKey("", "", "")
     return {
         "position": found.position,
+        "location": document.where(),
         "type": key.kind,
         "mesh": key.mesh,
         "name": key.name,

@@ -1,4 +1,4 @@
-"""`raftmesh plan`, and the preview of `apply` and `rollback`: what a transaction would change.
+"""`raftmesh plan`, and the preview of other commands: what a transaction would change.
 
 The control plane plans it with the code that would write it: which fields of which resources differ, and
 which Envoy resources of which proxies would change.
@@ -16,17 +16,21 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import click
+import msgspec
 
 from cp.write.field_diff import of_document
-from raftmesh.cli.client import Client
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import print_coloured
-from raftmesh.cli.resources.documents import file_option, resources_of, var_option
+from raftmesh.cli.output import print_coloured, show
+from raftmesh.cli.parameters import output_option
+from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
+from raftmesh.cli.resources.locations import annotated_warning, locating
+from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
+from raftmesh.client.models import Operation, Plan, Put, Result
 
-Operation = dict[str, Any]
-Answer = Mapping[str, Any]
+Key = tuple[str, str, str]
+Sources = Mapping[Any, object]
+"""The document of each resource by its key, to locate warnings."""
 IMPLIED_SHOWN_MAX = 20  # fits a screen: a mesh may contain thousands
 CHANGES = 2  # the exit status of --exit-code for a plan that changes something
 
@@ -36,107 +40,103 @@ _SIGNS = {"add": "+", "change": "~", "remove": "-"}
 
 @command()
 @file_option
+@recursive_option
 @var_option
+@prune_option
+@selector_option
 @click.option("--exit-code", is_flag=True, help=f"exit with status {CHANGES} if something would change")
+@output_option()
 @connection_options
-def plan(files: Sequence[str], pairs: Sequence[str], exit_code: bool, connection: Connection) -> int:
+def plan(
+    files: Sequence[str],
+    recursive: bool,
+    pairs: Sequence[str],
+    prune: bool,
+    selector: Sequence[str],
+    exit_code: bool,
+    output: str,
+    connection: Connection,
+) -> int:
     """Show what apply would change: resources and proxies."""
-    operations = [{"op": "put", "resource": document} for _, document in resources_of(files, pairs)]
-    answer = dry_run(connection.client(), operations)
-    show(answer)
-    changes = any(each["outcome"] != "unchanged" for each in answer["results"])
-    return CHANGES if exit_code and changes else 0
+    labels, given = pruned_labels(prune, selector), read_input(files, variables(pairs), recursive=recursive)
+    client, writable = connection.client(), given.writable()
+    operations: list[Operation] = [Put(document) for _, document in writable]
+    operations += deletions(client, given, [resource for resource, _ in writable], labels)
+    with locating(operations):
+        planned = client.plan(operations)
+    if output == "text":
+        print_plan(planned, {resource.key: document for resource, document in writable})
+    else:
+        show(output, msgspec.to_builtins(planned))
+    return CHANGES if exit_code and planned.has_changes else 0
 
 
-def dry_run(client: Client, operations: list[Operation]) -> Answer:
-    """What the transaction would change. Raises CommandError if it would be rejected."""
-    body = client.call(
-        "POST", "/transactions", body={"operations": operations}, params={"dryRun": "true"}
-    ).body
-    if not isinstance(body, dict) or "results" not in body:
-        raise CommandError(
-            "the control plane does not support dry runs; upgrade it to the version of this command"
-        )
-    return body
-
-
-def show(answer: Answer) -> None:
+def print_plan(planned: Plan, sources: Sources | None = None) -> None:
     """Print a plan, with colours on a terminal."""
-    for line in [
-        *results_lines(answer["results"]),
-        *proxy_lines(answer),
-        *identity_lines(answer),
-        *call_lines(answer),
-    ]:
+    for line in (*results_lines(planned.results, sources), *effect_lines(planned)):
         print_coloured(line)
 
 
-def results_lines(results: Iterable[Mapping[str, Any]]) -> Iterator[str]:
-    """The outcome of each resource; of implied ones (all resources of a deleted mesh) only the first 20."""
+def described(key: Key) -> str:
+    """Return `MeshTimeout "slow" in mesh "default"`."""
+    kind, mesh, name = key
+    return f'{kind} "{name}"' + (f' in mesh "{mesh}"' if mesh else "")
+
+
+def results_lines(results: Iterable[Result], sources: Sources | None = None) -> Iterator[str]:
+    """Yield the outcome of each resource; of implied ones (all resources of a deleted mesh) only the first 20."""
     implied = 0
-    for each in results:
-        implied += bool(each.get("implied"))
-        if not each.get("implied") or implied <= IMPLIED_SHOWN_MAX:
-            yield from resource_lines(each)
+    for result in results:
+        implied += result.implied
+        if result.implied and implied > IMPLIED_SHOWN_MAX:
+            continue
+        yield f"{_VERBS[result.outcome]} {described(result.key)}{', implied by the above' * result.implied}"
+        if result.outcome == "updated":
+            yield from (f"    {of_document(msgspec.to_builtins(change))}" for change in result.changes)
+        for warning in result.warnings:
+            lines = f"warning: {annotated_warning((sources or {}).get(result.key), warning)}".split("\n")
+            yield from (f"    {line}" for line in lines)
     if implied > IMPLIED_SHOWN_MAX:
         yield f"and {implied - IMPLIED_SHOWN_MAX} more, implied by the above"
 
 
-def resource_lines(result: Mapping[str, Any]) -> Iterator[str]:
-    """The outcome of one resource, and its changed fields if it is updated."""
-    where = f' in mesh "{result["mesh"]}"' if result["mesh"] else ""
-    implied = ", implied by the above" if result.get("implied") else ""
-    verb = _VERBS[result["outcome"]]
-    yield f'{verb} {result["type"]} "{result["name"]}"{where}{implied}'
-    if verb == "update":
-        yield from (f"    {of_document(change)}" for change in result["changes"])
-    yield from (f"    warning: {warning}" for warning in result.get("warnings") or ())
-
-
-def identity_lines(answer: Answer) -> Iterator[str]:
-    """The proxies that would be without identity."""
-    proxies, total = answer.get("withoutIdentity") or [], answer.get("withoutIdentityTotal", 0)
-    if total:
-        yield f"{total} {'proxy' if total == 1 else 'proxies'} would be without identity:"
-    for proxy in proxies:
+def effect_lines(planned: Plan) -> Iterator[str]:
+    """Yield the proxies that would change or lose their identity, and the calls of the last days that would fail."""
+    yield from proxy_lines(planned)
+    if total := planned.without_identity_total:
+        yield f"{_proxies(total)} would be without identity:"
+    for proxy in planned.without_identity:
         effect = "plain text" if proxy["plainText"] else "no certificate"
         yield f"    {proxy['mesh']}/{proxy['name']}: {effect}: {proxy['reason']}"
-    if total > len(proxies):
-        yield f"    and {total - len(proxies)} more"
+    if total > len(planned.without_identity):
+        yield f"    and {total - len(planned.without_identity)} more"
+    yield from (f"warning: {call['message']}" for call in planned.ended_calls)
+    if (more := planned.ended_calls_total - len(planned.ended_calls)) > 0:
+        yield f"warning: {more} more calls would fail"
+    if planned.ended_calls_reason:
+        yield f"not all calls were checked: {planned.ended_calls_reason}"
 
 
-def proxy_lines(answer: Answer) -> Iterator[str]:
-    """The proxies that would change, with their changed Envoy resources."""
-    proxies, total = answer.get("proxies") or [], answer.get("proxiesTotal", 0)
-    if total:
-        yield f"{total} {'proxy' if total == 1 else 'proxies'} would change:"
-    elif not answer.get("proxiesReason") and any(
-        each["outcome"] != "unchanged" for each in answer.get("results") or ()
-    ):
+def proxy_lines(planned: Plan) -> Iterator[str]:
+    """Yield the proxies that would change, with their changed Envoy resources."""
+    if planned.proxies_total:
+        yield f"{_proxies(planned.proxies_total)} would change:"
+    elif not planned.proxies_reason and planned.has_changes:
         yield "no proxy would change"
-    for proxy in proxies:
-        name = "/".join(part for part in (proxy["mesh"], proxy["name"]) if part)
-        if proxy["op"] != "change":
-            yield f"    {name}: {proxy['op']}, with {proxy['resourcesTotal']} resources"
+    for proxy in planned.proxies:
+        name = "/".join(part for part in (proxy.mesh, proxy.name) if part)
+        if proxy.op != "change":
+            yield f"    {name}: {proxy.op}, with {proxy.resources_total} resources"
             continue
-        named = [
-            f"{_SIGNS[each['op']]} {each['type'].rpartition('.')[2]} {each['name']}"
-            for each in proxy["resources"]
-        ]
-        if (more := proxy["resourcesTotal"] - len(named)) > 0:
+        named = [f"{_SIGNS[each.op]} {each.type.rpartition('.')[2]} {each.name}" for each in proxy.resources]
+        if (more := proxy.resources_total - len(named)) > 0:
             named.append(f"and {more} more")
         yield f"    {name}: {', '.join(named)}"
-    if total > len(proxies):
-        yield f"    and {total - len(proxies)} more"
-    if reason := answer.get("proxiesReason"):
-        yield f"changes of proxies are unknown: {reason}"
+    if (more := planned.proxies_total - len(planned.proxies)) > 0:
+        yield f"    and {more} more"
+    if planned.proxies_reason:
+        yield f"changes of proxies are unknown: {planned.proxies_reason}"
 
 
-def call_lines(answer: Answer) -> Iterator[str]:
-    """The calls of the last days that would fail, and why there may be others."""
-    calls = answer.get("endedCalls") or []
-    yield from (f"warning: {each['message']}" for each in calls)
-    if (more := answer.get("endedCallsTotal", 0) - len(calls)) > 0:
-        yield f"warning: {more} more calls would fail"
-    if reason := answer.get("endedCallsReason"):
-        yield f"not all calls were checked: {reason}"
+def _proxies(count: int) -> str:
+    return f"{count} {'proxy' if count == 1 else 'proxies'}"

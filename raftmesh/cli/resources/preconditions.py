@@ -9,15 +9,11 @@ The version of a resource is the log index at which it was last written; the ETa
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
-
 import click
 
 from raftmesh.cli.errors import CommandError
 
 ABSENT = 0  # the version of a resource that does not exist
-
 
 if_match_option = click.option(
     "--if-match",
@@ -30,13 +26,16 @@ if_none_match_option = click.option(
 )
 
 
-def expected(if_match: str, if_none_match: str | None) -> Mapping[str, int]:
-    """The precondition of an operation: `{"ifVersion": n}`, or {}. Raises CommandError."""
+def expected_version(if_match: str, if_none_match: str | None, documents: int) -> int | None:
+    """Return the version that the flags require of the only document, or None. Raises CommandError."""
     if if_match and if_none_match:
         raise CommandError("--if-match and --if-none-match exclude each other")
-    if if_none_match:
-        return {"ifVersion": ABSENT}
-    return {"ifVersion": version_of(if_match, "--if-match")} if if_match else {}
+    if not (if_match or if_none_match):
+        return None
+    version = version_of(if_match, "--if-match") if if_match else ABSENT
+    if documents != 1:
+        raise CommandError(f"--if-match and --if-none-match: require exactly one document, got {documents}")
+    return version
 
 
 def version_of(text: str, flag: str) -> int:
@@ -45,12 +44,3 @@ def version_of(text: str, flag: str) -> int:
     if not bare.isdecimal() or int(bare) < 1:
         raise CommandError(f"{flag} {text!r}: must be a version such as 42, as get -o etag prints it")
     return int(bare)
-
-
-def conditions(operations: list[dict[str, Any]], wanted: Mapping[str, int]) -> list[dict[str, Any]]:
-    """Add the precondition of the flags to the operation; only one document can have one. Raises CommandError."""
-    if wanted and len(operations) != 1:
-        raise CommandError(
-            f"--if-match and --if-none-match: require exactly one document, got {len(operations)}"
-        )
-    return [{**operation, **wanted} for operation in operations]

@@ -1,4 +1,4 @@
-"""`raftmesh apply --prune -l label=value`: delete the resources with the label that are not in the documents.
+"""`--prune -l label=value`: delete the resources that have the label and are not in the documents.
 
 The label defines the set of managed resources. So pruning requires one, every document must have it, and no
 resource without it is ever deleted. The deletions are part of the transaction that writes the documents, each
@@ -8,19 +8,25 @@ on the condition that the resource has not changed since it was listed.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
-from raftmesh.cli.client import Client
-from raftmesh.cli.common import all_items, path_of
 from raftmesh.cli.errors import CommandError
+from raftmesh.client.client import Client
+from raftmesh.client.errors import ApiError
+from raftmesh.client.models import Delete, Document
+
+if TYPE_CHECKING:  # `get` uses the labels, and reads no files
+    from raftmesh.cli.resources.documents import Input
 
 Labels = Mapping[str, str]
 
-
+prune_option = click.option(
+    "--prune", is_flag=True, help="delete resources that have the labels of -l and are not in the documents"
+)
 selector_option = click.option(
     "-l",
     "--selector",
@@ -31,72 +37,74 @@ selector_option = click.option(
 
 
 def labels_of(selector: Iterable[str]) -> dict[str, str]:
-    """`["a=1,b=2"]` as labels. Raises CommandError."""
+    """Parse `["a=1,b=2"]` as labels. Raises CommandError."""
     labels = {}
     for part in (part for each in selector for part in each.split(",") if part):
-        name, equals, value = part.partition("=")
-        if not equals or not name or not value:
+        name, _, value = part.replace("==", "=", 1).partition("=")
+        if not name or not value or name.endswith("!"):
             raise CommandError(f"-l {part!r}: must be label=value")
         labels[name] = value
     return labels
 
 
-def has_labels(document: Mapping[str, Any], labels: Labels) -> bool:
-    found = document.get("labels") or {}
-    return all(found.get(name) == value for name, value in labels.items())
+def has_labels(document: Document, labels: Labels) -> bool:
+    """Return whether a document has all of these labels."""
+    return labels.items() <= (document.get("labels") or {}).items()
 
 
-def pruned(client: Client, resources: list[Resource], selector: Sequence[str]) -> list[dict[str, Any]]:
-    """The deletions, meshes last since deleting one deletes its resources. Raises CommandError."""
+def key_of(document: Document) -> ResourceKey:
+    """Return the key of a document that the API returned."""
+    return ResourceKey(document["type"], document.get("mesh", ""), document["name"])
+
+
+def pruned_labels(prune: bool, selector: Sequence[str]) -> Labels:
+    """Return the labels that select what is pruned; none without --prune. Raises CommandError."""
     labels = labels_of(selector)
-    if not labels:
+    if selector and not prune:
+        raise CommandError("-l: requires --prune")
+    if prune and not labels:
         raise CommandError(
             "--prune: requires -l label=value; without it, all other resources would be deleted"
         )
-    _check_membership(resources, labels)
-    kept = {resource.key for resource in resources}
-    found = [
-        (kind, document)
-        for kind in _prunable()
-        for document in _labelled(client, kind, labels)
-        if _key(kind, document) not in kept
-    ]
-    return [_deletion(client, kind, document, labels) for kind, document in found]
+    return labels
 
 
-def _check_membership(resources: list[Resource], labels: Labels) -> None:
-    """Reject documents without the labels, which would be written now and never pruned."""
+def deletions(client: Client, given: Input, resources: Sequence[Resource], labels: Labels) -> list[Delete]:
+    """Return the deletions of what has the labels and is not among the resources. Raises CommandError."""
+    if not labels:
+        return []
     for n, resource in enumerate(resources):
-        if not has_labels({"labels": resource.labels}, labels):
+        if not labels.items() <= resource.labels.items():  # it would be written now, and never pruned
             wanted = ",".join(f"{name}={value}" for name, value in labels.items())
             raise CommandError(
                 f'resource[{n}]: {resource.kind} "{resource.name}" must have the labels {wanted} of --prune'
             )
+    kept, index = {resource.key for resource in resources}, client.index()
+    keys = [key for key in labelled(client, labels, index) if key not in kept]
+    if keys:
+        given.check_complete()
+    return [Delete(*key, client.get(key.kind, key.name, mesh=key.mesh, at=index).version) for key in keys]
 
 
-def _prunable() -> list[Kind]:
-    kinds = [kind for kind in KINDS.values() if kind.path and not kind.read_only]
-    return sorted(kinds, key=lambda kind: kind.name == "Mesh")
+def labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKey, Document]:
+    """Return the writable resources with these labels at a log index. Meshes are last: they contain the others."""
+    kinds = sorted(
+        (kind for kind in KINDS.values() if kind.path and not kind.read_only),
+        key=lambda kind: kind.name == "Mesh",
+    )
+    return {
+        key_of(document): document
+        for kind in kinds
+        for document in _readable(client, kind, None, labels, index)
+    }
 
 
-def _labelled(client: Client, kind: Kind, labels: Labels) -> list[Mapping[str, Any]]:
-    params = {f"filter[labels.{name}]": value for name, value in labels.items()}
+def _readable(client: Client, kind: Kind, mesh: str | None, labels: Labels, index: int) -> list[Document]:
+    """Without the right to read a resource, there is none to delete it. The owner of a mesh may read its Secrets."""
     try:
-        return all_items(client, f"/{kind.path}", params | {"consistency": "linearizable"})
-    except CommandError as error:
-        if error.status == 403:  # without the right to read them, there is none to delete them
-            return []
-        raise
-
-
-def _key(kind: Kind, document: Mapping[str, Any]) -> ResourceKey:
-    return ResourceKey(kind.name, document.get("mesh", "") if kind.scope == "mesh" else "", document["name"])
-
-
-def _deletion(client: Client, kind: Kind, document: Mapping[str, Any], labels: Labels) -> dict[str, Any]:
-    key = _key(kind, document)
-    answer = client.call("GET", path_of(kind, key.mesh, key.name))
-    if not has_labels(answer.body, labels):
-        raise CommandError(f'{key.kind} "{key.name}" was changed meanwhile; retry')
-    version = int(answer.headers["ETag"].strip('"'))
-    return {"op": "delete", "type": key.kind, "mesh": key.mesh, "name": key.name, "ifVersion": version}
+        return client.list(kind.name, mesh=mesh, labels=labels, at=index)
+    except ApiError as error:
+        if error.status != 403:
+            raise
+    meshes = client.list("Mesh", at=index) if mesh is None and kind.scope == "mesh" else []
+    return [document for each in meshes for document in _readable(client, kind, each["name"], labels, index)]

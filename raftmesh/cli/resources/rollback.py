@@ -1,44 +1,40 @@
-"""`raftmesh rollback`: restore resources to their state at a log index or time.
+"""`raftmesh rollback` and `raftmesh undo`: restore resources to an earlier state.
 
-A rollback keeps the history: it writes new events, in one transaction, each on the condition that the
-resource has not changed since the plan. The control plane decides what is written
-(cp/api/resources/restoration.py).
+Both keep the history: they write new events, in one transaction, each on the condition that the resource has not
+changed since the plan. The control plane decides what is written (cp/api/resources/restoration.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 
 import click
+import msgspec
 
 from raftmesh.cli.command import command
-from raftmesh.cli.common import Connection, connection_options, kind_of
+from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import stored_name
-from raftmesh.cli.output import confirmed
+from raftmesh.cli.output import confirmed, narration, print_coloured, show
 from raftmesh.cli.parameters import (
     MOMENT,
     complete_kinds,
     complete_names,
+    exclusive,
     mesh_option,
+    output_option,
     reason_option,
     yes_option,
 )
-from raftmesh.cli.resources.apply import transact
-from raftmesh.cli.resources.plan import dry_run, show
+from raftmesh.cli.resources.history import commit_heading, commits_by_users
+from raftmesh.cli.resources.plan import print_plan
 from raftmesh.cli.resources.prune import labels_of, selector_option
+from raftmesh.client.client import Client, kind_of, reason_headers
+from raftmesh.client.models import Document, Operation, decode_response
 
-
-def _query(
-    connection: Connection, kind_name: str, name: str, mesh: str, selector: Sequence[str], to: str
-) -> dict[str, str]:
-    labels = ",".join(f"{name}={value}" for name, value in labels_of(selector).items())
-    query = {"to": to, "name": name, "mesh": mesh, "labels": labels}
-    if kind_name:
-        kind = kind_of(kind_name)
-        query |= {"type": kind.name, "mesh": (mesh or "default") if kind.scope == "mesh" else ""}
-        query["name"] = stored_name(connection.client(), kind, query["mesh"], name)
-    return {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
+_UNDO = re.compile(r"undo of (\d+)(?::|$)")
+_OTHER_CLUSTERS = ("mesh-system:global", "mesh-system:zone/")  # the authors of copies
 
 
 @command()
@@ -51,13 +47,14 @@ def _query(
 )
 @click.argument("name", default="", shell_complete=complete_names(), help="(default: all of the kind)")
 @click.option(
-    "--to", type=MOMENT, required=True, help="the log index or time to restore, or how long ago (5m)"
+    "--to", type=MOMENT, required=True, help="the log index or time to restore, or an age such as 5m"
 )
 @mesh_option("", "without KIND: the Mesh and all its resources")
 @selector_option
-@click.option("--all", "everything", is_flag=True, help="all resources of all meshes")
+@click.option("--all", "is_all", is_flag=True, help="all resources of all meshes")
 @yes_option
 @reason_option
+@output_option()
 @connection_options
 def rollback(
     kind_name: str,
@@ -65,24 +62,90 @@ def rollback(
     to: str,
     mesh: str,
     selector: Sequence[str],
-    everything: bool,
+    is_all: bool,
     yes: bool,
     reason: str,
+    output: str,
     connection: Connection,
 ) -> None:
     """Restore resources to their state at a log index or time."""
-    if not (kind_name or mesh or selector or everything):
+    if not (kind_name or mesh or selector or is_all):
         raise CommandError("KIND: required, or --mesh, -l label=value or --all")
     client = connection.client()
-    found = client.call(
-        "GET", "/history/rollback", params=_query(connection, kind_name, name, mesh, selector, to)
-    ).body
-    if not (operations := found["operations"]):
-        print(f"nothing to do: nothing differs from {to}")
+    labels = ",".join(f"{label}={value}" for label, value in labels_of(selector).items())
+    query = {"to": to, "mesh": mesh, "labels": labels}
+    if kind_name:
+        kind = kind_of(kind_name)
+        mesh = (mesh or "default") if kind.scope == "mesh" else ""
+        query |= {"type": kind.name, "mesh": mesh, "name": stored_name(client, kind, mesh, name)}
+    _restore(client, query, to, yes, reason or f"rollback to {to}", output)
+
+
+@command()
+@click.argument(
+    "index",
+    type=click.IntRange(1),
+    required=False,
+    help="a log index from `raftmesh history` (default: the latest change)",
+)
+@mesh_option("", "the latest change in this mesh")
+@click.option("--actor", default="", help="the latest change by this user")
+@yes_option
+@reason_option
+@output_option()
+@connection_options
+def undo(
+    index: int | None, mesh: str, actor: str, yes: bool, reason: str, output: str, connection: Connection
+) -> None:
+    """Revert the latest change by a user, or any other transaction.
+
+    Repeat it to go further back. To redo a change, undo the index of its undo.
+    """
+    exclusive({"INDEX": index, "--mesh or --actor": mesh or actor})
+    client = connection.client()
+    if index is None:
+        commit = _latest_change(
+            client, {name: value for name, value in (("mesh", mesh), ("actor", actor)) if value}
+        )
+        index = commit["index"]
+        with narration(output):
+            print(f"undoing {commit_heading(commit)}")
+    cause = f"undo of {index}" + (f": {reason}" if reason else "")
+    _restore(client, {"undo": str(index)}, f"the state before {index}", yes, cause, output)
+
+
+def _latest_change(client: Client, filters: Mapping[str, str]) -> Document:
+    """Return the newest commit by a user of this cluster that changed something, and is neither undone nor an undo."""
+    undone: set[int] = set()
+    client.index()  # the replica must not be behind
+    for commit in commits_by_users(client, filters):
+        if commit["index"] in undone:
+            continue
+        if match := _UNDO.match(commit["reason"]):
+            undone.add(int(match[1]))
+        elif not commit["actor"].startswith(_OTHER_CLUSTERS) and (
+            commit["total"] > len(commit["results"])
+            or any(each["outcome"] != "updated" or each["changes"] for each in commit["results"])
+        ):
+            return commit
+    raise CommandError("there is no change to undo in the history; see `raftmesh history`")
+
+
+def _restore(
+    client: Client, query: Mapping[str, str], target: str, yes: bool, reason: str, output: str
+) -> None:
+    reason_headers(reason)
+    params = {name: value for name, value in query.items() if value} | {"consistency": "linearizable"}
+    proposal = client.call("GET", "/history/rollback", params=params).body
+    if not (operations := decode_response(proposal["operations"], list[Operation])):
+        show(output, {"written": False, "results": []}, f"nothing to do: nothing differs from {target}")
         return
-    show(dry_run(client, operations))
-    for warning in found["warnings"]:
-        print(f"warning: {warning}")
-    if confirmed(yes):
-        done = transact(client, operations, reason or f"rollback to {to}")
-        print(f"rolled back: {len(done)}")
+    planned = client.plan(operations)
+    with narration(output):
+        print_plan(planned)
+        for warning in proposal["warnings"]:
+            print_coloured(f"warning: {warning}")
+        is_written = confirmed(yes)
+    count = len(client.transact(operations, reason=reason).results) if is_written else 0
+    document = {"written": is_written, "warnings": proposal["warnings"]} | msgspec.to_builtins(planned)
+    show(output, document, *[f"rolled back: {count}"] * is_written)

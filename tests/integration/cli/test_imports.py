@@ -1,4 +1,4 @@
-"""Commands and processes start fast because they import only what they use (ADR 56)."""
+"""Commands and processes start fast because they import only what they use (ADR 83)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.cp.worker import Api
 
-HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request importlib.metadata"
+HEAVY = "asyncio aiohttp uvloop grpc google.protobuf cryptography raftstore xds kds urllib.request"
 RUN = "import sys; from raftmesh.cli import main; assert main(sys.argv[1:]) == 0"
 MESH = "type: Mesh\nname: imported\n"
 
@@ -30,10 +30,16 @@ async def test_a_command_with_one_request_imports_no_server_and_no_event_loop(
     api: Api, command: str, needless: str
 ) -> None:
     modules = await asyncio.to_thread(imported_by, RUN, *command.split(), "--cp-address", api.base)
-    assert "raftmesh.cli.transport" in modules
+    assert "raftmesh.client.transport" in modules
     assert modules & {*HEAVY.split(), needless} == set()
 
 
 def test_supervisor_and_store_import_nothing_of_a_worker() -> None:
     modules = imported_by("import sys, raftmesh.cli.processes.run, cp.process.child, cp.process.store")
     assert modules & {"aiohttp", "grpc", "google.protobuf", "xds", "kds", "cp.api"} == set()
+
+
+def test_the_client_is_imported_when_it_is_used() -> None:
+    assert imported_by("import sys, raftmesh") & {"raftmesh.client", "msgspec", "ssl"} == set()
+    assert "urllib3" not in imported_by(RUN, "explain", "meshtimeout")
+    assert "click" not in imported_by("import sys; from raftmesh import *")

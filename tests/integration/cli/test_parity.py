@@ -62,7 +62,8 @@ async def test_faults_are_listed_under_their_title(api: Api, cli: Cli, tmp_path:
     ran = await cli("apply", "-f", str(tmp_path / "x.yaml"), api=api)
     title, *faults = ran.err.splitlines()
     assert title.startswith("Error: Could not ") and title.endswith("(Resource is not valid)")
-    assert faults and all(line.startswith("* ") for line in faults)
+    assert faults and all(line.startswith("* ") for line in faults[::2])
+    assert all(line.startswith(f"  at {tmp_path}/x.yaml:") for line in faults[1::2])
 
 
 async def test_a_context_with_a_dead_first_address(api: Api, cli: Cli, tmp_path: Path) -> None:
@@ -85,7 +86,7 @@ async def test_a_context_with_a_dead_first_address(api: Api, cli: Cli, tmp_path:
 async def test_what_the_command_does_is_told_when_asked(
     api: Api, cli: Cli, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with caplog.at_level("INFO", "raftmesh.cli.client"):
+    with caplog.at_level("INFO", "raftmesh.client"):
         await cli("get", "meshes", "--cp-address", "http://127.0.0.1:1", "--log-level", "info", api=api)
     assert any("127.0.0.1:1/meshes" in each.message for each in caplog.records)
     assert caplog.records[-1].message == f"GET {api.base}/meshes: status 200"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -14,9 +15,9 @@ import pytest_asyncio
 import yaml
 
 from dp.ports import free_ports
+from raftmesh import connect
 from raftmesh.cli import main
-from raftmesh.cli.contexts import ControlPlane
-from raftmesh.cli.following import Follower
+from raftmesh.client.watch import follow
 from raftmesh.demo.client import Api
 from raftmesh.demo.local import LocalMesh
 from tests.support.process.cluster_api import path, timeout_policy
@@ -203,16 +204,18 @@ async def test_watches_go_on_at_another_replica(cluster: LocalMesh, api: Api) ->
     addresses = tuple(replica.api for replica in cluster.replicas)
     seen: list[list[tuple[int, str]]] = [[] for _ in WATCHES]
 
-    async def watch(number: int) -> None:
+    def watch(number: int) -> None:
         where, query = WATCHES[number]
-        follower = Follower(ControlPlane(addresses=addresses), where, query | {"since": str(since)})
-        async for message in follower.messages():
-            events = orjson.loads(message.data)["events"]
-            seen[number] += [(e["index"], e["name"]) for e in events if e["name"].startswith("watched-")]
+        for _, commit in follow(connect(*addresses), where, query | {"since": str(since)}):
+            seen[number] += [
+                (e["index"], e["name"]) for e in commit["events"] if e["name"].startswith("watched-")
+            ]
             if len(seen[number]) >= WATCHED:
                 return
 
-    watching = [asyncio.create_task(watch(number)) for number in range(len(WATCHES))]
+    watching = [threading.Thread(target=watch, args=(number,), daemon=True) for number in range(len(WATCHES))]
+    for thread in watching:
+        thread.start()
     written = []
     for n in range(WATCHED):
         name = f"watched-{n}"
@@ -222,7 +225,8 @@ async def test_watches_go_on_at_another_replica(cluster: LocalMesh, api: Api) ->
                 while min(map(len, seen)) < KILL_AFTER // 2:  # it does serve them
                     await asyncio.sleep(0.01)
             await served.process.kill()
-    await asyncio.wait_for(asyncio.gather(*watching), WITHIN_S)
+    for thread in watching:
+        await asyncio.to_thread(thread.join, WITHIN_S)
     assert seen == [written] * len(WATCHES)
 
 

@@ -56,6 +56,18 @@ def test_internal_records_are_reached_through_their_declarations() -> None:
     assert offenders == {"mesh/kinds/security/secrets.py", "mesh/records/record.py"}
 
 
+def test_commands_send_requests_only_through_the_client() -> None:
+    clients = ("aiohttp", "urllib3", "urllib.request", "http.client", "cp.net.api_client")
+    users = {
+        str(path.relative_to(ROOT))
+        for folder in ("cli", "client")
+        for path in (ROOT / "raftmesh" / folder).rglob("*.py")
+        if any(name.startswith(clients) for name in imported(path))
+    }
+    # The demo runs its replicas from an event loop.
+    assert users - {"raftmesh/cli/processes/zone_demo.py"} == {"raftmesh/client/transport.py"}
+
+
 def test_nobody_imports_pickle() -> None:
     offenders = [str(path) for path in modules() if imported(path) & {"pickle", "shelve", "marshal", "dill"}]
     assert offenders == []

@@ -2,8 +2,8 @@ from pathlib import Path
 
 import pytest
 
-from raftmesh.cli.contexts import DEFAULT_ADDRESS, ContextFile, ControlPlane, address_of
 from raftmesh.cli.errors import CommandError
+from raftmesh.client.contexts import DEFAULT_ADDRESS, ContextFile, ControlPlane, address_of
 
 PROD = ControlPlane(
     "prod", ("https://a:5682", "https://b:5682"), ca_cert_file="/ca.pem", token="t", headers={"x": "y"}

@@ -17,7 +17,8 @@ WITHOUT_JSON = {
     "a script or rules": ("completion", "install transparent-proxy", "uninstall transparent-proxy"),
     "PEM, as kumactl does": ("generate signing-key", "generate public-key", "generate tls-certificate"),
     "JSON lines": ("log dump", "watch"),
-    "documents, or changes of them": ("export", "apply", "delete", "plan", "diff", "rollback"),
+    "documents": ("export",),
+    "an editor": ("edit",),
 }
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from raftmesh.cli.contexts import ContextFile, ControlPlane
+from raftmesh.client.contexts import ContextFile, ControlPlane
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 

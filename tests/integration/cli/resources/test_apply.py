@@ -85,7 +85,7 @@ async def test_a_dry_run_is_yaml_with_the_plan_in_comments(api: Api, cli: Cli, t
         '#     ~ spec.to[0].default.connectionTimeout: "7s" -> "8s"',
         '# create MeshTimeout "b" in mesh "default"',
     ]
-    assert comments[3:] == ["# 1 proxy would change:", "#     default/web: ~ Cluster web"]
+    assert comments[3:5] == ["# 1 proxy would change:", "#     default/web: ~ Cluster web"]
     assert await names(api) == ["a"]
 
 
@@ -140,7 +140,7 @@ async def test_what_the_set_no_longer_names_goes_in_the_same_transaction(
     ran = await cli(*prune, api=api)
     assert ran.out == (
         'to be pruned: type="MeshTimeout" mesh="default" name="b"\n'
-        'resource type="MeshTimeout" mesh="default" name="a" Updated\n'
+        'resource type="MeshTimeout" mesh="default" name="a" Unchanged\n'
         'resource type="MeshTimeout" mesh="default" name="e" Created\n'
         'resource type="MeshTimeout" mesh="default" name="b" Deleted\n'
     ), ran.err

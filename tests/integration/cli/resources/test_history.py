@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import orjson
 
-from raftmesh.cli.resources.field_diff import field_diff
+from cp.write.field_diff import field_changes
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api
 
@@ -27,6 +28,9 @@ def write(path: Path, **names: int) -> str:
 
 
 def test_fields_that_differ() -> None:
+    def field_diff(before: Any, after: Any) -> list[str]:
+        return [str(change) for change in field_changes(before, after)]
+
     before, after = {"a": [1, 2], "b": 1, "kri": "x"}, {"a": [1], "b": {"c": 2}, "d": None}
     assert field_diff(before, after) == ["- a[1]: 2", '~ b: 1 -> {"c":2}', "+ d: null"]
     assert field_diff(None, {"a": 1}) == ["+ a: 1"]
@@ -146,7 +150,7 @@ async def test_the_history_of_a_moment_a_kind_a_mesh_and_a_user(api: Api, cli: C
     assert await told("--all", "--actor", "nobody") == []
     assert await told("meshtimeouts", "--count", "2") == ["b", "a"]
     ran = await cli("history", api=api)
-    assert ran.err == "Error: KIND: required; use --all for the history of all resources\n"
+    assert 'create MeshTimeout "b" in mesh "default"' in ran.out
     ran = await cli("history", "--all", "--follow", "--at", "1", api=api)
     assert "--follow: cannot be used with --at or -o json" in ran.err
 

@@ -50,7 +50,8 @@ async def test_a_mesh_may_stand_after_what_is_in_it_and_twice_is_told(cli: Cli, 
     file.write_text("---\n".join([policy, "type: Mesh\nname: m\n", policy]))
     ran = await cli("lint", "-f", str(file))
     assert (ran.status, ran.out) == (0, "3 checked, 0 invalid, 1 with warnings\n")
-    assert ran.err == "Warning: resource[2]: the same resource as resource[0]; the later one takes effect\n"
+    warning = "Warning: resource[2]: the same resource as resource[0]; the later one takes effect"
+    assert ran.err == f"{warning}\n  at {file}:12\n"
     assert (await cli("lint", "-f", str(file), "--strict")).status == 1
 
 

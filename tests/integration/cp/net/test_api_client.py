@@ -11,8 +11,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from cp.net import api_client, api_response
-from cp.net.api_client import ApiClient, Event, events, why
-from cp.net.api_response import AnswerTooLarge
+from cp.net.api_client import ApiClient, events, why
+from cp.net.api_response import AnswerTooLarge, Event
 from cp.net.headers import INDEX_HEADER
 
 STREAM = 'id: 7\nevent: commit\ndata: {"a": "ü"}\n\nid: 9\nevent: bookmark\ndata: {}\n\nid: 10\nevent: com'
@@ -70,7 +70,7 @@ async def test_events_are_complete_or_left_out(url: str) -> None:
 
 
 async def test_an_event_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api_client, "EVENT_BYTES_MAX", 8)
+    monkeypatch.setattr(api_response, "EVENT_BYTES_MAX", 8)
     async with ApiClient() as api, api.open("GET", url + "/stream") as response:
         with pytest.raises(aiohttp.ClientPayloadError, match="8 bytes"):
             async for _ in events(response):

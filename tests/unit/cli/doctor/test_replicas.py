@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from raftmesh.cli.client import Client
 from raftmesh.cli.doctor.replicas import Replica, compare, examine
-from raftmesh.cli.errors import from_problem
+from raftmesh.client.client import Client
+from raftmesh.client.errors import api_error
 
 
 def member(name: str, role: str = "follower", wanted: str = "") -> dict[str, Any]:
@@ -53,7 +53,7 @@ def test_a_replica_without_checks_is_no_error() -> None:
 
     def call(method: str, path: str, **options: Any) -> SimpleNamespace:
         if path == "/cluster/checks":
-            raise from_problem(404, {"title": "Not Found"})
+            raise api_error(404, {"title": "Not Found"})
         return SimpleNamespace(body={**b.status, "hasQuorum": True})
 
     older = examine(cast(Client, SimpleNamespace(call=call)))

@@ -5,10 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 from raftmesh.cli.resources.plan import IMPLIED_SHOWN_MAX, proxy_lines, results_lines
+from raftmesh.client.models import Plan, Result, decode_response
 
 
-def deleted(name: str, **more: Any) -> dict[str, Any]:
-    return {"type": "Secret", "mesh": "m", "name": name, "outcome": "deleted", **more}
+def deleted(name: str, **more: Any) -> Result:
+    return Result("Secret", "m", name, "deleted", **more)
+
+
+def planned(**fields: Any) -> Plan:
+    return decode_response({"index": 1, "results": [], **fields}, Plan)
 
 
 def test_of_what_follows_by_itself_the_first_are_named() -> None:
@@ -30,14 +35,28 @@ def test_proxies_are_told_with_their_resources_and_how_many_are_not_named() -> N
         "name": "backend",
         "op": "change",
     }
-    changed = {"mesh": "default", "name": "web", "op": "change", "resources": [cluster], "resourcesTotal": 3}
-    gone = {"mesh": "default", "name": "old", "op": "remove", "resourcesTotal": 9}
-    assert list(proxy_lines({"proxies": [changed, gone], "proxiesTotal": 4})) == [
+    changed = {
+        "type": "Dataplane",
+        "mesh": "default",
+        "name": "web",
+        "op": "change",
+        "resources": [cluster],
+        "resourcesTotal": 3,
+    }
+    gone = {
+        "type": "Dataplane",
+        "resources": [],
+        "mesh": "default",
+        "name": "old",
+        "op": "remove",
+        "resourcesTotal": 9,
+    }
+    assert list(proxy_lines(planned(proxies=[changed, gone], proxiesTotal=4))) == [
         "4 proxies would change:",
         "    default/web: ~ Cluster backend, and 2 more",
         "    default/old: remove, with 9 resources",
         "    and 2 more",
     ]
-    assert list(proxy_lines({"proxies": [], "proxiesTotal": 0, "proxiesReason": "asked not to"})) == [
+    assert list(proxy_lines(planned(proxiesReason="asked not to"))) == [
         "changes of proxies are unknown: asked not to"
     ]

@@ -13,7 +13,7 @@ import pytest
 from cp.api.administration import login
 from cp.auth.tokens import unverified_claims
 from raftmesh.cli import main
-from raftmesh.cli.contexts import ContextFile, ControlPlane
+from raftmesh.client.contexts import ContextFile, ControlPlane
 from tests.support.cp.auth.login.glewlwyd import CLIENT, CLIENT_SECRET, PUBLIC_CLIENT, Glewlwyd, running
 from tests.support.cp.worker import Answer, Api, ApiFactory
 

@@ -1,4 +1,4 @@
-"""The request of a command, against servers that answer as no control plane does."""
+"""The client's requests, against servers that respond as no control plane does."""
 
 from __future__ import annotations
 
@@ -15,10 +15,8 @@ from cp.net import api_response
 from cp.net.api_response import Answer
 from cp.pki.certificates.server_tls import server_context, server_files
 from cp.runtime.settings.loader import load
-from raftmesh.cli.client import Client
-from raftmesh.cli.contexts import ControlPlane
-from raftmesh.cli.errors import CommandError, Unreachable
-from raftmesh.cli.transport import Request, RequestFailed, send
+from raftmesh import Client, ControlPlane, Error, Unreachable
+from raftmesh.client.transport import Request, RequestFailed, Timeout, download, send
 from tests.support.cli.running import Host
 
 
@@ -71,7 +69,7 @@ async def test_a_redirect_is_followed_and_another_server_gets_no_token(host: Hos
 
 async def test_a_write_is_not_turned_into_a_read_by_a_redirect() -> None:
     async with answering(b"HTTP/1.1 302 Found\r\nLocation: /login\r\n\r\n") as address:
-        with pytest.raises(CommandError, match="status 302"):
+        with pytest.raises(Error, match="status 302"):
             await asyncio.to_thread(Client(ControlPlane(addresses=(address,))).call, "DELETE", "/meshes/m")
 
 
@@ -94,19 +92,19 @@ async def test_what_is_no_complete_response_is_a_failure(response: bytes, reason
 
 async def test_the_size_of_a_response_is_limited(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(api_response, "ANSWER_BYTES_MAX", 4)
-    with pytest.raises(CommandError, match="exceeds the limit of 4 bytes"):
+    with pytest.raises(Error, match="exceeds the limit of 4 bytes"):
         await get(ControlPlane(addresses=(await host(echo),)), "/")
 
 
 def test_a_silent_server_times_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(RequestFailed, match="timed out"):
-        send(Request("GET", f"http://127.0.0.1:{silent.getsockname()[1]}/", {}), None, 0.05)
+        send(Request("GET", f"http://127.0.0.1:{silent.getsockname()[1]}/", {}), None, Timeout(0.05))
 
 
 def test_an_invalid_header_is_not_printed() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(RequestFailed) as failed:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}/"
-        send(Request("GET", url, {"Authorization": "Bearer secret\n"}), None, 60)
+        send(Request("GET", url, {"Authorization": "Bearer secret\n"}), None, Timeout(60))
     assert str(failed.value) == "header Authorization: must not contain a line break"
 
 
@@ -126,3 +124,14 @@ async def test_the_certificate_of_the_server_is_verified(tmp_path: Path) -> None
         assert (await get(trusting, "/")).status == 200
     finally:
         await runner.cleanup()
+
+
+async def test_a_download_follows_redirects_and_the_proxy_of_the_environment(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address = await host(echo)
+    assert b'"/moved"' in await asyncio.to_thread(download, f"{address}/?to=/moved", 1000, 60)
+    assert await asyncio.to_thread(download, address, 2, 60) == b'{"'
+    monkeypatch.setenv("http_proxy", address)
+    monkeypatch.setenv("no_proxy", "")
+    assert b'"/behind"' in await asyncio.to_thread(download, "http://127.0.0.1:1/behind", 1000, 60)

@@ -1,4 +1,4 @@
-"""Which control planes a command talks to: the contexts of the configuration file.
+"""Selects the control plane of a client: by arguments, the environment, or a context of the configuration file.
 
 The file has kumactl's shape, with one addition: a control plane may have several
 addresses (`coordinates.apiServer.urls`), which are tried in turn.
@@ -10,17 +10,16 @@ addresses (`coordinates.apiServer.urls`), which are tried in turn.
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import msgspec
-import yaml
 
-from mesh.formats.yaml_loader import load
-from raftmesh.cli.errors import CommandError
+from raftmesh.client.errors import Error
 
 DEFAULT_ADDRESS = "http://localhost:5681"
 CONFIG_FILE_BYTES_MAX = 1 << 20
@@ -66,7 +65,7 @@ class _File(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class ControlPlane:
-    """The API's addresses, and the credentials for it."""
+    """The addresses of a control plane's API, one base URL for each replica, and the credentials for it."""
 
     name: str = "local"
     addresses: tuple[str, ...] = (DEFAULT_ADDRESS,)
@@ -74,8 +73,8 @@ class ControlPlane:
     skip_verify: bool = False
     client_cert_file: str = ""
     client_key_file: str = ""
-    headers: Mapping[str, str] = field(default_factory=dict)
-    token: str = ""
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    token: str = field(default="", repr=False)
 
     def document(self) -> dict[str, Any]:
         """Its entry in the configuration file."""
@@ -113,9 +112,9 @@ def parse(document: Mapping[str, Any]) -> ControlPlane:
 
 
 def address_of(text: str) -> str:
-    """A URL without trailing slashes. Raises CommandError if it is not an HTTP URL."""
+    """A URL without trailing slashes. Raises Error if it is not an HTTP URL."""
     if not re.match(r"https?://[^/\s]", text):
-        raise CommandError(f"address {text!r}: must be a URL such as http://localhost:5681")
+        raise Error(f"address {text!r}: must be a URL such as http://localhost:5681")
     return text.rstrip("/")
 
 
@@ -129,33 +128,35 @@ class ContextFile:
             self.document.update(self._read())
 
     def _read(self) -> dict[str, Any]:
+        from mesh.formats.yaml_loader import load  # slow to import, and there may be no file
+
         try:
             if self.path.stat().st_size > CONFIG_FILE_BYTES_MAX:
-                raise CommandError(
+                raise Error(
                     f"{self.path}: larger than {CONFIG_FILE_BYTES_MAX} bytes; not a configuration file"
                 )
             document = load(self.path.read_text())
         except (OSError, ValueError) as error:
-            raise CommandError(f"{self.path}: cannot read the configuration: {error}") from None
+            raise Error(f"{self.path}: cannot read the configuration: {error}") from None
         if not isinstance(document, dict):
-            raise CommandError(f"{self.path}: must be a YAML mapping")
+            raise Error(f"{self.path}: must be a YAML mapping")
         try:
             msgspec.convert(document, _File)
         except msgspec.ValidationError as error:
-            raise CommandError(
-                f"{self.path}: not in the format of kumactl's configuration: {error}"
-            ) from None
+            raise Error(f"{self.path}: not in the format of kumactl's configuration: {error}") from None
         return document
 
     def write(self) -> None:
-        """Replace the file atomically, readable by its owner only: it may hold tokens. Raises CommandError."""
+        """Replace the file atomically, readable by its owner only: it may hold tokens. Raises Error."""
+        import yaml
+
         from raftstore.private_files import write_private  # most commands only read the file
 
         try:
             self.path.parent.mkdir(parents=True, exist_ok=True)
             write_private(self.path, yaml.safe_dump(self.document, sort_keys=False).encode())
         except OSError as error:
-            raise CommandError(f"{self.path}: cannot write the configuration: {error.strerror}") from None
+            raise Error(f"{self.path}: cannot write the configuration: {error.strerror}") from None
 
     def control_planes(self) -> list[ControlPlane]:
         return [parse(document) for document in self.document["controlPlanes"] or []]
@@ -169,13 +170,13 @@ class ContextFile:
                     if control_plane.name == each.get("controlPlane"):
                         return control_plane
         if context:
-            raise CommandError(f"--context: there is no context {context!r} in {self.path}")
+            raise Error(f"--context: there is no context {context!r} in {self.path}")
         return ControlPlane()
 
     def add(self, control_plane: ControlPlane, *, overwrite: bool) -> None:
         """Add (or replace) a control plane with a context of its name, and switch to it."""
         if not overwrite and any(known.name == control_plane.name for known in self.control_planes()):
-            raise CommandError(
+            raise Error(
                 f"Control Plane with name {control_plane.name!r} already exists. "
                 "Use --overwrite to replace an existing one."
             )
@@ -206,3 +207,38 @@ class ContextFile:
 
 def default_path() -> Path:
     return Path.home() / ".raftmesh" / "config"
+
+
+def addresses_in_environment() -> list[str]:
+    """Return the addresses in RAFTMESH_CP_ADDRESS."""
+    return [part for part in os.environ.get("RAFTMESH_CP_ADDRESS", "").split(",") if part]
+
+
+def select_control_plane(
+    addresses: Sequence[str], config_file: Path | None, context: str = "", ca_cert_file: str = ""
+) -> ControlPlane:
+    """Return the control plane at `addresses`, else at those of the environment, else of a context, else the local one.
+
+    Args:
+        config_file: The file with the contexts; None ignores them.
+        context: The name of a context; by default the current one.
+        ca_cert_file: Replaces the CA of the context or the environment.
+
+    Raises:
+        Error: An address or the file is invalid, or the context does not exist.
+    """
+    token = os.environ.get("RAFTMESH_CP_TOKEN", "")
+    if addresses := addresses or addresses_in_environment():
+        selected = ControlPlane(addresses=tuple(map(address_of, addresses)), token=token)
+    else:
+        selected = ContextFile(config_file).current(context) if config_file else ControlPlane()
+        if selected == ControlPlane():  # a user who names a token must not act with the local one
+            selected = ControlPlane(token=token)
+    if not ca_cert_file:
+        return replace(
+            selected, ca_cert_file=selected.ca_cert_file or os.environ.get("RAFTMESH_CP_CA_CERT_FILE", "")
+        )
+    if not any(address.startswith("https:") for address in selected.addresses):
+        remedy = "use an address such as https://HOST:5682"
+        raise Error(f"the CA has no effect on {selected.addresses[0]}, which has no TLS; {remedy}")
+    return replace(selected, ca_cert_file=ca_cert_file, skip_verify=False)

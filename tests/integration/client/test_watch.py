@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import islice
 
 import orjson
 import pytest
 from aiohttp import web
 
-from cp.net.api_client import Event
-from raftmesh.cli.contexts import ControlPlane
-from raftmesh.cli.errors import CommandError, Unreachable
-from raftmesh.cli.following import Follower
+from raftmesh import Client, Compacted, ControlPlane, Error, Unreachable
+from raftmesh.client.watch import Message, follow
 from tests.support.cli.running import Host
 
 Serve = Callable[..., Awaitable[str]]
 
 
 def event(name: str, index: int, **body: object) -> str:
-    return f"id: {index}\nevent: {name}\ndata: {orjson.dumps(body).decode()}\n\n"
+    return f"id: {index}\nevent: {name}\ndata: {orjson.dumps({'index': index, **body}).decode()}\n\n"
 
 
 @pytest.fixture
@@ -40,14 +40,10 @@ def serve(host: Host) -> Serve:
     return start
 
 
-async def followed(count: int, *addresses: str, **params: str) -> list[Event]:
+async def followed(count: int, *addresses: str, **params: str) -> list[Message]:
     """The first messages; the stream ends there."""
-    found = []
-    async for message in Follower(ControlPlane(addresses=addresses), "/history", params).messages():
-        found.append(message)
-        if len(found) == count:
-            break
-    return found
+    messages = follow(Client(ControlPlane(addresses=addresses)), "/history", params)
+    return await asyncio.to_thread(list, islice(messages, count))
 
 
 async def test_a_message_that_was_cut_off_is_asked_for_again(serve: Serve) -> None:
@@ -57,10 +53,7 @@ async def test_a_message_that_was_cut_off_is_asked_for_again(serve: Serve) -> No
         event("commit", 7, n=7) + cut[: len(cut) // 2], event("commit", 8, n=8), asked=asked
     )
     found = await followed(2, address, since="5")
-    assert [(each.name, each.index, each.data) for each in found] == [
-        ("commit", 7, '{"n":7}'),
-        ("commit", 8, '{"n":8}'),
-    ]
+    assert found == [("commit", {"index": 7, "n": 7}), ("commit", {"index": 8, "n": 8})]
     assert asked == ["5", "7"]
 
 
@@ -70,7 +63,7 @@ async def test_another_address_goes_on_where_the_first_ended(serve: Serve) -> No
     one = await serve(event("commit", 7) + event("bookmark", 9), asked=first)
     two = await serve(503, event("commit", 10), asked=second)
     found = await followed(2, "http://127.0.0.1:1", one, two)
-    assert [each.index for each in found] == [7, 10]
+    assert [body["index"] for _, body in found] == [7, 10]
     assert (first, second) == ([None, "9"], ["9", "9"])
 
 
@@ -79,20 +72,24 @@ async def test_half_a_snapshot_is_taken_anew(serve: Serve) -> None:
     half = event("snapshot", 5, items=[1], last=False)
     whole = half + event("snapshot", 5, items=[2], last=True)
     address = await serve(half, whole, event("commit", 6), asked=asked)
-    found = await followed(4, address)
-    assert [(each.name, each.index) for each in found] == [("snapshot", 5)] * 3 + [("commit", 6)]
+    found = await followed(3, address)
+    assert [(name, body.get("items")) for name, body in found] == [
+        ("snapshot", [1]),
+        ("snapshot", [2]),
+        ("commit", None),
+    ]
     assert asked == [None, None, "5"]
 
 
 @pytest.mark.parametrize("answer", [410, event("compacted", 3, firstIndex=9)])
 async def test_what_is_no_longer_kept_is_told(serve: Serve, answer: str | int) -> None:
-    with pytest.raises(CommandError, match=r"--since 3: .* compacted; start again"):
+    with pytest.raises(Compacted, match=r"--since 3: .* compacted; start again"):
         await followed(1, await serve(answer, asked=[]), since="3")
 
 
 async def test_a_refusal_is_no_reason_to_try_again(serve: Serve) -> None:
     asked: list[str | None] = []
-    with pytest.raises(CommandError, match="No"):
+    with pytest.raises(Error, match="No"):
         await followed(1, await serve(403, asked=asked))
     assert len(asked) == 1
 

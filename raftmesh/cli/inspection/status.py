@@ -1,0 +1,90 @@
+"""`raftmesh status`: the control plane, its zones and meshes, and what is broken, on one screen."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mesh.registry import KINDS
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.output import print_coloured, printable, show
+from raftmesh.cli.parameters import output_option
+from raftmesh.cli.tables import table
+from raftmesh.client.models import Document
+
+PROBLEMS_SHOWN_MAX = 5
+
+
+@command()
+@output_option()
+@connection_options
+def status(output: str, connection: Connection) -> int:
+    """Summarize replicas, zones, meshes and problems.
+
+    The exit status is 1 if the cluster has no quorum, or a problem is an error.
+    """
+    client = connection.client()
+    cluster, topology = (client.call("GET", path).body for path in ("/cluster", "/topology"))
+    links = topology["links"]
+    members = [each for each in cluster["members"] if each["role"] != "removed"]
+    summary = {
+        "address": client.last_url,
+        "leader": cluster["leader"],
+        "hasQuorum": cluster["hasQuorum"],
+        "replicas": {"connected": sum(each["connected"] for each in members), "total": len(members)},
+        "zoneLinks": {"connected": sum(each["connected"] for each in links), "total": len(links)},
+        "meshes": [_mesh(each, topology) for each in topology["meshes"]],
+        "problems": topology["troubles"],
+    }
+    if output != "text":
+        show(output, summary)
+    for line in _lines(summary) if output == "text" else ():
+        print_coloured(line)
+    has_errors = any(each["severity"] == "error" for each in topology["troubles"]["items"])
+    return int(has_errors or not cluster["hasQuorum"])
+
+
+def _mesh(mesh: Document, topology: Document) -> Document:
+    proxies, services = (
+        [each for each in topology[part] if each["mesh"] == mesh["name"]] for part in ("proxies", "services")
+    )
+    return {
+        "name": mesh["name"],
+        "mtls": mesh["mtls"] or ("MeshIdentity" if "MeshIdentity" in mesh["resources"] else "off"),
+        "proxies": {"connected": sum(each["status"] != "offline" for each in proxies), "total": len(proxies)},
+        "services": len(services),
+        "policies": sum(
+            count for kind, count in mesh["resources"].items() if kind in KINDS and KINDS[kind].is_policy
+        ),
+    }
+
+
+def _lines(summary: Document) -> Iterator[str]:
+    leader = (
+        f"the leader is {summary['leader']}" if summary["hasQuorum"] and summary["leader"] else "NO QUORUM"
+    )
+    yield f"Control plane:  {summary['address']}"
+    yield f"Replicas:       {_connected(summary['replicas'])} connected; {leader}"
+    if summary["zoneLinks"]["total"]:
+        yield f"Zone links:     {_connected(summary['zoneLinks'])} connected"
+    rows = [
+        (
+            each["name"],
+            each["mtls"],
+            _connected(each["proxies"]),
+            str(each["services"]),
+            str(each["policies"]),
+        )
+        for each in summary["meshes"]
+    ]
+    yield "\n" + table(("MESH", "mTLS", "PROXIES", "SERVICES", "POLICIES"), rows)
+    problems = summary["problems"]
+    for each in problems["items"][:PROBLEMS_SHOWN_MAX]:
+        name = "/".join(part for part in (each.get("mesh"), each.get("name")) if part)
+        yield printable(f"{each['severity']}: {each.get('type', '')} {name}: {each['message']}")
+    count = problems["total"]
+    yield f"{count or 'No'} known problem{'s' * (count != 1)}; `raftmesh doctor` also checks replicas and traffic"
+
+
+def _connected(counts: Document) -> str:
+    return f"{counts['connected']}/{counts['total']}"

@@ -1,0 +1,128 @@
+"""The tables of `raftmesh get`: kumactl's columns for one kind, and our own for several."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
+
+from mesh.registry import Kind
+from raftmesh.cli.names import ORIGIN_COLUMNS, label_of
+from raftmesh.cli.tables import age
+
+Document = Mapping[str, Any]
+Column = tuple[str, Callable[[Document], str]]
+
+
+def columns_of(kinds: Sequence[Kind], *, is_wide: bool) -> tuple[Column, ...]:
+    """Return the heading and the cell of each column. `is_wide` adds details, and where a resource was written."""
+    if len(kinds) == 1:
+        columns = _COLUMNS.get(kinds[0].name) or (_MESH_SCOPED if kinds[0].scope == "mesh" else _GLOBAL)
+    else:
+        columns = (_field("type"), *_MESH_SCOPED)
+    if is_wide:
+        columns += tuple((heading, partial(label_of, key=key)) for heading, key in ORIGIN_COLUMNS)
+    if len(kinds) > 1 or is_wide:
+        columns += _POLICY if all(kind.is_policy for kind in kinds) else ()
+        columns += _SERVICE if all(kind.is_destination for kind in kinds) else ()
+    return (*columns, ("AGE", _age))
+
+
+def tags_of(dataplane: Document) -> str:
+    """Return all tags of its inbounds and gateway: `a=1 b=2,3`, sorted."""
+    networking = dataplane.get("networking") or {}
+    values: dict[str, set[str]] = {}
+    for part in [*(networking.get("inbound") or []), networking.get("gateway") or {}]:
+        for key, value in (part.get("tags") or {}).items():
+            values.setdefault(key, set()).add(value)
+    return " ".join(f"{key}={','.join(sorted(each))}" for key, each in sorted(values.items()))
+
+
+def _at(document: Document, *path: str) -> Any:
+    value: Any = document
+    for part in path:
+        value = (value or {}).get(part)
+    return value
+
+
+def _field(name: str) -> Column:
+    return name.upper(), lambda document: str(document.get(name, ""))
+
+
+def _age(document: Document) -> str:
+    return age(str(document["creationTime"]), datetime.now(UTC)) if "creationTime" in document else "-"
+
+
+def _mtls(document: Document) -> str:
+    for backend in _at(document, "mtls", "backends") or []:
+        if backend["name"] == _at(document, "mtls", "enabledBackend"):
+            return f"{backend['type']}/{backend['name']}"
+    return "off"
+
+
+def _on_off(*path: str) -> Callable[[Document], str]:
+    return lambda document: "on" if _at(document, *path) else "off"
+
+
+def _reference(target: Document | None) -> str:
+    """Return a targetRef as `MeshService/backend` or `Dataplane(app=web)`."""
+    target = target or {}
+    selected = ",".join(
+        f"{key}={value}" for key, value in (target.get("labels") or target.get("tags") or {}).items()
+    )
+    name = f"/{target['name']}" if target.get("name") else ""
+    return f"{target.get('kind', 'Mesh')}{name}" + (f"({selected})" if selected else "")
+
+
+def _references(field: str) -> Callable[[Document], str]:
+    def cell(document: Document) -> str:
+        entries = _at(document, "spec", field) or ()
+        return " ".join(dict.fromkeys(_reference(each.get("targetRef")) for each in entries)) or "-"
+
+    return cell
+
+
+def _ports(document: Document) -> str:
+    ports = _at(document, "spec", "ports") or filter(None, [_at(document, "spec", "match")])
+    return (
+        ",".join(f"{each['port']}/{each.get('appProtocol') or each.get('protocol', 'tcp')}" for each in ports)
+        or "-"
+    )
+
+
+def _hostnames(document: Document) -> str:
+    return (
+        ",".join(
+            each["hostname"] for each in _at(document, "status", "addresses") or () if "hostname" in each
+        )
+        or "-"
+    )
+
+
+def _proxies(document: Document) -> str:
+    counts = _at(document, "status", "dataplaneProxies")
+    return "-" if counts is None else f"{counts.get('healthy', 0)}/{counts.get('total', 0)}"
+
+
+_GLOBAL: tuple[Column, ...] = (_field("name"),)
+_MESH_SCOPED: tuple[Column, ...] = (_field("mesh"), _field("name"))
+_POLICY: tuple[Column, ...] = (
+    ("TARGET", lambda document: _reference(_at(document, "spec", "targetRef"))),
+    ("TO", _references("to")),
+    ("FROM", _references("from")),
+)
+_SERVICE: tuple[Column, ...] = (("PORTS", _ports), ("HOSTNAMES", _hostnames), ("HEALTHY", _proxies))
+_COLUMNS: dict[str, tuple[Column, ...]] = {
+    "Mesh": (
+        _field("name"),
+        ("mTLS", _mtls),
+        ("LOCALITY", _on_off("routing", "localityAwareLoadBalancing")),
+        ("ZONEEGRESS", _on_off("routing", "zoneEgress")),
+    ),
+    "Dataplane": (
+        *_MESH_SCOPED,
+        ("TAGS", tags_of),
+        ("ADDRESS", lambda document: str(_at(document, "networking", "address") or "")),
+    ),
+}

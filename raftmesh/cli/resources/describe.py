@@ -1,0 +1,127 @@
+"""`raftmesh describe`: one resource for people, with the proxies that it selects, its problems and its last changes."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import click
+
+from mesh.redaction import redacted_document
+from mesh.registry import Kind
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.names import get_stored, kind_and_name
+from raftmesh.cli.output import render, show
+from raftmesh.cli.parameters import complete_kinds, complete_names, mesh_option, output_option
+from raftmesh.cli.resources.history import event_lines
+from raftmesh.client.client import Client, path_of
+from raftmesh.client.errors import ApiError
+from raftmesh.client.models import Document
+
+SHOWN_MAX = 10  # proxies
+EVENTS_MAX = 5
+_HEAD = {
+    "type": "Type",
+    "mesh": "Mesh",
+    "name": "Name",
+    "kri": "KRI",
+    "creationTime": "Created",
+    "modificationTime": "Modified",
+}
+
+
+@command()
+@click.argument(
+    "kind_name",
+    metavar="TYPE",
+    shell_complete=complete_kinds,
+    help="a kind, such as meshtimeout; or TYPE/NAME",
+)
+@click.argument(
+    "name",
+    default="",
+    shell_complete=complete_names(),
+    help="the name of the resource (default: all of the kind)",
+)
+@mesh_option()
+@output_option()
+@connection_options
+def describe(kind_name: str, name: str, mesh: str, output: str, connection: Connection) -> None:
+    """Show a resource with the proxies that it selects, its problems and its last changes."""
+    (kind, name), client = kind_and_name(kind_name, name), connection.client()
+    mesh = mesh if kind.scope == "mesh" else ""
+    names = [name] if name else [each["name"] for each in client.list(kind.name, mesh=mesh)]
+    problems = _optional(client, "/troubles", {"mesh": mesh} if mesh else {})["items"]
+    described = [_description(client, kind, mesh, each, problems) for each in names]
+    texts = ["\n".join(_lines(each)) + "\n" for each in described]
+    show(output, described[0] if name else described, "\n".join(texts) or f"no {kind.name} found")
+
+
+def _description(client: Client, kind: Kind, mesh: str, name: str, problems: Sequence[Document]) -> Document:
+    stored = get_stored(client, kind, mesh, name)
+    name = stored.document["name"]
+    path, filters = (
+        path_of(kind, mesh, name),
+        {"type": kind.name, "name": name} | ({"mesh": mesh} if mesh else {}),
+    )
+    description: Document = {"resource": redacted_document(stored.document), "version": stored.version}
+    if kind.is_policy:
+        page = _optional(client, f"{path}/_resources/dataplanes", {"size": str(SHOWN_MAX)})
+        description["proxies"] = {"total": page["total"], "names": [each["name"] for each in page["items"]]}
+    if kind.name == "Dataplane":
+        description["policies"] = [
+            f"{each['type']} {each['name']}"
+            for each in _optional(client, f"{path}/_explain", {}).get("from", ())
+        ]
+    description["problems"] = [
+        each for each in problems if (each.get("type"), each.get("name")) == (kind.name, name)
+    ]
+    description["history"] = _optional(
+        client, "/history", filters | {"size": str(EVENTS_MAX), "include": "changes"}
+    )["items"]
+    return description
+
+
+def _optional(client: Client, path: str, params: Mapping[str, str]) -> Document:
+    """Return a list of the API; an empty one with an unknown total if this user or control plane does not have it."""
+    try:
+        body: Document = client.call("GET", path, params=params).body
+    except ApiError as error:
+        if error.status >= 500:
+            raise
+        return {"items": [], "total": None}
+    return body
+
+
+def _lines(description: Document) -> Iterator[str]:
+    document: dict[str, Any] = dict(description["resource"])
+    yield from (
+        f"{title + ':':<10} {document.pop(field)}" for field, title in _HEAD.items() if field in document
+    )
+    yield f"{'Version:':<10} {description['version']}"
+    yield _section(
+        "Labels", [f"{name}={value}" for name, value in (document.pop("labels", None) or {}).items()]
+    )
+    status = document.pop("status", None)
+    spec = document.get("spec", document)
+    yield _section("Spec", [render(spec, "yaml")] if spec else [])
+    if status:
+        yield _section("Status", [render(status, "yaml")])
+    if (proxies := description.get("proxies")) and proxies["total"] is not None:
+        more = proxies["total"] - len(proxies["names"])
+        yield _section("Selected proxies", proxies["names"] + [f"and {more} more"] * (more > 0))
+    if description.get("policies"):
+        yield _section("Policies", description["policies"])
+    yield _section(
+        "Problems",
+        [f"{each['severity']}: {each['message']}; {each['remedy']}" for each in description["problems"]],
+    )
+    yield _section(
+        "Recent changes", [line for event in description["history"] for line in event_lines(event)]
+    )
+
+
+def _section(title: str, lines: Sequence[str]) -> str:
+    return f"{title}:\n" + textwrap.indent("\n".join(lines).rstrip("\n") or "(none)", "  ")

@@ -1,0 +1,112 @@
+"""`raftmesh edit`: change a resource in an editor, without overwriting what somebody else wrote meanwhile."""
+
+from __future__ import annotations
+
+import tempfile
+
+import click
+
+from mesh.registry import Kind
+from raftmesh.cli.command import command
+from raftmesh.cli.common import Connection, connection_options
+from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import get_stored, kind_and_name
+from raftmesh.cli.parameters import complete_kinds, complete_names, mesh_option, reason_option
+from raftmesh.cli.resources.apply import print_results
+from raftmesh.cli.resources.documents import decode_document, parse
+from raftmesh.cli.resources.get import resource_yaml
+from raftmesh.cli.resources.locations import locating
+from raftmesh.cli.resources.prune import key_of
+from raftmesh.client.client import Client, reason_headers
+from raftmesh.client.errors import Conflict
+from raftmesh.client.models import Document, Put, Stored
+
+_COMPUTED = ("creationTime", "modificationTime", "kri", "snis", "status")
+_MARK = "#> "  # of our own comments, which are replaced at each attempt
+_HELP = "Save and close the editor to write this resource. An unchanged or empty file cancels the edit."
+
+
+class _Rejected(CommandError):
+    """The edited text is invalid, and the user can correct it."""
+
+
+@command()
+@click.argument(
+    "kind_name",
+    metavar="TYPE",
+    shell_complete=complete_kinds,
+    help="a kind, such as meshtimeout; or TYPE/NAME",
+)
+@click.argument("name", default="", shell_complete=complete_names(), help="the name of the resource")
+@mesh_option()
+@reason_option
+@connection_options
+def edit(kind_name: str, name: str, mesh: str, reason: str, connection: Connection) -> None:
+    """Change a resource in the editor that VISUAL or EDITOR names."""
+    reason_headers(reason)
+    (kind, name), client = kind_and_name(kind_name, name), connection.client()
+    if not name:
+        raise CommandError("NAME: is required")
+    stored = get_stored(client, kind, mesh, name)
+    text = original = resource_yaml(kind, _editable(stored.document))
+    error: CommandError | None = None
+    while True:
+        previous, text = text, _run_editor(text, f"Error: {error}" if error else "")
+        if text == original or not text.strip():
+            print("edit cancelled; nothing was changed")
+            return
+        if error and text == previous:
+            raise _keep_copy(error, text)
+        try:
+            _write(client, kind, stored, text, reason)
+            return
+        except _Rejected as rejected:
+            error = rejected
+        except CommandError as failure:
+            raise _keep_copy(failure, text) from None
+
+
+def _editable(document: Document) -> Document:
+    return {field: value for field, value in document.items() if field not in _COMPUTED}
+
+
+def _run_editor(text: str, error: str) -> str:
+    comments = "".join(f"{_MARK}{line}\n" for line in (_HELP, *error.splitlines()))
+    try:
+        edited = click.edit(comments + text, extension=".yaml", require_save=False) or ""
+    except click.ClickException as failure:
+        raise CommandError(f"{failure.message}; set EDITOR to your editor") from None
+    return "".join(line for line in edited.splitlines(keepends=True) if not line.startswith(_MARK))
+
+
+def _write(client: Client, kind: Kind, stored: Stored, text: str, reason: str) -> None:
+    """Write the text unless the resource was changed since it was read. Raises _Rejected or CommandError."""
+    key = key_of(stored.document)
+    try:
+        documents = parse("the file", text).documents
+        for document in documents:
+            document.file = ""  # the comments with the error would shift the lines
+        if [decode_document(0, document).key for document in documents] != [key]:
+            raise CommandError("type, mesh and name cannot be changed, and the file must have one document")
+    except CommandError as error:
+        raise _Rejected(str(error)) from None
+    # The control plane may have written the status, which changes the version, too.
+    client.index()
+    current = client.get(kind.name, key.name, mesh=key.mesh)
+    is_same = _editable(current.document) == _editable(stored.document)
+    operations = [Put(documents[0], current.version if is_same else stored.version)]
+    try:
+        with locating(operations):
+            results = client.transact(operations, reason=reason).results
+    except Conflict as error:
+        raise CommandError(f"{error}: it was changed while you were editing; nothing was written") from None
+    except CommandError as error:
+        raise _Rejected(str(error)) if error.status == 400 else error from None
+    print_results(results, {key: documents[0]}, "text")
+
+
+def _keep_copy(error: CommandError, text: str) -> CommandError:
+    """Save the edited text where only this user can read it, and return the error with its path."""
+    with tempfile.NamedTemporaryFile("w", prefix="raftmesh-edit-", suffix=".yaml", delete=False) as file:
+        file.write(text)
+    return CommandError(f"{error}\nYour changes are saved in {file.name}")

@@ -1,0 +1,121 @@
+"""Which resources belong to a folder, and how they differ from it. Pure.
+
+A folder has a name, and each resource that it wrote has that name in a label. A second label has a digest of the
+document that was written. So a resource that differs from a document with the same digest was changed behind the
+folder's back. Where the labels were lost with that change, the history tells the same, as long as it is retained.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+import orjson
+
+from cp.runtime.provenance import ACTOR
+from mesh.redaction import redacted
+from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
+from raftmesh.cli.names import label_of
+from raftmesh.cli.resources.locations import Loaded
+from raftmesh.client.models import Document, Event
+
+OWNER = "raftmesh.io/sync"
+DIGEST = "raftmesh.io/sync-digest"
+CONTAINERS = ("Mesh", "Zone")  # deleting one also deletes resources that the folder does not own
+MASS_DELETION_MIN = 5
+_REASON = "sync "
+_NOT_CONTENT = ("creationTime", "modificationTime", "kri", "snis", "status")
+
+
+class Cluster(NamedTuple):
+    """The name of the control plane's zone, and whether it has a Global above it."""
+
+    zone: str
+    is_federated: bool
+
+    def is_copy(self, document: Document) -> bool:
+        """Return whether another cluster wrote the resource. Copies keep their labels, but are not ours to delete."""
+        origin = label_of(document, ORIGIN)
+        return (
+            label_of(document, DISPLAY_NAME) not in ("", document["name"])
+            or (origin == "global" and self.is_federated)
+            or (origin == "zone" and label_of(document, ZONE) not in ("", self.zone))
+        )
+
+
+def reason_of(folder: str, reason: str) -> str:
+    """Return the reason that marks a write of this folder in the history."""
+    return _REASON + folder + (f": {reason}" if reason else "")
+
+
+def with_owner(resource: Resource, document: Loaded, folder: str) -> Loaded:
+    """Return the document with the labels of its folder.
+
+    A document with key material gets no digest: everybody can read labels in the history, and could guess the key.
+    """
+    owned = Loaded(document, document.file, document.text, document.steps)
+    head: Document = owned
+    if "apiVersion" in owned:
+        head = owned["metadata"] = dict(owned.get("metadata") or {})
+    labels = head["labels"] = {
+        name: value for name, value in (head.get("labels") or {}).items() if name != DIGEST
+    }
+    labels[OWNER] = folder
+    if redacted(resource) == resource:
+        content = {field: value for field, value in owned.items() if field not in _NOT_CONTENT}
+        labels[DIGEST] = hashlib.sha256(orjson.dumps(content, option=orjson.OPT_SORT_KEYS)).hexdigest()[:16]
+    return owned
+
+
+def has_same_labels(declared: Document, stored: Document | None) -> bool:
+    """Return whether a resource has the owner and digest of a document from `with_owner`."""
+    head = declared["metadata"] if "apiVersion" in declared else declared
+    return stored is not None and all(
+        label_of(head, label) == label_of(stored, label) for label in (OWNER, DIGEST)
+    )
+
+
+def changes_since_sync(folder: str, events: Iterable[Event]) -> list[Event]:
+    """Return the changes by users since the folder wrote a resource; none unless it was the last to sync it.
+
+    events: those of the resource, newest first.
+    """
+    changes: list[Event] = []
+    for event in events:
+        if event.reason.startswith(_REASON) and (event.resource is None or label_of(event.resource, OWNER)):
+            is_ours = event.reason.partition(":")[0] == reason_of(folder, "")
+            return changes if is_ours and event.op == "put" else []
+        if event.actor != ACTOR:
+            changes.append(event)
+    return []
+
+
+def foreign_owner(folder: str, stored: Document | None, changes: Sequence[Event]) -> str | None:
+    """Return None if the folder may write a resource; otherwise the name of its folder, or "" if it has none.
+
+    changes: from `changes_since_sync`. A resource whose label was overwritten is still the folder's, but not one
+    that somebody deleted and created again.
+    """
+    if stored is None or (owner := label_of(stored, OWNER)) == folder:
+        return None
+    return None if not owner and changes and all(each.op == "put" for each in changes) else owner
+
+
+def drift_of(declared: Document | None, stored: Document | None, changes: Sequence[Event]) -> str:
+    """Describe how a resource that sync has to write was changed outside of its folder; "" if nothing shows that."""
+    if changes:
+        last = changes[0]
+        what = "deleted" if last.op == "delete" else "changed"
+        return f"{what} by {last.actor} at {last.time} (index {last.index})" + (
+            f": {last.reason}" if last.reason else ""
+        )
+    if declared and stored and label_of(stored, DIGEST) and has_same_labels(declared, stored):
+        return "changed outside of the folder"
+    return ""
+
+
+def is_mass_deletion(deleted: Collection[ResourceKey], owned: Mapping[ResourceKey, Document]) -> bool:
+    """Return whether so much would be deleted that the folder is probably incomplete, or the wrong one."""
+    prunable = sum(key.kind not in CONTAINERS for key in owned)
+    return len(deleted) * 2 > prunable and len(deleted) >= min(MASS_DELETION_MIN, prunable)

@@ -1,0 +1,234 @@
+"""The typed client: resources, transactions, plans, the history and watches."""
+
+from __future__ import annotations
+
+import builtins
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from cp.limits import REASON_BYTES_MAX
+from cp.net.headers import REASON_HEADER
+from raftmesh.client.contexts import default_path, select_control_plane
+from raftmesh.client.errors import Error, closest
+from raftmesh.client.models import (
+    Commit,
+    Delete,
+    Document,
+    Event,
+    Operation,
+    Plan,
+    Put,
+    Snapshot,
+    Stored,
+    Written,
+    decode_response,
+)
+from raftmesh.client.session import Session
+from raftmesh.client.watch import follow
+
+if TYPE_CHECKING:
+    from mesh.registry import Kind
+
+Moment = int | str
+"""A log index, or a time in RFC 3339."""
+
+
+def connect(
+    *addresses: str,
+    token: str = "",
+    ca_cert_file: str = "",
+    context: str = "",
+    config_file: str | Path | None = None,
+    timeout_s: float = 60.0,
+) -> Client:
+    """Return a client of the control plane that the command line would use with the same flags. Sends no request.
+
+    Args:
+        addresses: The base URL of each replica's API. By default those in RAFTMESH_CP_ADDRESS, else those of the
+            context, else http://localhost:5681.
+        token: A user token. By default RAFTMESH_CP_TOKEN or that of the context, else the local token of a replica on
+            this machine.
+        ca_cert_file: The CA (PEM) that verifies `https` addresses.
+        context: A context of the configuration file; by default the current one.
+        config_file: By default ~/.raftmesh/config.
+        timeout_s: The time limit of each request to one replica, in seconds; 0 for none.
+
+    Raises:
+        Error: An address or the configuration file is invalid.
+    """
+    selected = select_control_plane(addresses, Path(config_file or default_path()), context, ca_cert_file)
+    return Client(replace(selected, token=token or selected.token), timeout_s=timeout_s)
+
+
+class Client(Session):
+    """A client of one control plane, for one thread. It fails over between replicas, and reads its own writes.
+
+    A `kind` is any of its names on the command line: "MeshTimeout", "meshtimeouts" or "mt". `mesh` is ignored for kinds
+    of global scope. Every method raises `Error` or one of its subclasses.
+    """
+
+    def get(self, kind: str, name: str, *, mesh: str = "default", at: Moment = "") -> Stored:
+        """Return a resource and its version, now or at a past moment. Raises NotFound."""
+        if not name:
+            raise Error("name: must not be empty")
+        answer = self.call("GET", path_of(kind_of(kind), mesh, name), params=_query(at=at))
+        version = answer.headers.get("ETag", "").removeprefix("W/").strip('"')
+        return Stored(decode_response(answer.body, Document), int(version) if version.isdecimal() else 0)
+
+    def list(
+        self,
+        kind: str,
+        *,
+        mesh: str | None = "default",
+        labels: Mapping[str, str] | None = None,
+        at: Moment = "",
+    ) -> builtins.list[Document]:
+        """Return the resources of a kind that have all `labels`, as of one log index. `mesh=None` lists all meshes."""
+        return self.items(path_of(kind_of(kind), mesh), _query(at=at) | label_filters(labels or {}), pin=True)
+
+    def index(self) -> int:
+        """Return the log index of the newest committed write. Later reads of this client include that write."""
+        return self.call("GET", "/meshes", params={"size": "1", "consistency": "linearizable"}).index
+
+    def apply(self, *documents: Mapping[str, Any], reason: str = "") -> Written:
+        """Create or replace resources, all or none. `reason` is recorded in the history."""
+        return self.transact([Put(document) for document in documents], reason=reason)
+
+    def delete(
+        self, kind: str, name: str, *, mesh: str = "default", if_version: int | None = None, reason: str = ""
+    ) -> Written:
+        """Delete a resource. Raises NotFound, or Conflict if it does not have the version `if_version`."""
+        return self.transact([Delete(kind_of(kind).name, mesh, name, if_version)], reason=reason)
+
+    def transact(
+        self, operations: Iterable[Operation], *, reason: str = "", if_unchanged_since: Moment = ""
+    ) -> Written:
+        """Apply 1 to 1,000 operations, all or none, and at most once.
+
+        Args:
+            reason: One line for the history, of at most 512 bytes.
+            if_unchanged_since: Write only if none of the resources was written after this moment.
+
+        Raises:
+            Conflict: A resource does not have the expected version. Nothing was written.
+            ApiError: An operation is invalid or not allowed. Nothing was written.
+            UnknownOutcome: The transaction may have been applied.
+        """
+        body, params = {"operations": [*operations]}, _query(ifUnchangedSince=if_unchanged_since)
+        answer = self.call("POST", "/transactions", body=body, params=params, headers=reason_headers(reason))
+        return decode_response(answer.body, Written)
+
+    def plan(
+        self, operations: Iterable[Operation], *, proxies: bool = True, linearizable: bool = False
+    ) -> Plan:
+        """Return what `transact` would change, without writing. Raises the error that `transact` would.
+
+        Args:
+            proxies: Whether to compute the effect on proxies and calls, which takes longer.
+            linearizable: Plan on the newest state of the cluster, which needs a quorum, instead of the replica's.
+        """
+        params = {"dryRun": "true"} | ({} if proxies else {"proxies": "false"})
+        params |= {"consistency": "linearizable"} if linearizable else {}
+        answer = self.call("POST", "/transactions", body={"operations": [*operations]}, params=params)
+        return decode_response(answer.body, Plan)
+
+    def history(
+        self, kind: str = "", name: str = "", *, mesh: str = "", since: Moment = "", actor: str = ""
+    ) -> Iterator[Event]:
+        """Yield the changes after `since` that match all given filters, newest first, as far as they are retained."""
+        params = _filters(kind, name, mesh) | _query(since=since, actor=actor, include="changes")
+        return (decode_response(event, Event) for event in history_pages(self, params))
+
+    def watch(
+        self, kind: str = "", name: str = "", *, mesh: str | None = "default", since: Moment = ""
+    ) -> Iterator[Snapshot | Commit]:
+        """Yield one `Commit` for each transaction that changes the selected resources, endlessly.
+
+        With a kind and without `since`, a `Snapshot` comes first. If the connection breaks, the watch resumes at any
+        replica; no commit is lost or repeated. The request is sent when the iteration begins.
+
+        Args:
+            kind: By default all kinds.
+            mesh: None watches all meshes.
+            since: Begin with the first commit after this moment.
+
+        Raises:
+            Compacted: The next commit is no longer in the history. Watch again without `since`.
+        """
+        if name and (not kind or (mesh is None and kind_of(kind).scope == "mesh")):
+            raise Error("name: requires a kind and a mesh")
+        path = path_of(kind_of(kind), mesh, name) if kind else "/history"
+        items: builtins.list[Document] = []
+        for event, body in follow(self, path, _query(since=since, mesh="" if kind else mesh or "")):
+            if event == "commit":
+                yield decode_response(body, Commit)
+            elif event == "snapshot":
+                part = decode_response(body, Snapshot)
+                items += part.items
+                if body.get("last"):
+                    yield Snapshot(part.index, tuple(items))
+
+
+def history_pages(session: Session, params: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    """Yield the JSON of the events of `GET /history`, newest first; a page is requested when it is needed."""
+    query = dict(params)
+    while True:
+        page = session.call("GET", "/history", params=query).body
+        yield from page["items"]
+        if not page.get("next"):
+            return
+        query["until"] = str(page["items"][-1]["index"] - 1)
+
+
+def kind_of(name: str) -> Kind:
+    """Return the kind with this name, singular, plural or short name. Raises Error, which suggests similar ones."""
+    # Declaring the kinds takes a sixth of the time of a command, and many commands name none.
+    from mesh.kinds.removed import removed_kind
+    from mesh.registry import KINDS, kind_by_arg
+
+    kind = kind_by_arg(name)
+    if kind is not None and kind.path:
+        return kind
+    if removed := removed_kind(name):
+        raise Error(removed.detail)
+    named = [kind for kind in KINDS.values() if kind.arg]
+    similar = closest(name, [each for kind in named for each in (kind.arg, kind.path)])
+    allowed = ", ".join(sorted(kind.arg for kind in named))
+    raise Error(
+        f"unknown TYPE: {name}. Allowed values: {allowed}" + (f"\nDid you mean {similar}?" if similar else "")
+    )
+
+
+def path_of(kind: Kind, mesh: str | None, name: str = "") -> str:
+    """Return the API path of a kind's collection, or of one resource in it. `mesh=None` means all meshes."""
+    is_in_mesh = kind.scope == "mesh" and mesh is not None
+    base = f"/meshes/{quote(mesh or '', safe='')}/{kind.path}" if is_in_mesh else f"/{kind.path}"
+    return f"{base}/{quote(name, safe='')}" if name else base
+
+
+def label_filters(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the query parameters that select resources with these labels."""
+    return {f"filter[labels.{name}]": value for name, value in labels.items()}
+
+
+def reason_headers(reason: str) -> dict[str, str]:
+    """Return the header that records the reason of a write. Raises Error if a header cannot hold it."""
+    if not reason:
+        return {}
+    if not reason.isprintable() or len(reason.encode(errors="replace")) > REASON_BYTES_MAX:
+        raise Error(f"--reason: must be one line of at most {REASON_BYTES_MAX} bytes")
+    return {REASON_HEADER: reason}
+
+
+def _filters(kind: str, name: str, mesh: str) -> dict[str, str]:
+    if not kind:
+        return _query(name=name, mesh=mesh)
+    declared = kind_of(kind)
+    return _query(type=declared.name, name=name, mesh=mesh if declared.scope == "mesh" else "")
+
+
+def _query(**params: Moment) -> dict[str, str]:
+    return {name: str(value) for name, value in params.items() if value != ""}

@@ -1,0 +1,75 @@
+"""The exceptions of the client. Their text is written for users: the command line prints it after `Error:`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+
+class Error(Exception):
+    """The base of all errors of the client. `status` is the API's HTTP status, or 0 without a response."""
+
+    status = 0
+
+
+class Unreachable(Error):
+    """No replica responded. If the request was a write, it was not applied."""
+
+
+class UnknownOutcome(Error):
+    """A write may or may not have been applied. Read the resources or the history to find out."""
+
+
+class ApiError(Error):
+    """The control plane refused a request.
+
+    Attributes:
+        body: The decoded error response.
+        fields: The path and the reason of each invalid field.
+        position: The index of the refused operation in a transaction of several, otherwise None.
+    """
+
+    def __init__(self, status: int, body: Any) -> None:
+        problem = body if isinstance(body, dict) and "title" in body else {}
+        operation = problem.get("operation") if isinstance(problem.get("operation"), dict) else None
+        self.status = status
+        self.body = body
+        self.fields: list[tuple[str, str]] = [
+            (each.get("field", ""), each.get("reason", ""))
+            for each in problem.get("invalid_parameters") or ()
+        ]
+        self.position: int | None = operation.get("position") if operation else None
+        text = str(
+            problem.get("title", f"the control plane responded with status {status}: {str(body)[:500]}")
+        )
+        if problem.get("detail"):
+            text += f" ({problem['detail']})"
+        if operation:
+            text += f': resource[{self.position}], {operation.get("type")} "{operation.get("name")}"'
+        super().__init__(text + "".join(f"\n* {field}: {reason}" for field, reason in self.fields))
+
+
+class NotFound(ApiError):
+    """The resource, or its mesh, does not exist (404)."""
+
+
+class Conflict(ApiError):
+    """A resource does not have the expected version (412), or the write conflicts with the state (409)."""
+
+
+class Compacted(ApiError):
+    """The requested index or time is older than the history that the replica keeps (410)."""
+
+
+def api_error(status: int, body: Any) -> ApiError:
+    """Return the exception for an error response."""
+    return {404: NotFound, 409: Conflict, 410: Compacted, 412: Conflict}.get(status, ApiError)(status, body)
+
+
+def closest(word: str, known: Iterable[str]) -> str:
+    """Return the known word that `word` probably misspells, for "did you mean"; "" if none is similar."""
+    import difflib
+
+    by_lower = {each.lower(): each for each in known if each != word}
+    matches = difflib.get_close_matches(word[:100].lower(), by_lower, n=1, cutoff=0.65)
+    return by_lower[matches[0]] if matches else ""

@@ -1,0 +1,184 @@
+"""The values that the client sends and returns. Their JSON is described in docs/api.md."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal, TypeVar
+
+import msgspec
+
+from raftmesh.client.errors import Error
+
+T = TypeVar("T")
+Document = dict[str, Any]
+"""A resource as in YAML files and in the API: `type`, `mesh`, `name`, `labels`, `spec`."""
+
+
+class _Model(msgspec.Struct, frozen=True, rename="camel"):
+    """Unknown fields are ignored, so that the client can read the responses of newer releases."""
+
+
+class Put(_Model, frozen=True, omit_defaults=True, tag_field="op", tag="put"):
+    """Create or replace a resource.
+
+    Attributes:
+        if_version: Write only if the resource has this version; 0 means that it must not exist.
+        initial_policies: Whether a new Mesh gets the default policies.
+    """
+
+    resource: Mapping[str, Any]
+    if_version: int | None = None
+    initial_policies: bool = True
+
+
+class Delete(_Model, frozen=True, omit_defaults=True, tag_field="op", tag="delete"):
+    """Delete a resource. `mesh` is ignored for kinds of global scope; `if_version` is as in `Put`."""
+
+    type: str
+    mesh: str
+    name: str
+    if_version: int | None = None
+
+
+Operation = Put | Delete
+
+
+class Stored(_Model, frozen=True):
+    """A resource, and its version: the log index at which it was last written."""
+
+    document: Document
+    version: int
+
+
+class FieldChange(_Model, frozen=True):
+    """One field that differs. `path` is such as `spec.to[0].default.idleTimeout`. Key material is hidden."""
+
+    op: Literal["add", "remove", "replace"]
+    path: str
+    before: Any = msgspec.UNSET
+    after: Any = msgspec.UNSET
+
+
+class Result(_Model, frozen=True):
+    """What a transaction did, or would do, to one resource.
+
+    Attributes:
+        outcome: Only plans report "unchanged"; a write of the same content is "updated".
+        changes: The fields that would change; only in plans.
+        implied: The resource is not named by an operation, such as a default policy of a new mesh; only in plans.
+    """
+
+    type: str
+    mesh: str
+    name: str
+    outcome: Literal["created", "updated", "unchanged", "deleted"]
+    changes: tuple[FieldChange, ...] = ()
+    warnings: tuple[str, ...] = ()
+    implied: bool = False
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        """The kind, mesh and name of the resource."""
+        return self.type, self.mesh, self.name
+
+
+class Written(_Model, frozen=True):
+    """A committed transaction: its log index, which is the new version of its resources, and one result each."""
+
+    index: int
+    results: tuple[Result, ...]
+
+
+class EnvoyChange(_Model, frozen=True):
+    """An Envoy resource that would be added, changed or removed. `type` is its type URL."""
+
+    type: str
+    name: str
+    op: Literal["add", "change", "remove"]
+
+
+class ProxyChange(_Model, frozen=True):
+    """A proxy whose configuration would change."""
+
+    type: str
+    mesh: str
+    name: str
+    op: Literal["add", "change", "remove"]
+    resources: tuple[EnvoyChange, ...]
+    resources_total: int
+
+
+class Plan(_Model, frozen=True):
+    """What a transaction would change in the state at `index`. Lists are limited; each `…_total` counts all.
+
+    Attributes:
+        proxies_reason: Why `proxies` is incomplete, or "".
+        without_identity: The proxies that would have no identity: `mesh`, `name`, `plainText`, `reason`.
+        ended_calls: The calls of the last week that would fail, each with a `message`.
+        ended_calls_reason: Why `ended_calls` is incomplete, or "".
+    """
+
+    index: int
+    results: tuple[Result, ...]
+    proxies: tuple[ProxyChange, ...] = ()
+    proxies_total: int = 0
+    proxies_reason: str = ""
+    without_identity: tuple[dict[str, Any], ...] = ()
+    without_identity_total: int = 0
+    ended_calls: tuple[dict[str, Any], ...] = ()
+    ended_calls_total: int = 0
+    ended_calls_reason: str = ""
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether the transaction would change any resource."""
+        return any(result.outcome != "unchanged" for result in self.results)
+
+
+class Event(_Model, frozen=True):
+    """One change of one resource.
+
+    Attributes:
+        time: RFC 3339, in UTC.
+        previous_version: 0 if the resource was created.
+        via: The replica that received the write.
+        resource: The new document, with key material hidden; None after a deletion, or without the right to read it.
+        changes: The changed fields; only in the history.
+    """
+
+    index: int
+    time: str
+    op: Literal["put", "delete"]
+    type: str
+    mesh: str
+    name: str
+    previous_version: int
+    actor: str
+    reason: str
+    request_id: str
+    via: str
+    resource: Document | None = None
+    changes: tuple[FieldChange, ...] = ()
+
+
+class Snapshot(_Model, frozen=True):
+    """All watched resources at a log index."""
+
+    index: int
+    items: tuple[Document, ...]
+
+
+class Commit(_Model, frozen=True):
+    """The events of one transaction that a watch selects."""
+
+    index: int
+    events: tuple[Event, ...]
+
+
+def decode_response(body: Any, model: type[T]) -> T:
+    """Convert the JSON of a response to `model`. Raises Error if it has another shape."""
+    try:
+        return msgspec.convert(body, model)
+    except msgspec.ValidationError as error:
+        remedy = "check the address, and upgrade the control plane to the release of this client"
+        raise Error(f"unexpected response ({error}); {remedy}") from None

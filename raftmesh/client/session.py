@@ -1,0 +1,293 @@
+"""Requests to the API, through whichever replica of a control plane responds.
+
+Failover: the addresses are tried in turn, beginning with the one that responded last. A write moves on to the next
+address freely only if it was certainly not applied. Otherwise it is sent again only if the control plane recognises
+its request id, and with a warning; if that does not succeed, the outcome is reported as unknown (ADR 83).
+
+Read-your-writes: each request carries the highest log index that the session has seen, and a replica that is behind
+waits until it has reached it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import ssl
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
+from typing import Any, NamedTuple, TypeVar
+from urllib.parse import parse_qs, urlencode, urlsplit
+
+import msgspec
+
+from cp.limits import PAGE_SIZE_MAX
+from cp.net.api_response import Answer, AnswerTooLarge
+from cp.net.headers import INDEX_HEADER, MIN_INDEX_HEADER, REQUEST_ID_HEADER
+from mesh.formats.urls import is_confidential
+from raftmesh.client.contexts import ControlPlane
+from raftmesh.client.errors import ApiError, Error, UnknownOutcome, Unreachable, api_error
+from raftmesh.client.models import Document
+from raftmesh.client.transport import NotSent, Request, RequestFailed, Response, Timeout, local_access, send
+
+log = logging.getLogger("raftmesh.client")
+
+T = TypeVar("T")
+ITEMS_MAX = 1_000_000
+TRY_ANOTHER = (502, 503, 504)  # this replica could not serve the request, but another one may
+_DEFAULT_HEADERS = {"User-Agent": "raftmesh", "Accept": "*/*"}
+# These POST requests change nothing, or are meant to be repeated.
+_HARMLESS = frozenset(
+    {
+        *(f"/tokens/{kind}" for kind in ("user", "dataplane", "zone", "join")),
+        *(f"/login/{step}" for step in ("device", "token", "links")),
+        "/global-link/check",
+    }
+)
+
+
+class _Target(NamedTuple):
+    """Where a request goes: the base URL, the headers with the credential, and why there is no local token."""
+
+    url: str
+    headers: Mapping[str, str]
+    problem: str = ""
+
+
+class Session:
+    """The connection of one thread to one control plane. It holds no socket between requests.
+
+    Args:
+        control_plane: The addresses and credentials.
+        timeout_s: The time limit of each request to one replica, in seconds; 0 for none.
+        at: The log index or RFC 3339 time at which every GET reads; "" for the present.
+    """
+
+    def __init__(self, control_plane: ControlPlane, *, timeout_s: float = 60.0, at: str = "") -> None:
+        self._control_plane = control_plane
+        self._at = at
+        self._timeout_s = timeout_s
+        self._addresses = list(control_plane.addresses)  # the one that responded last comes first
+        self._index = 0
+        self._target = _Target(self._addresses[0], {})  # of the last response
+        self._tls: ssl.SSLContext | None = None
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The base URLs of the API, as configured."""
+        return self._control_plane.addresses
+
+    @property
+    def last_url(self) -> str:
+        """The base URL of the last response."""
+        return self._target.url
+
+    @property
+    def has_token(self) -> bool:
+        """Whether the last request had a token."""
+        return self._target.headers.get("Authorization", "").startswith("Bearer ")
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        *,
+        body: Any = None,
+        params: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+        missing_ok: bool = False,
+    ) -> Answer:
+        """Send any request of the API, with `body` as JSON, and return the status, decoded body and headers.
+
+        A 304 counts as success; with `missing_ok`, a 404 does too.
+
+        Raises:
+            ApiError: The control plane refused the request.
+            Unreachable: No replica responded, and nothing was written.
+            UnknownOutcome: A write may have been applied.
+        """
+        query = {"at": self._at, **(params or {})} if self._at and method == "GET" else params or {}
+        request = self._request(method, path, query, headers or {}, body)
+        is_write = method != "GET" and path not in _HARMLESS and query.get("dryRun") != "true"
+        answer = self._with_failover(request, Response.read, None, is_write=is_write)
+        if answer.status < 300 or answer.status == 304 or (missing_ok and answer.status == 404):
+            return answer
+        raise self._error(answer)
+
+    def items(
+        self, path: str, params: Mapping[str, str] | None = None, *, pin: bool = False
+    ) -> list[Document]:
+        """Return the items of all pages of a list; with `pin`, all read at one log index. Raises Error."""
+        items: list[Document] = []
+        query = {**(params or {}), "size": str(PAGE_SIZE_MAX), "offset": "0"}
+        while True:
+            answer = self.call("GET", path, params=query)
+            page = answer.body.get("items") if isinstance(answer.body, dict) else None
+            if not isinstance(page, list) or not all(isinstance(item, dict) for item in page):
+                raise Error(f"{path}: the response is not a list of resources")
+            items += page
+            if len(items) > ITEMS_MAX:
+                raise Error(f"{path}: more than {ITEMS_MAX} resources")
+            if not (link := str(answer.body.get("next") or "")):
+                return items
+            offset = parse_qs(urlsplit(link).query).get("offset", [""])[0]
+            if not offset.isdecimal() or int(offset) <= int(query["offset"]):
+                raise Error(f"{path}: the link to the next page is invalid: {link[:200]}")
+            query["offset"] = offset
+            if pin and answer.index:
+                query["at"] = str(answer.index)
+
+    @contextlib.contextmanager
+    def stream(
+        self, path: str, params: Mapping[str, str] | None = None, *, silence_s: float | None = None
+    ) -> Iterator[Iterator[bytes]]:
+        """GET a body of any size, as an iterator of its chunks.
+
+        Args:
+            silence_s: The time limit of each read in seconds; by default the session's timeout.
+
+        Raises:
+            ApiError: The control plane refused the request.
+            Unreachable: No replica responded, or the connection broke while the body was read.
+        """
+
+        def receive(response: Response) -> Response | Answer:
+            return response if response.status == 200 else response.read()
+
+        request = self._request("GET", path, params or {}, {}, None)
+        response = self._with_failover(request, receive, self._timeout_s if silence_s is None else silence_s)
+        if isinstance(response, Answer):
+            raise self._error(response)
+        with contextlib.closing(response):
+            try:
+                yield response.chunks()
+            except RequestFailed as error:
+                raise Unreachable(f"{self._addresses[0]}: {error}") from None
+
+    def prefer_next_replica(self) -> None:
+        """Send the next request to another replica first."""
+        self._addresses.append(self._addresses.pop(0))
+
+    def _request(
+        self, method: str, path: str, query: Mapping[str, str], headers: Mapping[str, str], body: Any
+    ) -> Request:
+        """Return a request whose URL lacks the address."""
+        own = {"Content-Type": "application/json"} if body is not None else {}
+        if method != "GET":
+            own[REQUEST_ID_HEADER] = str(uuid.uuid4())
+        if self._index:
+            own[MIN_INDEX_HEADER] = str(self._index)
+        return Request(
+            method,
+            path + (("&" if "?" in path else "?") + urlencode(query) if query else ""),
+            {name.title(): value for name, value in (*own.items(), *headers.items())},
+            None if body is None else msgspec.json.encode(body),
+        )
+
+    def _with_failover(
+        self,
+        request: Request,
+        receive: Callable[[Response], T],
+        silence_s: float | None,
+        *,
+        is_write: bool = False,
+    ) -> T | Answer:
+        """Return what `receive` reads from the first replica that serves the request, else the last 5xx response."""
+        path = request.url.partition("?")[0]
+        failures: list[str] = []
+        unavailable: Answer | None = None
+        may_be_applied = False
+        for address in tuple(self._addresses):
+            if may_be_applied:
+                if request.method == "POST" and path != "/transactions":
+                    break
+                log.warning("%s; sending the write to %s, with the same request id", failures[-1], address)
+            try:
+                response = self._send(address, request, silence_s)
+                log.info("%s %s%s: status %d", request.method, address, path, response.status)
+                if response.status not in TRY_ANOTHER and (response.status < 300 or not may_be_applied):
+                    received = receive(response)
+                    self._addresses.sort(key=lambda each: each != address)
+                    self._index = max(self._index, Answer(response.status, None, response.headers).index)
+                    return received
+                unavailable = response.read()
+            except AnswerTooLarge as error:
+                raise Error(f"{error}; use --size and --offset") from None
+            except RequestFailed as error:
+                failures.append(f"{address}: {error}")
+                log.info("%s %s%s: %s", request.method, address, path, error)
+                may_be_applied |= is_write and not isinstance(error, NotSent)
+                continue
+            failures.append(f"{address}: {self._error(unavailable)}")
+            if (
+                unavailable.status not in TRY_ANOTHER
+            ):  # perhaps refused only because the first attempt was applied
+                break
+            # A replica responds with 503 only if it has written nothing; a proxy in front of it cannot know.
+            may_be_applied |= is_write and not (
+                unavailable.status == 503 and INDEX_HEADER in unavailable.headers
+            )
+        if may_be_applied:
+            remedy = "check `raftmesh history` before you repeat it"
+            raise UnknownOutcome(
+                f"the write may or may not have been applied; {remedy}: {'; '.join(failures)}"
+            )
+        if unavailable is None:
+            raise Unreachable(f"cannot reach the control plane: {'; '.join(failures)}")
+        return unavailable
+
+    def _send(self, address: str, request: Request, silence_s: float | None) -> Response:
+        self._tls = self._tls or tls_context(self._control_plane)
+        target = self._target_of(address)
+        headers = {**_DEFAULT_HEADERS, **target.headers, **request.headers}
+        timeout = Timeout(self._timeout_s) if silence_s is None else Timeout(silence_s, per_read=True)
+        response = send(request._replace(url=target.url + request.url, headers=headers), self._tls, timeout)
+        self._target = target
+        return response
+
+    def _target_of(self, address: str) -> _Target:
+        """Add the configured credential; without one, the local token of a replica on this machine.
+
+        This runs before each request, because another program may have taken the port meanwhile.
+        """
+        control_plane = self._control_plane
+        headers = {name.title(): value for name, value in control_plane.headers.items()}
+        if control_plane.token:
+            headers["Authorization"] = f"Bearer {control_plane.token}"
+        if "Authorization" in headers and not is_confidential(address):
+            _warn_of_plain_text(urlsplit(address).hostname or "")
+        if "Authorization" in headers or control_plane.client_cert_file or "@" in urlsplit(address).netloc:
+            return _Target(address, headers)
+        url, token, problem = local_access(address, self._tls, self._timeout_s)
+        return _Target(url, headers | ({"Authorization": f"Bearer {token}"} if token else {}), problem)
+
+    def _error(self, answer: Answer) -> ApiError:
+        """Return the error for a response; with the remedy, if access was denied for lack of the local token."""
+        error = api_error(answer.status, answer.body)
+        if self._target.problem and answer.status in (401, 403):
+            error.args = (
+                f"{error if answer.status == 403 else 'Authentication required'}: {self._target.problem}",
+            )
+        return error
+
+
+def tls_context(control_plane: ControlPlane) -> ssl.SSLContext | None:
+    """Return a context that verifies with the configured CA, the system's, or not at all; None without HTTPS."""
+    if not any(address.startswith("https:") for address in control_plane.addresses):
+        return None  # reading the system's CA certificates takes a while
+    try:
+        context = ssl.create_default_context(cafile=control_plane.ca_cert_file or None)
+        if control_plane.skip_verify:
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        if control_plane.client_cert_file:
+            context.load_cert_chain(control_plane.client_cert_file, control_plane.client_key_file or None)
+    except (OSError, ssl.SSLError) as error:
+        raise Error(f"control plane {control_plane.name!r}: cannot load its TLS files: {error}") from None
+    return context
+
+
+@cache  # once for each host
+def _warn_of_plain_text(host: str) -> None:
+    remedy = "use https (port 5682) with --ca-cert-file"
+    log.warning("the token is sent to %s in plain text, which the network can read; %s", host, remedy)

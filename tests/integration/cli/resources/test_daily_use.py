@@ -1,0 +1,282 @@
+"""What users of kubectl expect: groups of kinds, lists that apply again, undo, edit, and errors with lines."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from pathlib import Path
+
+import orjson
+import pytest
+import yaml
+
+from raftmesh.cli.resources.plan import CHANGES
+from tests.support.cli.resources.apply import WEB, timeout, write
+from tests.support.cli.running import Cli
+from tests.support.cp.worker import Api
+
+RETRY = """type: MeshRetry
+name: again
+spec:
+  to:
+  - targetRef: {kind: Mesh}
+    default:
+      http:
+        numRetries: 3
+"""
+
+
+@pytest.fixture
+async def file(api: Api, cli: Cli, tmp_path: Path) -> str:
+    """A file with a proxy and three policies, which is applied."""
+    await api.mesh()
+    path = write(tmp_path / "all.yaml", WEB, timeout("slow", team="web"), timeout("other"), RETRY)
+    assert (await cli("apply", "-f", path, "--reason", "first", api=api)).status == 0
+    return path
+
+
+async def names(cli: Cli, api: Api, *arguments: str) -> list[str]:
+    ran = await cli("get", *arguments, "-o", "name", api=api)
+    assert ran.status == 0, ran.err
+    return ran.out.split()
+
+
+async def seconds(api: Api, name: str = "slow") -> str:
+    return (await api.get(f"/meshes/default/meshtimeouts/{name}")).json["spec"]["to"][0]["default"][
+        "connectionTimeout"
+    ]
+
+
+# --- get, describe, status, explain -----------------------------------------------------------
+
+
+async def test_groups_of_kinds_and_labels(api: Api, cli: Cli, file: str) -> None:
+    await api.mesh("second")
+    policies = ["meshretry/again", "meshtimeout/other", "meshtimeout/slow"]
+    assert await names(cli, api, "policies") == await names(cli, api, "mr,mt") == policies
+    assert await names(cli, api, "all") == ["mesh/default", "dataplane/web", *policies]
+    assert (
+        await names(cli, api, "all", "-l", "team=web")
+        == await names(cli, api, "meshtimeout/slow")
+        == policies[2:]
+    )
+    assert await names(cli, api, "meshtimeouts", "-l", "team=web", "-m", "second", "-A") == policies[2:]
+    assert await names(cli, api, "policies", "-m", "second") == []
+    heading, row = (await cli("get", "policies", api=api)).out.splitlines()[:2]
+    assert heading.split() == ["TYPE", "MESH", "NAME", "TARGET", "TO", "FROM", "AGE"]
+    assert row.split()[:-1] == ["MeshRetry", "default", "again", "Mesh", "Mesh", "-"]
+    assert (await cli("get", "services", api=api)).out.splitlines()[1].split()[:3] == [
+        "(tag)",
+        "default",
+        "web",
+    ]
+
+
+@pytest.mark.parametrize(("what", "output"), [("meshtimeouts", "yaml"), ("all", "json")])
+async def test_a_list_can_be_applied_again_and_is_unchanged(
+    api: Api, cli: Cli, file: str, what: str, output: str
+) -> None:
+    Path(file).write_text((await cli("get", what, "-o", output, api=api)).out)
+    version = (await cli("get", "meshtimeout", "slow", "-o", "etag", api=api)).out
+    ran = await cli("apply", "-f", file, "-o", "json", api=api)
+    assert {each["outcome"] for each in orjson.loads(ran.out)["results"]} == {"unchanged"}
+    assert (await cli("get", "meshtimeout", "slow", "-o", "etag", api=api)).out == version
+
+
+async def test_watch_prints_what_enters_and_leaves_the_selection(api: Api, file: str) -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "raftmesh.cli",
+        "get",
+        "policies",
+        "-w",
+        "-l",
+        "team=web",
+        "--cp-address",
+        api.base,
+    ]
+    process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
+
+    async def row() -> list[str]:
+        assert process.stdout is not None
+        return (await asyncio.wait_for(process.stdout.readline(), 120)).decode().split()[:4:3]
+
+    try:
+        assert [await row(), await row()] == [["EVENT", "NAME"], ["ADDED", "slow"]]
+        for text in (
+            timeout("other", 1),
+            timeout("slow", 1, team="web"),
+            timeout("slow"),
+            timeout("new", team="web"),
+        ):
+            document = yaml.safe_load(text)
+            await api.put(f"/meshes/default/meshtimeouts/{document['name']}", document)
+        assert [await row() for _ in range(3)] == [
+            ["MODIFIED", "slow"],
+            ["DELETED", "slow"],
+            ["ADDED", "new"],
+        ]
+    finally:
+        process.kill()
+        await process.wait()
+
+
+async def test_describe_and_status(api: Api, cli: Cli, file: str) -> None:
+    policy = (await cli("describe", "meshtimeout", "slow", api=api)).out
+    assert all(
+        part in policy
+        for part in ("  team=web\n", "Selected proxies:\n  web\n", "connectionTimeout: 7s", ": first\n")
+    )
+    assert "  MeshTimeout slow\n" in (await cli("describe", "dataplanes", api=api)).out
+    await api.put(
+        "/meshes/default/secrets/key",
+        {"type": "Secret", "mesh": "default", "name": "key", "data": "c2VjcmV0"},
+    )
+    secret = await cli("describe", "secret/key", api=api)
+    assert "(hidden)" in secret.out and "c2VjcmV0" not in secret.out
+    status = orjson.loads((await cli("status", "-o", "json", api=api)).out)
+    assert status["meshes"] == [
+        {
+            "name": "default",
+            "mtls": "off",
+            "proxies": {"connected": 0, "total": 1},
+            "services": 1,
+            "policies": 3,
+        }
+    ]
+
+
+async def test_explain_describes_kinds_and_fields_without_a_control_plane(cli: Cli) -> None:
+    assert "  spec <object>" in (await cli("explain", "meshtimeout")).out
+    field = await cli("explain", "mt.spec.to.default.http")
+    assert (
+        field.out.startswith("MeshTimeout.spec.to.default.http <object>")
+        and "requestTimeout <duration>" in field.out
+    )
+    assert "      port <integer>" in (await cli("explain", "dataplane", "--recursive")).out
+    assert (await cli("explain", "mt.spec.too")).err.endswith("did you mean to?\n")
+
+
+async def test_misspelled_kinds_and_names_get_a_suggestion(api: Api, cli: Cli, file: str) -> None:
+    await api.mesh("second")
+    assert (await cli("get", "meshtimout", api=api)).err.endswith("\nDid you mean meshtimeout?\n")
+    for command in ("get", "delete", "describe", "edit", "history", "inspect"):
+        assert (await cli(command, "meshtimeout", "slwo", api=api)).err.endswith("\nDid you mean slow?\n"), (
+            command
+        )
+    assert (await cli("get", "mt", "slow", "-m", "second", api=api)).err.endswith(
+        "\nDid you mean --mesh default?\n"
+    )
+
+
+# --- files ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "note"),
+    [
+        ("numRetries: 3", "numRetries: three", '20: expected an integer, but got "three"'),
+        ("numRetries: 3", "numRetrys: 3\n        perTryTimeout: 1s", "20: did you mean numRetries?"),
+        ("MeshRetry", "MeshRetri", "13: did you mean MeshRetry?"),
+        ("kind: Mesh}", "kind: Mesch}", "17: did you mean Mesh?"),
+        ("- targetRef", "- targetRf", "17: is targetRf a misspelling of targetRef?"),
+        ("again", "Not_valid", "14\n"),
+    ],
+)
+async def test_errors_and_warnings_name_the_line_and_a_correction(
+    api: Api, cli: Cli, tmp_path: Path, right: str, wrong: str, note: str
+) -> None:
+    await api.mesh()
+    path = write(tmp_path / "f.yaml", timeout("first"), RETRY.replace(right, wrong))
+    for ran in (
+        await cli("lint", "-f", path),
+        await cli("plan", "-f", path, api=api),
+        await cli("apply", "-f", path, api=api),
+    ):
+        assert f"  at {path}:{note}" in ran.out + ran.err
+
+
+async def test_a_skipped_subfolder_is_reported_and_stops_pruning(api: Api, cli: Cli, tmp_path: Path) -> None:
+    await api.mesh()
+    (tmp_path / "teams/web").mkdir(parents=True)
+    (tmp_path / ".github").mkdir()
+    write(tmp_path / ".github/ci.yml", "on: push\n")
+    write(tmp_path / "c.yaml", timeout("c", owner="git"))
+    write(tmp_path / "teams/web/b.yaml", timeout("b", owner="git"))
+    prune = ("-f", str(tmp_path), "--prune", "-l", "owner=git")
+    whole = await cli("apply", "-R", *prune, api=api)
+    assert (whole.out.count("Created"), whole.err) == (2, "")
+    assert (
+        await cli("apply", "-f", str(tmp_path), api=api)
+    ).err == f"Warning: {tmp_path}/teams was skipped; use -R to read subfolders\n"
+    for command in ("apply", "plan"):
+        ran = await cli(command, *prune, api=api)
+        assert ran.status == 1 and "refusing to prune" in ran.err
+    page = write(tmp_path / "page.txt", (await cli("get", "mt", "--size", "1", "-o", "yaml", api=api)).out)
+    assert "refusing to prune" in (await cli("apply", "-f", page, *prune[2:], api=api)).err
+    (tmp_path / "teams/web/b.yaml").unlink()
+    planned = await cli("plan", "-R", *prune, "--exit-code", "-o", "json", api=api)
+    assert (planned.status, [each["outcome"] for each in orjson.loads(planned.out)["results"]]) == (
+        CHANGES,
+        ["unchanged", "deleted"],
+    )
+    assert await names(cli, api, "mt") == ["meshtimeout/b", "meshtimeout/c"]
+
+
+async def test_the_resources_of_a_file_are_deleted_all_or_none(api: Api, cli: Cli, file: str) -> None:
+    await cli("delete", "meshtimeout/other", api=api)
+    refused = await cli("delete", "-f", file, api=api)
+    assert (refused.status, len(await names(cli, api, "all"))) == (1, 4)
+    ran = await cli("delete", "-f", file, "--ignore-not-found", api=api)
+    assert (ran.out.count("deleted "), await names(cli, api, "all")) == (3, ["mesh/default"])
+
+
+# --- history and undo -------------------------------------------------------------------------
+
+
+async def test_undo_goes_back_one_change_at_a_time(api: Api, cli: Cli, file: str) -> None:
+    for value in (8, 9, 9):  # the last write changes nothing
+        await api.put("/meshes/default/meshtimeouts/slow", yaml.safe_load(timeout("slow", value, team="web")))
+    assert ("nothing was written" in (await cli("undo", api=api)).out, await seconds(api)) == (True, "9s")
+    for expected in ("8s", "7s"):
+        assert ((await cli("undo", "--yes", api=api)).status, await seconds(api)) == (0, expected)
+    newest = (await cli("history", api=api)).out.splitlines()
+    assert "undo of " in newest[0] and newest[2].endswith('"8s" -> "7s"')
+    await cli("undo", newest[0].split()[0], "--yes", api=api)
+    assert await seconds(api) == "8s"
+    assert "nothing to do" in (await cli("rollback", "meshtimeout", "slow", "--to", "0s", api=api)).out
+
+
+# --- edit -------------------------------------------------------------------------------------
+
+
+def use_editor(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, script: str) -> None:
+    (tmp_path / "editor").write_text(script)
+    monkeypatch.setenv("VISUAL", f"sh {tmp_path}/editor")
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+
+
+async def test_edit_shows_an_error_and_lets_the_user_correct_it(
+    api: Api, cli: Cli, file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    use_editor(monkeypatch, tmp_path, "true")
+    assert "cancelled" in (await cli("edit", "mt", "slow", api=api)).out
+    use_editor(
+        monkeypatch,
+        tmp_path,
+        """grep -q Error "$1" && new=8s || new=-1s; sed -i -E "s/(Timeout: )\\S+s$/\\1$new/" "$1" """,
+    )
+    ran = await cli("edit", "mt", "slow", api=api)
+    assert (ran.status, await seconds(api)) == (0, "8s"), ran.err
+
+
+async def test_edit_keeps_a_concurrent_change_and_saves_the_text(
+    api: Api, cli: Cli, file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    theirs = write(tmp_path / "theirs.yaml", timeout("slow", 1))
+    meanwhile = f"{sys.executable} -m raftmesh.cli apply -f {theirs} --cp-address {api.base}"
+    use_editor(monkeypatch, tmp_path, f'sed -i s/7s/8s/ "$1"; {meanwhile}')
+    ran = await cli("edit", "mt", "slow", api=api)
+    assert (ran.status, await seconds(api)) == (1, "1s")
+    assert "connectionTimeout: 8s" in Path(ran.err.split()[-1]).read_text()

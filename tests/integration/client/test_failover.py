@@ -1,0 +1,98 @@
+"""A write whose response is lost is applied once, and is never reported as failed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from urllib.parse import urlsplit
+
+import pytest
+from aiohttp import web
+
+import raftmesh
+from tests.support.cli.running import Cli, Host
+from tests.support.cp.worker import Api
+
+MESH = {"type": "Mesh", "name": "m", "skipCreatingInitialPolicies": ["*"]}
+
+
+@contextlib.asynccontextmanager
+async def losing_responses(api: Api) -> AsyncIterator[str]:
+    """The address of a relay that passes writes on to the API, and closes the connection when the response comes."""
+
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer):
+            if (head := await reader.readuntil(b"\r\n\r\n")).startswith(b"GET /login/local"):
+                writer.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n")
+                return
+            size = head.lower().partition(b"content-length: ")[2].partition(b"\r")[0]
+            response, request = await asyncio.open_connection("127.0.0.1", urlsplit(api.base).port)
+            with contextlib.closing(request):
+                request.write(head + await reader.readexactly(int(size or 0)))
+                await response.readuntil(b"\r\n\r\n")
+
+    async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
+        yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+
+async def test_a_transaction_is_sent_again_with_a_warning_and_applied_once(
+    open_api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with losing_responses(open_api) as lossy:
+        written = await asyncio.to_thread(raftmesh.connect(lossy, open_api.base).apply, MESH)
+    assert [result.outcome for result in written.results] == ["created"]
+    assert [event["index"] for event in (await open_api.get("/history?type=Mesh")).json["items"]] == [
+        written.index
+    ]
+    assert "with the same request id" in caplog.text
+
+
+async def test_a_deletion_that_was_applied_is_not_reported_as_not_found(open_api: Api, cli: Cli) -> None:
+    await open_api.mesh("m")
+    async with losing_responses(open_api) as lossy:
+        ran = await cli("delete", "mesh", "m", "--cp-address", lossy, api=open_api)
+    assert (await open_api.get("/meshes/m")).status == 404
+    assert ran.status == 1 and "Error: the write may or may not have been applied" in ran.err
+    assert ran.err.startswith(f"Warning: {lossy}: ")
+
+
+async def test_a_write_that_is_not_recognised_by_its_id_is_not_repeated(
+    open_api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with losing_responses(open_api) as lossy:
+        client = raftmesh.connect(lossy, open_api.base)
+        with caplog.at_level("INFO", "raftmesh.client"), pytest.raises(raftmesh.UnknownOutcome):
+            await asyncio.to_thread(client.call, "POST", "/cluster/encryption/rotate", body={})
+    assert lossy in caplog.text and open_api.base not in caplog.text
+
+
+async def test_what_cannot_have_been_applied_moves_on_without_a_warning(
+    open_api: Api, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with losing_responses(open_api) as lossy:
+        plan = await asyncio.to_thread(raftmesh.connect(lossy, open_api.base).plan, [raftmesh.Put(MESH)])
+    refusing = raftmesh.connect("http://127.0.0.1:1", open_api.base)
+    assert plan.has_changes and (await asyncio.to_thread(refusing.apply, MESH)).index
+    assert [
+        record
+        for record in caplog.records
+        if record.name == "raftmesh.client" and record.levelname == "WARNING"
+    ] == []
+
+
+async def test_each_request_requires_the_highest_index_that_was_seen(host: Host) -> None:
+    required, indexes = [], ["7", "5", "9"]
+
+    async def respond(request: web.Request) -> web.Response:
+        required.append(request.headers.get("X-Raftmesh-Min-Index"))
+        return web.json_response({}, headers={"X-Raftmesh-Index": indexes.pop(0)})
+
+    client = raftmesh.connect(await host(respond))
+    for _ in range(3):
+        await asyncio.to_thread(client.call, "GET", "/")
+    assert required == [None, "7", "7"]
+
+
+def test_the_representation_of_a_control_plane_has_no_credentials() -> None:
+    assert "s3cret" not in repr(raftmesh.ControlPlane(token="s3cret", headers={"Cookie": "s3cret"}))
