@@ -49,7 +49,8 @@ def _entry(policy: Meta, entry: Json, path: str) -> Json:
     if target["kind"] not in TARGET_KINDS:
         raise NotConfined(f"{path}.targetRef.kind: must be one of {', '.join(TARGET_KINDS)}")
     labels, port = _labels(policy, target, f"{path}.targetRef")
-    if not labels.get(DISPLAY_NAME) or labels.get(K8S_NAMESPACE) != policy.namespace:
+    labels.setdefault(K8S_NAMESPACE, policy.namespace)  # a producer of Kuma 3.0 may leave it out
+    if not labels.get(DISPLAY_NAME) or labels[K8S_NAMESPACE] != policy.namespace:
         raise NotConfined(f"{path}.targetRef: must name a resource in the namespace {policy.namespace!r}")
     ref = {"kind": target["kind"], "labels": labels}
     if section := target.get("sectionName") or (port and str(port)):

@@ -46,6 +46,7 @@ def spec_of(copy: Outgoing) -> Json:
         (WEB | {"sectionName": "http"}, {"sectionName": "http"}),
         (WEB | {"name": "web_shop_svc_80"}, {"sectionName": "http"}),
         ({"kind": "MeshService", "labels": labels("web")}, {}),
+        ({"kind": "MeshService", "labels": {"kuma.io/display-name": "web"}}, {}),
     ],
 )
 @pytest.mark.parametrize("rules", [WEST, ToZone(kuma_2_14("west")), ToZone(kuma_3_0("west"))])
@@ -97,7 +98,8 @@ NOT_CONFINED = [
     (timeout({"kind": "MeshExternalService", "name": "web"}), "targetRef.kind"),
     (timeout(WEB, WEB | {"namespace": "other"}), "to[1].targetRef: must name"),
     (timeout(WEB | {"name": "bank_other_svc_80"}), "must name"),
-    (timeout({"kind": "MeshService", "labels": {"kuma.io/display-name": "web"}}), "must name"),
+    (timeout({"kind": "MeshService", "labels": {"app": "web"}}), "must name"),
+    (timeout({"kind": "MeshService", "labels": labels("web", namespace="other")}), "must name"),
     (timeout(OF_WEST), "another zone"),
     (route(backendRefs=[OF_WEST | {"port": 80}]), "another zone"),
     (route(backendRefs=[WEB]), "port: must be set"),
