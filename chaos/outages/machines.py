@@ -63,7 +63,7 @@ class Machine:
 
     def pids(self, text: str = "") -> list[int]:
         """Its processes with `text` in their command line, such as "child store", "child worker" or "envoy"."""
-        own, found = os.stat(f"/run/netns/{self.network.namespace(self.number)}").st_ino, []
+        own, found = os.stat(self.network.path(self.number)).st_ino, []
         for path in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):  # it has ended
                 line = (path / "cmdline").read_text().replace("\0", " ")

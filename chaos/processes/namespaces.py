@@ -47,13 +47,17 @@ class Network:
     def namespace(self, number: int) -> str:
         return f"{self.tag}-{number}"
 
+    def path(self, number: int) -> str:
+        """The file of a namespace."""
+        return f"/run/netns/{self.namespace(number)}"
+
     def inside(self, number: int, command: Sequence[str]) -> list[str]:
         """Start `command` in the namespace of replica `number`.
 
         Not with `ip netns exec`, because that copies all mounts: an unmounted disk would
         stay mounted there.
         """
-        return ["nsenter", f"--net=/run/netns/{self.namespace(number)}", *command]
+        return ["nsenter", f"--net={self.path(number)}", *command]
 
     async def add(self) -> int:
         """Create one more namespace, and return its number."""
@@ -61,15 +65,9 @@ class Network:
         await self._connect(number)
         return number
 
-    @contextlib.contextmanager
-    def entered(self, number: int) -> Iterator[None]:
-        """The sockets that this thread creates in the block, which must not await, belong to that namespace."""
-        with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{self.namespace(number)}") as other:
-            _enter(other.fileno())
-            try:
-                yield
-            finally:
-                _enter(own.fileno())
+    def entered(self, number: int) -> contextlib.AbstractContextManager[None]:
+        """As the function `entered`, for one of its namespaces."""
+        return entered(self.path(number))
 
     async def __aenter__(self) -> Network:
         await remove_left_over()
@@ -228,6 +226,17 @@ class Network:
 
     async def _remove(self) -> None:
         await remove(self.tag)
+
+
+@contextlib.contextmanager
+def entered(path: str) -> Iterator[None]:
+    """The sockets that this thread creates in the block, which must not await, belong to the namespace of that file."""
+    with open("/proc/thread-self/ns/net") as own, open(path) as other:
+        _enter(other.fileno())
+        try:
+            yield
+        finally:
+            _enter(own.fileno())
 
 
 def _enter(descriptor: int) -> None:

@@ -1,0 +1,1 @@
+"""A real Kubernetes cluster for tests (docs/kubernetes-rig.md)."""

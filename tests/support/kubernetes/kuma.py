@@ -1,0 +1,70 @@
+"""Installs a real Kuma in a cluster. The images are made of its programs, and kumactl prints the manifests."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import platform
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import yaml
+
+from chaos.commands import run
+from chaos.trials import merged
+from dp.envoy.process import find_envoy
+from tests.support.kubernetes.cluster import Kubernetes
+
+SYSTEM_NAMESPACE = "kuma-system"
+_PROXY_UID = 5678
+_IPTABLES = [
+    f"/usr/sbin/{family}tables{variant}{tool}"
+    for family in ("ip", "ip6")
+    for variant in ("", "-nft")
+    for tool in ("", "-save", "-restore")
+]
+_VALUES = {
+    "global": {"image": {"registry": "rig.test"}},
+    "controlPlane": {
+        "podSecurityContext": {"runAsUser": 65534},  # the image names no user
+        "resources": {"requests": {"cpu": "200m"}, "limits": {"memory": "1Gi"}},
+    },
+}
+
+
+class Programs(NamedTuple):
+    """The paths of the programs of one version."""
+
+    kuma_cp: str
+    kuma_dp: str
+    kumactl: str
+
+
+async def install(cluster: Kubernetes, programs: Programs, values: Mapping[str, Any]) -> None:
+    """Install the control plane, and wait until it is ready. values: of its Helm chart.
+
+    Raises CommandFailed and RigFailed.
+    """
+    values_file = cluster.node.directory / "values.json"
+    values_file.write_text(json.dumps(merged(_VALUES, values)))
+    options = ("--no-config", "--version=1", "--without-kubernetes-connection", f"--values={values_file}")
+    manifests, _ = await asyncio.gather(
+        run(programs.kumactl, "install", "control-plane", *options), _import_images(cluster, programs)
+    )
+    await cluster.apply(*filter(None, yaml.load_all(manifests, yaml.CSafeLoader)), namespace=SYSTEM_NAMESPACE)
+    await cluster.pod(SYSTEM_NAMESPACE, "app=kuma-control-plane")
+
+
+async def _import_images(cluster: Kubernetes, programs: Programs) -> None:
+    users = cluster.node.directory / "passwd"
+    users.write_text(f"root:x:0:0::/:/bin/sh\nkuma-dp:x:{_PROXY_UID}:{_PROXY_UID}::/tmp:/bin/sh\n")
+    extensions = str(Path("/usr/lib", f"{platform.machine()}-linux-gnu", "xtables"))
+    redirection = {each: each for each in (*_IPTABLES, extensions)}
+    images = {
+        "kuma-cp": {"/usr/bin/kuma-cp": programs.kuma_cp},
+        "kuma-dp": {"/usr/bin/kuma-dp": programs.kuma_dp, "/usr/bin/envoy": str(find_envoy(""))},
+        "kuma-init": {"/usr/bin/kumactl": programs.kumactl, **redirection},
+    }
+    for name, files in images.items():
+        await cluster.image(f"rig.test/{name}:1", files | {"/etc/passwd": str(users)}, [next(iter(files))])
