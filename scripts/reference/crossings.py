@@ -52,13 +52,11 @@ def page() -> list[str]:
     dimensions = ((name.replace("_", " "), _values(name, values)) for name, values in DIMENSIONS.items())
     unsupported = ((_combination(each), each.reason, f"`{each.says}`") for each in RULES if each.says)
     impossible = ((_combination(each), each.reason) for each in RULES if not each.says)
-    of_kuma, not_built = (
-        ", ".join(sorted(map(str, each))) for each in (covering.OF_KUMA, covering.NOT_BUILT)
-    )
+    of_kuma = ", ".join(sorted(map(str, covering.OF_KUMA)))
     return [
         _INTRODUCTION,
         _table(("dimension", "values"), dimensions),
-        f"Only tested where the programs of Kuma are given: {of_kuma}. **Not tested by the matrix: {not_built}.**",
+        f"Only tested where the programs of Kuma are given: {of_kuma}.",
         _UNSUPPORTED,
         _table(("combination", "reason", "text"), unsupported),
         _IMPOSSIBLE,

@@ -22,14 +22,16 @@ from chaos.outages.trial import isolated
 from chaos.trials import conduct, outcomes_of
 from tests.crossings import covering
 from tests.crossings.builds import BROKEN
-from tests.crossings.dimensions import DIMENSIONS, Case, Value, word_of
+from tests.crossings.dimensions import DIMENSIONS, Case, OtherZone, Value, word_of
 from tests.crossings.limits import RULES
 from tests.crossings.running import Plan, play
+from tests.support.kubernetes import cluster
 from tests.support.packet_filters import can_redirect
 
 RUN_S = 7_200.0
 BROKEN_WITHIN_S, BROKEN_CASES = 30.0, 2
 PROGRAMS = ("KUMA_CP", "KUMA_DP", "KUMA_CP_3", "KUMA_DP_3")
+INSTALLERS = ("KUMACTL", "KUMACTL_3")
 # Between them, they pass each kind of zone proxy that can have several instances.
 STOPS = (
     "destination=OTHER_ZONE,path=EGRESS,identity=STRICT,protocol=TCP,proxy=DECLARED",
@@ -50,9 +52,7 @@ def _choice(text: str) -> Choice:
 
 
 def _case(text: str) -> Case:
-    case = covering.completed(
-        {name: values[0] for name, values in _choice(text).items()}, covering.NOT_BUILT | covering.OF_KUMA
-    )
+    case = covering.completed({name: values[0] for name, values in _choice(text).items()}, covering.OF_KUMA)
     if case is None:
         raise argparse.ArgumentTypeError(f"no valid case has {text}; see docs/reference/crossings.md")
     return case
@@ -77,13 +77,22 @@ def _parsed(arguments: Sequence[str]) -> argparse.Namespace:
     return parser.parse_args(arguments)
 
 
+def _left_out() -> tuple[frozenset[Value], str]:
+    """The values that this machine cannot run, and why."""
+    if missing := [each for each in PROGRAMS if each not in os.environ]:
+        return covering.OF_KUMA, f"these variables are not set: {', '.join(missing)}"
+    missing = [each for each in INSTALLERS if each not in os.environ]
+    reason = f"these variables are not set: {', '.join(missing)}" if missing else cluster.unavailable()
+    return frozenset({OtherZone.KUBERNETES} if reason else ()), reason
+
+
 def _plan(options: argparse.Namespace) -> Plan:
     plan = Plan(
         options.case or [], worlds_at_once=options.worlds, within_s=options.within, is_verbose=options.verbose
     )
     if options.case:
         return plan
-    with_kuma = os.environ.keys() >= set(PROGRAMS) and not options.build
+    without = covering.OF_KUMA if options.build else _left_out()[0]
     caught_by = BROKEN[options.build].caught_by if options.build else ""
     only = [*options.only, *([_choice(caught_by)] if caught_by else [])]
 
@@ -92,7 +101,7 @@ def _plan(options: argparse.Namespace) -> Plan:
             return False
         return all(getattr(case, name) in values for choice in only for name, values in choice.items())
 
-    cases = (covering.triples if options.triples else covering.pairs)(with_kuma=with_kuma)
+    cases = (covering.triples if options.triples else covering.pairs)(without)
     plan.cases = list(filter(is_chosen, cases))
     if options.build:
         plan.build, plan.within_s = options.build, BROKEN_WITHIN_S
@@ -127,11 +136,9 @@ def main(arguments: Sequence[str]) -> int:
     command = [sys.executable, "-m", "tests.crossings", "--inside"]
     if options.judge:
         return _judge(command)
-    if missing := [each for each in PROGRAMS if each not in os.environ]:
-        print(
-            f"left out, because {', '.join(missing)} are not set: {', '.join(sorted(map(str, covering.OF_KUMA)))}"
-        )
-    print(f"left out, because it has no world yet: {', '.join(map(str, covering.NOT_BUILT))}", flush=True)
+    without, reason = _left_out()
+    if without:
+        print(f"left out: {', '.join(sorted(map(str, without)))}; {reason}", flush=True)
     return int(bool(subprocess.call(isolated([*command, *arguments], all_users=True))))
 
 

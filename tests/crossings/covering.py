@@ -14,10 +14,10 @@ from tests.crossings.dimensions import DIMENSIONS, By, Case, OtherZone, Proxy, V
 from tests.crossings.limits import RULES
 from tests.crossings.rules import Rule
 
-NOT_BUILT: frozenset[Value] = frozenset({OtherZone.KUBERNETES})
-"""Values for which the rig has no world yet. No case has them."""
-OF_KUMA: frozenset[Value] = frozenset({Proxy.KUMA_DP, OtherZone.KUMA})
+OF_KUMA: frozenset[Value] = frozenset({Proxy.KUMA_DP, OtherZone.KUMA, OtherZone.KUBERNETES})
 """Values that need programs of Kuma."""
+LEFT_OUT: tuple[frozenset[Value], ...] = (OF_KUMA, frozenset({OtherZone.KUBERNETES}), frozenset())
+"""The values that a run may have to leave out. Its cases still cover all valid pairs of the others."""
 STORED = Path(__file__).with_name("pairs.txt")  # computing it takes half a minute
 TRIPLE = ("destination", "identity", "policy")
 
@@ -58,15 +58,16 @@ def _stored() -> list[Case]:
     return [case for case in found if not any(rule.matches(case) for rule in RULES)]
 
 
-def pairs(*, with_kuma: bool) -> list[Case]:
-    """The covering array. The cases without a value of OF_KUMA cover all valid pairs of the other values."""
-    return [case for case in _stored() if with_kuma or OF_KUMA.isdisjoint(case)]
+def pairs(without: frozenset[Value] = frozenset()) -> list[Case]:
+    """The covering array. without: one of LEFT_OUT."""
+    return [case for case in _stored() if without.isdisjoint(case)]
 
 
 def store() -> None:
     """Add cases until all valid pairs are covered. The others stay, so a new value or rule changes few."""
-    own = _array(NOT_BUILT | OF_KUMA, pairs(with_kuma=False))
-    cases = _array(NOT_BUILT, list(dict.fromkeys([*own, *_stored()])))
+    cases: list[Case] = []
+    for without in LEFT_OUT:
+        cases = _array(without, list(dict.fromkeys([*cases, *pairs(without)])))
     head = (
         "# Made by `python -m tests.crossings.covering`, which keeps the valid lines. Empty it to get fewer."
     )
@@ -98,9 +99,8 @@ def completed(
     return search(given, rules)
 
 
-def triples(*, with_kuma: bool) -> list[Case]:
+def triples(without: Collection[Value] = ()) -> list[Case]:
     """A case for each valid triple of destination, identity and policy."""
-    without = NOT_BUILT if with_kuma else NOT_BUILT | OF_KUMA
     given = (
         dict(zip(TRIPLE, each, strict=True))
         for each in itertools.product(*map(DIMENSIONS.__getitem__, TRIPLE))
@@ -123,9 +123,7 @@ def witnesses() -> dict[Case, Rule]:
         ]
         for policy in sorted(rule.values["policy"]):
             tries = ({"policy": policy, "by": By.SECTION}, {"policy": policy})
-            if case := next(
-                filter(None, (completed(each, NOT_BUILT | OF_KUMA, others) for each in tries)), None
-            ):
+            if case := next(filter(None, (completed(each, OF_KUMA, others) for each in tries)), None):
                 found[case] = rule
     return found
 

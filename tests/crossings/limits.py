@@ -194,6 +194,20 @@ _OF_KUMA = (
         line={Line.V3},
         path=but(Via.ZONE_DATAPLANES),
     ),
+    impossible(
+        "In Kuma 2.14, a policy that selects a service by labels is not a producer's.",
+        other_zone={OtherZone.KUBERNETES},
+        line={Line.V2},
+        written={Written.PRODUCER},
+        by={By.LABELS},
+    ),
+    impossible(
+        "Kuma 3.0 does not select services by name.",
+        other_zone={OtherZone.KUBERNETES},
+        line={Line.V3},
+        written={Written.PRODUCER},
+        by={By.NAME},
+    ),
     impossible("Kuma 3.0 has no `from`.", other_zone=_KUMA, line={Line.V3}, policy=fields("from")),
     impossible(
         "Kuma 3.0 does not select proxies by name.",

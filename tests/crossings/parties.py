@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 import socket
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from chaos.commands import run
 from chaos.outages import proxies
-from chaos.outages.clusters import START_S
+from chaos.outages.clusters import PROXY_PORT, START_S
 from chaos.outages.machines import THIS_BUILD, Machine
 from dp.dns.message import A, wire
 from dp.envoy.admin import admin_address
-from dp.http.client import requested
+from dp.http.client import Address, requested
 from dp.workdir import BOOTSTRAP
 from tests.crossings.services import SERVICE, Target
 from tests.support.process.hosts import PROXY_UID, as_user
@@ -29,11 +30,15 @@ REDIRECTION = {"redirectPortInbound": 15006, "redirectPortOutbound": 15001}
 
 @dataclass(eq=False)
 class Party:
-    """A proxy. name: of its Dataplane, and its service. spiffe_ids: all that it may present."""
+    """A proxy. name: of its Dataplane, and its service. spiffe_ids: all that it may present.
+
+    root: of the file system that it sees.
+    """
 
     name: str
     machine: proxies.Proxy
     spiffe_ids: Sequence[str] = ()
+    root: Path = Path("/")
     _forwarded: set[Target] = field(default_factory=set)
 
     @property
@@ -46,13 +51,23 @@ class Party:
         return self.machine.directory / LOGS
 
     @property
+    def bootstrap(self) -> Path:
+        """The file with which its Envoy was started."""
+        return self.machine.directory / WORK / BOOTSTRAP
+
+    def file(self, path: Path) -> Path:
+        """Where this process finds a file that the proxy knows by this path."""
+        return self.root / path.relative_to("/")
+
+    @property
     def is_redirected(self) -> bool:
         return "transparentProxying" in self.machine.document["networking"]
 
     async def admin(self, path: str) -> str:
         """The response of its Envoy's admin interface. Raises dp.http.client.Failed and OSError."""
-        address = admin_address((self.machine.directory / WORK / BOOTSTRAP).read_bytes())
+        address = admin_address(self.bootstrap.read_bytes())
         if address.path:  # patiently: a request that is repeated would only queue behind the first
+            address = Address(path=str(self.file(Path(address.path))))
             return (await requested(address, "GET", path, timeout_s=START_S)).text
         return (await proxies.get(self.machine, address.port, path))[1]
 
@@ -89,6 +104,26 @@ async def hide_behind_nat(machine: Machine) -> None:
         f"iptables -w -t nat -A PREROUTING {forward}",
         f"iptables -w -t nat -A OUTPUT {forward}",
     )
+
+
+async def route(machine: Machine, addresses: str, router: Machine) -> None:
+    """Let the machine reach a range of addresses behind another one."""
+    await _on(machine, f"ip route add {addresses} via {router.address}")
+
+
+@contextlib.asynccontextmanager
+async def refusing(machine: Machine, *, every: int) -> AsyncIterator[None]:
+    """In the block, one of `every` connections that the machine opens to others is refused, beginning with the
+    first. Those to its control plane are spared."""
+    rule = (
+        f"OUTPUT -d {machine.network.subnet}.0/24 -p tcp --syn ! --dport {PROXY_PORT} "
+        f"-m statistic --mode nth --every {every} --packet 0 -j REJECT --reject-with tcp-reset"
+    )
+    await _on(machine, f"iptables -w -I {rule}")
+    try:
+        yield
+    finally:
+        await _on(machine, f"iptables -w -D {rule}")
 
 
 async def connect(machine: Machine, address: str, port: int) -> socket.socket:

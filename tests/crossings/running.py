@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import sys
 import time
 import traceback
@@ -13,17 +14,21 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from chaos.outages.proxies import INBOUND_PORTS
 from chaos.outages.rig import Rig
 from chaos.processes.namespaces import Network
 from chaos.trials import RigFailed, path_of
-from tests.crossings import clients
+from tests.crossings import clients, parties
 from tests.crossings.behaviours import BEHAVIOURS
-from tests.crossings.dimensions import Case, Proxy
+from tests.crossings.behaviours.judge import SERVED, identities, outcome, sees
+from tests.crossings.dimensions import Case, OtherZone, Protocol, Proxy
+from tests.crossings.dimensions import Path as Via
+from tests.crossings.kubernetes import ACCOUNT
 from tests.crossings.rules import Rule
 from tests.crossings.scene import Declined, Scene, Target, Violated
-from tests.crossings.services import EAST
+from tests.crossings.services import EAST, NAMESPACE, Json
 from tests.crossings.site import Site, with_origin
-from tests.crossings.world import World
+from tests.crossings.world import SIDECARS, World
 
 IN_A_ROW = 4  # calls to each service that must succeed before a case begins
 CALLS_AROUND_A_STOP = 20
@@ -85,6 +90,8 @@ class Run:
                 rule = self.plan.declined.get(case)
                 scene = Scene(world, case, self.plan.within_s, rule.says if rule else "")
                 await self._attempt(f"{world.mesh} {scene.target.name}: {case}", partial(play, scene))
+            if scene.case.other_zone is OtherZone.KUBERNETES:
+                await self._attempt(f"{world.mesh}: calls from a pod", partial(_call_from_pod, scene))
 
     async def _attempt(self, name: str, play: Callable[[], Awaitable[None]]) -> None:
         began, verdict = time.monotonic(), "ok"
@@ -155,6 +162,34 @@ async def _inspect(scene: Scene) -> None:
     await scene.until(f"the API has the statistics of {scene.caller.name}", has_statistics)
 
 
+async def _call_from_pod(scene: Scene) -> None:
+    """The other direction: the pod calls a service of east by its host name, unless a permission there denies its
+    service account; without a MeshIdentity, its namespace."""
+    world, namespace, role = scene.world, scene.target.namespace, SIDECARS[0]
+    pod, _ = await asyncio.gather(world.party(scene.target.sort.zone), world.party(role))
+    is_own = scene.case.path is Via.ZONE_DATAPLANES
+    await (world.party(f"ingress-{EAST}") if is_own else world.site.border(EAST, "ingress"))
+    host = f"{role}.svc.{EAST}.mesh.local"
+
+    async def connect() -> socket.socket:
+        return await parties.connect(pod.machine, await parties.resolve(pod.machine, host), INBOUND_PORTS[0])
+
+    async def observe(_: Target) -> str:
+        response = await clients.send(Protocol.HTTP, connect, host)
+        return "closed" if response.status == clients.CLOSED else outcome(response)
+
+    source = {"kind": "MeshSubset", "tags": {NAMESPACE: namespace}}
+    denial: Json = {"from": [{"targetRef": source, "default": {"action": "Deny"}}]}
+    if world.has_mesh_identity:
+        account = f"spiffe://{world.mesh}.{pod.name}.mesh.local/ns/{namespace}/sa/{ACCOUNT}"
+        denial = {"rules": [{"default": {"deny": identities(account)}}]}
+    await sees(scene, "without a policy", observe, (scene.target, SERVED))
+    await scene.write(denial, "MeshTrafficPermission", EAST)
+    await sees(scene, "with the denial", observe, (scene.target, "closed"))
+    await scene.remove()
+    await sees(scene, "after its deletion", observe, (scene.target, SERVED))
+
+
 async def _stop_zone_proxies(scene: Scene) -> None:
     """No call fails while a second instance of each zone proxy on the path stops in order."""
     outcomes: Counter[str] = Counter()
@@ -185,10 +220,11 @@ async def play(plan: Plan, directory: Path) -> str:
     began = time.monotonic()
     async with Network(0) as network:
         rig = Rig(directory, network, Violated, {})
+        run = Run(Site(rig, plan.build), plan)
         try:
-            run = Run(Site(rig, plan.build), plan)
-            await run.site.start()
-            await run.all()
+            async with contextlib.aclosing(run.site):
+                await run.site.start()
+                await run.all()
         finally:
             await rig.close()
     if run.failures:

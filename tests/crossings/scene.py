@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from chaos.guarantees import Violation
@@ -11,7 +11,17 @@ from chaos.trials import RigFailed, path_of, until
 from tests.crossings import parties
 from tests.crossings.dimensions import By, Case, Path, Written
 from tests.crossings.parties import Party
-from tests.crossings.services import EAST, NAMESPACE, Json, Target, resource
+from tests.crossings.services import (
+    EAST,
+    KUBERNETES_ZONES,
+    NAMESPACE,
+    PORT,
+    SECTION,
+    WEST,
+    Json,
+    Target,
+    resource,
+)
 from tests.crossings.site import with_origin
 from tests.crossings.world import World, caller_of, sorts_of
 
@@ -50,7 +60,7 @@ class Scene:
         self.targets = list(targets.values())
         self.target, self.second, self.spread = targets["target"], targets["second"], targets.get("spread")
         self._within_s, self._says = within_s, says
-        self._written: set[str] = set()
+        self._written: dict[str, tuple[str, Json]] = {}  # (zone, policy) by its path
 
     async def prepare(self) -> None:
         """Start the proxies of the case. Raises RigFailed."""
@@ -88,9 +98,25 @@ class Scene:
         else:
             top, to = (
                 _dataplane(self.caller, By.LABELS if field == "to" else case.by),
-                target.target_ref(case.by),
+                self._target_ref(target),
             )
         return {"targetRef": top} | ({"to": [{"targetRef": to} | given]} if field == "to" else given)
+
+    @property
+    def _is_producer_on_kubernetes(self) -> bool:
+        return self.case.written is Written.PRODUCER and self.target.is_on_kubernetes
+
+    def _target_ref(self, target: Target) -> Json:
+        if not self._is_producer_on_kubernetes:
+            return target.target_ref(self.case.by)
+        section = {"sectionName": SECTION} if self.case.by is By.SECTION else {}
+        return target.ref_in_namespace(self.case.line) | section
+
+    def backend_ref(self, target: Target) -> Json:
+        """For `backendRefs` of the case's route."""
+        if self._is_producer_on_kubernetes:
+            return target.ref_in_namespace(self.case.line) | {"port": PORT}
+        return target.backend_ref
 
     def _gateway(self, target: Target) -> Json:
         if self.case.by is By.LABELS:
@@ -106,33 +132,41 @@ class Scene:
         is_at_server = self.case.policy.field in ("from", "rules")
         return self.target.sort.zone if is_at_server or self.case.written is Written.PRODUCER else EAST
 
-    async def write(self, spec: Mapping[str, Any], kind: str = "", name: str = "") -> list[str]:
-        """Write a policy, by default of the case's kind, and return the warnings. Raises Declined."""
-        labels = {NAMESPACE: self.target.sort.namespace, "kuma.io/policy-role": "producer"}
-        is_producer = self.case.written is Written.PRODUCER
-        document = resource(
-            kind or self.case.policy.kind,
-            self.mesh,
-            f"a-{name or 'case'}",
-            dict(spec),
-            labels if is_producer else {},
-        )
-        (replica,) = (await self.world.site.zone(self._zone)).replicas
-        response = await replica.ask("PUT", path_of(document), with_origin(self._zone, document))
-        if response is None or response.status >= 500:
-            raise RigFailed(f"{replica.name} does not take {path_of(document)}: {response and response.body}")
-        if response.status >= 400:
-            raise Declined(str(response.body))
-        self._written.add(path_of(document))
-        warnings = list(response.body.get("warnings") or ()) if isinstance(response.body, dict) else []
+    async def write(self, spec: Mapping[str, Any], kind: str = "", zone: str | None = None) -> None:
+        """Write a policy, by default of the case's kind and where the case says. Raises Declined."""
+        zone = self._zone if zone is None else zone
+        policy = resource(kind or self.case.policy.kind, self.mesh, "a-case", dict(spec))
+        warnings: Sequence[str] = ()
+        if zone not in KUBERNETES_ZONES.values():
+            warnings = await self._put(zone, policy)
+        elif refusal := await (await self.world.site.kubernetes(zone)).write(policy):
+            raise Declined(refusal)
+        self._written[path_of(policy)] = zone, policy
         if self._says:
             raise Declined("; ".join(warnings))
-        return warnings
+
+    async def _put(self, zone: str, policy: Json) -> Sequence[str]:
+        """The warnings of a control plane that has an API for writes."""
+        if zone == WEST and self.case.written is Written.PRODUCER:
+            policy = policy | {
+                "labels": {NAMESPACE: self.target.namespace, "kuma.io/policy-role": "producer"}
+            }
+        (replica,) = (await self.world.site.zone(zone)).replicas
+        response = await replica.ask("PUT", path_of(policy), with_origin(zone, policy))
+        if response is None or response.status >= 500:
+            raise RigFailed(f"{replica.name} does not take {path_of(policy)}: {response and response.body}")
+        if response.status >= 400:
+            raise Declined(str(response.body))
+        return response.body.get("warnings") or () if isinstance(response.body, dict) else ()
 
     async def remove(self) -> None:
         """Delete all policies that were written."""
         while self._written:
-            await (await self.world.site.zone(self._zone)).call("DELETE", self._written.pop())
+            path, (zone, policy) = self._written.popitem()
+            if zone in KUBERNETES_ZONES.values():
+                await (await self.world.site.kubernetes(zone)).delete(policy)
+            else:
+                await (await self.world.site.zone(zone)).call("DELETE", path)
 
     # --- connections ------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ Json = dict[str, Any]
 
 EAST, WEST = "east", "west"
 KUMA_ZONES = {Line.V2: "north", Line.V3: "south"}
+KUBERNETES_ZONES = {Line.V2: "kube2", Line.V3: "kube3"}
 ZONE_PROXIES = (Path.INGRESS, Path.EGRESS, Path.ZONE_DATAPLANES)
 DOOR, DOOR_PORT = "door", 8000  # the other mesh, its gateway, and the port of its cross-mesh listener
 SERVICE, ORIGIN, ZONE, NAME = (f"kuma.io/{each}" for each in ("service", "origin", "zone", "display-name"))
@@ -37,6 +38,18 @@ class Sort(NamedTuple):
     role: str
 
 
+def other_zone_of(case: Case) -> str:
+    """The name of the other zone of a case."""
+    if case.other_zone is OtherZone.RAFTMESH:
+        return WEST
+    return (KUMA_ZONES if case.other_zone is OtherZone.KUMA else KUBERNETES_ZONES)[case.line]
+
+
+def namespace_of(mesh: str) -> str:
+    """The namespace of a world on Kubernetes."""
+    return f"shop-{mesh}"
+
+
 def sort_of(case: Case, role: str, near: tuple[str, ...]) -> Sort:
     """The sort of a case's service. near: the roles of its hosts if it is in the caller's zone."""
     is_outside = case.destination in (Destination.EXTERNAL, Destination.OTHER_MESH)
@@ -45,8 +58,7 @@ def sort_of(case: Case, role: str, near: tuple[str, ...]) -> Sort:
         or case.destination is Destination.OTHER_ZONE
         or case.other_zone is not OtherZone.RAFTMESH
     )
-    other = WEST if case.other_zone is OtherZone.RAFTMESH else KUMA_ZONES[case.line]
-    zone = other if is_far else EAST
+    zone = other_zone_of(case) if is_far else EAST
     via = case.path if case.path in ZONE_PROXIES else Path.INGRESS if is_far else Path.DIRECT
     has_namespace = (
         zone == WEST and case.destination is Destination.OTHER_ZONE and case.written is not Written.GLOBAL
@@ -80,8 +92,18 @@ class Target:
         return f"s{self.number:04}"
 
     @property
+    def is_on_kubernetes(self) -> bool:
+        return self.sort.zone in KUBERNETES_ZONES.values()
+
+    @property
+    def namespace(self) -> str:
+        return namespace_of(self.mesh) if self.is_on_kubernetes else self.sort.namespace
+
+    @property
     def service_name(self) -> str:
         """The name by which policies know it."""
+        if self.is_tag and self.is_on_kubernetes:
+            return f"{self.name}_{self.namespace}_svc_{PORT}"
         return DOOR if self.sort.destination is Destination.OTHER_MESH else self.name
 
     @property
@@ -109,12 +131,13 @@ class Target:
     def host(self) -> str:
         """The host name in requests. The other mesh's gateway routes by it."""
         zone = "" if self.sort.zone == EAST else f".{self.sort.zone}"
+        namespace = f".{self.namespace}" if self.is_on_kubernetes else ""
         return self.name + {
-            Destination.TAG: ".mesh",
+            Destination.TAG: f"{namespace}.svc.{PORT}.mesh" if namespace else ".mesh",
             Destination.OTHER_MESH: f".{DOOR}.test",
             Destination.MULTI_ZONE: ".mzsvc.mesh.local",
             Destination.EXTERNAL: ".extsvc.mesh.local",
-        }.get(self.sort.destination, f".svc{zone}.mesh.local")
+        }.get(self.sort.destination, f"{namespace}.svc{zone}.mesh.local")
 
     @property
     def dialed(self) -> tuple[str, int]:
@@ -126,7 +149,7 @@ class Target:
     @property
     def labels(self) -> dict[str, str]:
         """Those that select it."""
-        place = {ZONE: self.sort.zone, NAMESPACE: self.sort.namespace} if self.kind == "MeshService" else {}
+        place = {ZONE: self.sort.zone, NAMESPACE: self.namespace} if self.kind == "MeshService" else {}
         return {NAME: self.name} | {label: value for label, value in place.items() if value}
 
     @property
@@ -142,6 +165,12 @@ class Target:
             return {"kind": self.kind, "name": self.service_name}
         return {"kind": self.kind, "labels": self.labels} | (
             {"sectionName": SECTION} if by is By.SECTION else {}
+        )
+
+    def ref_in_namespace(self, line: Line) -> Json:
+        """How a producer on Kubernetes must refer to it."""
+        return {"kind": self.kind} | (
+            {"name": self.name} if line is Line.V2 else {"labels": {NAME: self.name}}
         )
 
     def outbound(self) -> Json:
@@ -179,7 +208,8 @@ class Target:
             "selector": {"dataplaneLabels": {"matchLabels": selected}},
             "ports": [port | {"targetPort": self.inbound_port}],
         }
-        found = [(sort.zone, resource("MeshService", self.mesh, self.name, spec, labels))]
+        service = resource("MeshService", self.mesh, self.name, spec, labels)
+        found = [] if self.is_on_kubernetes else [(sort.zone, service)]  # there, it is made of a Service
         if sort.destination is Destination.MULTI_ZONE:
             spec = {"selector": {"meshService": {"matchLabels": {NAME: self.name}}}, "ports": [port]}
             found.append(("", resource(self.kind, self.mesh, self.name, spec, labels)))

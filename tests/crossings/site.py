@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import os
 from collections.abc import Awaitable, Callable, Mapping
@@ -15,13 +16,15 @@ from chaos.outages.machines import Machine
 from chaos.outages.proxies import Proxy
 from chaos.outages.rig import STRICT_MTLS, Rig
 from chaos.trials import at_start, path_of, until
-from tests.crossings import builds
+from tests.crossings import builds, parties
 from tests.crossings.dimensions import Line
+from tests.crossings.kubernetes import KubernetesZone
 from tests.crossings.parties import LOGS, WORK, Party
 from tests.crossings.services import (
     DOOR,
     DOOR_PORT,
     EAST,
+    KUBERNETES_ZONES,
     KUMA_ZONES,
     ORIGIN,
     SERVICE,
@@ -29,9 +32,11 @@ from tests.crossings.services import (
     Json,
     mesh_gateway,
 )
+from tests.support.kubernetes.kuma import Programs
 
 T = TypeVar("T")
 _LINES = {zone: line for line, zone in KUMA_ZONES.items()}
+_ON_KUBERNETES = {zone: line for line, zone in KUBERNETES_ZONES.items()}
 
 
 class Once:
@@ -55,7 +60,7 @@ class Site:
 
     def __init__(self, rig: Rig, build: str) -> None:
         self.rig, self.numbers = rig, itertools.count(1)
-        self._once = Once()
+        self._once, self._exits = Once(), contextlib.AsyncExitStack()
         self.creating = asyncio.Lock()  # keys are generated for each mesh; many at once outlast a request
         self._environs: Mapping[str, Mapping[str, str]] = {
             zone: at_start(rig.directory / f"build-of-{zone}", builds.become, zone, build)
@@ -65,6 +70,25 @@ class Site:
     async def start(self) -> None:
         self.stranger = await self.rig.machine(Machine, "stranger")
         self.top = await self.rig.cluster("global", 1, {"mode": "global"})
+
+    async def aclose(self) -> None:
+        await self._exits.aclose()
+
+    async def kubernetes(self, name: str) -> KubernetesZone:
+        """A zone on Kubernetes. The stranger reaches its pods."""
+
+        async def start() -> KubernetesZone:
+            line, node = _ON_KUBERNETES[name], await self.rig.machine(Machine, name)
+            zone = KubernetesZone(name, line, node)
+            self._exits.push_async_callback(zone.cluster.aclose)
+            permissions = {"withoutToken": True, "from": [f"{node.address}/32"], "producerPolicies": True}
+            await self.top.call("PUT", f"/zone-links/{name}/permissions", permissions)
+            await parties.route(self.stranger, zone.cluster.pod_range, node)
+            programs = Programs(*(program(each, line) for each in ("KUMA_CP", "KUMA_DP", "KUMACTL")))
+            await zone.start(programs, self.top)
+            return zone
+
+        return await self._once(name, start)
 
     async def zone(self, name: str) -> Cluster:
         """The control plane of a zone; "" is Global."""
@@ -93,7 +117,10 @@ class Site:
         await (await self.zone(zone)).put(*(with_origin(zone, each) for each in documents))
 
     async def until_has(self, zone: str, document: Json) -> None:
-        """Wait until a zone has a resource under this name. Raises RigFailed."""
+        """Wait until a zone has a resource under this name; on Kubernetes, a Mesh. Raises RigFailed."""
+        if zone in _ON_KUBERNETES:
+            await (await self.kubernetes(zone)).until_has_mesh(document["name"])
+            return
         (replica,) = (await self.zone(zone)).replicas
 
         async def has() -> bool:
@@ -137,6 +164,8 @@ class Site:
         name = f"{kind}-{zone}-{number}"
 
         async def start() -> Party:
+            if zone in _ON_KUBERNETES:
+                return await (await self.kubernetes(zone)).ingress()
             proxy = await self.rig.proxy(await self.zone(zone), name, start=False)
             await self._start(zone, proxy)
             return Party(name, proxy)

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from chaos.commands import CommandFailed
 from chaos.outages import proxies
 from chaos.outages.clusters import START_S
-from chaos.outages.proxies import BORDER_PORT
+from chaos.outages.proxies import APPLICATION_PORT, BORDER_PORT, INBOUND_PORTS
 from chaos.outages.rig import STRICT_MTLS
 from chaos.trials import until
 from tests.crossings import parties
@@ -26,6 +26,7 @@ from tests.crossings.dimensions import Case, Destination, Identity, Line, OtherZ
 from tests.crossings.parties import BEHIND_NAT, REDIRECTION, Party
 from tests.crossings.services import (
     EAST,
+    KUBERNETES_ZONES,
     KUMA_ZONES,
     SERVICE,
     Json,
@@ -79,7 +80,7 @@ class World:
     def __init__(self, site: Site, cases: Sequence[Case], mesh: str = "") -> None:
         self.site, self.identity, self.line = site, cases[0].identity, cases[0].line
         self.mesh = mesh or f"{self.identity.name.lower().replace('_', '-')}-{self.line[0]}"
-        self.mesh += "" if cases[0].other_zone is OtherZone.RAFTMESH else "k"
+        self.mesh += {OtherZone.KUMA: "k", OtherZone.KUBERNETES: "p"}.get(cases[0].other_zone, "")
         # The zone proxies of a mesh take precedence as soon as they exist, so their cases are the last.
         self.cases = sorted(
             cases, key=lambda case: (case.path is Path.ZONE_DATAPLANES, case.path is Path.EGRESS)
@@ -87,7 +88,7 @@ class World:
         sorts = dict.fromkeys(sort for case in self.cases for sort in sorts_of(case).values())
         self.targets = {sort: Target(self.mesh, next(site.numbers), sort) for sort in sorts}
         self.zones = sorted({EAST, *(sort.zone for sort in sorts)})
-        self.has_kuma = KUMA_ZONES[self.line] in self.zones
+        self.has_kuma = cases[0].other_zone is not OtherZone.RAFTMESH
         self._once, self._machines, self._uses_egress = Once(), list[proxies.Proxy](), False
 
     # --- the mesh ---------------------------------------------------------------------------------
@@ -111,7 +112,8 @@ class World:
         async with site.creating:
             await site.write("", mesh | mesh_fields)
         if self.identity is Identity.MESH_IDENTITY:
-            await site.write("", resource("MeshIdentity", self.mesh, "main", IDENTITY))
+            # On Kubernetes, Kuma cannot generate the CAs of two identities with one name, even in different meshes.
+            await site.write("", resource("MeshIdentity", self.mesh, f"of-{self.mesh}", IDENTITY))
         for zone in self.zones:
             await site.until_has(zone, mesh)
         if self.identity is Identity.MIGRATION:
@@ -199,6 +201,13 @@ class World:
     async def _start(self, role: str) -> Party:
         kind, _, style = role.partition("-")
         zone = next((each for each in self.zones if each in (kind, style)), EAST)
+        if zone in KUBERNETES_ZONES.values():
+            cluster = await self.site.kubernetes(zone)
+            if kind == "ingress":
+                return await cluster.ingress_of(self.mesh)
+            return await cluster.server(
+                self.mesh, [each for each in self.targets.values() if each.is_on_kubernetes]
+            )
         machine = await self.site.machine(zone, f"{self.mesh}-{role}")
         self._machines.append(machine)
         networking: Json = {"address": machine.address}
@@ -248,7 +257,14 @@ class World:
 
     async def _serve(self, role: str, machine: proxies.Proxy) -> list[Json]:
         """Start the applications behind a proxy, and return its inbounds. The first one gives the proxy its name."""
-        inbounds: list[Json] = [{"port": 10_000, "servicePort": 8080, "tags": {SERVICE: role}}]
+        inbounds: list[Json] = [
+            {
+                "port": INBOUND_PORTS[0],
+                "servicePort": APPLICATION_PORT,
+                "serviceAddress": "127.0.0.1",
+                "tags": {SERVICE: role},
+            }
+        ]
         for sort, target in self.targets.items():
             if role in sort.hosts:
                 with machine.network.entered(machine.number):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.crossings.applications import Call
+from tests.crossings.applications import EVERYWHERE, Call
 from tests.crossings.behaviours.judge import (
     INJECTED,
     SERVED,
@@ -16,6 +16,7 @@ from tests.crossings.behaviours.judge import (
 )
 from tests.crossings.clients import CLOSED, ask
 from tests.crossings.dimensions import Protocol
+from tests.crossings.parties import refusing
 from tests.crossings.scene import Scene, Target
 
 LIMIT_MS = 150
@@ -43,6 +44,9 @@ async def timeout(scene: Scene) -> None:
 
 async def retry(scene: Scene) -> None:
     """A call whose first attempt fails is served, and the application sees it again."""
+    if not has_requests(scene):
+        await _retry_of_connections(scene)
+        return
 
     async def observe(target: Target) -> str:
         response = await ask(scene, target, call := Call(failures=1))
@@ -54,7 +58,46 @@ async def retry(scene: Scene) -> None:
     await switches(scene, scene.spec(config), observe, "status 200, seen again", "status 503, seen once")
 
 
+async def _retry_of_connections(scene: Scene) -> None:
+    """The network refuses every other connection of the caller's proxy, and yet all calls are served."""
+
+    async def observe(target: Target) -> str:
+        return ", ".join(sorted({str((await ask(scene, target)).status) for _ in range(2)}))
+
+    async with refusing(scene.caller.machine, every=2):
+        await switches(scene, scene.spec({"tcp": {"maxConnectAttempt": 2}}), observe, "200", f"{CLOSED}, 200")
+
+
 async def circuit_breaker(scene: Scene) -> None:
+    """Both of its parts. Without requests, only a connection to another machine can be made to fail."""
+    await _connection_limits(scene)
+    if has_requests(scene) or scene.case.policy.field == "to":
+        await _outlier_detection(scene)
+
+
+async def _outlier_detection(scene: Scene) -> None:
+    """After a call has failed, its instance is ejected: the next call is refused, although it would succeed."""
+
+    async def observe(target: Target) -> str:
+        if has_requests(scene):
+            await ask(scene, target, Call(fails_at=EVERYWHERE))
+        else:
+            async with refusing(scene.caller.machine, every=1):
+                await ask(scene, target)
+        response = await ask(scene, target, call := Call())
+        is_refused = response.status == (503 if has_requests(scene) else CLOSED)
+        return "ejected" if is_refused and not attempts(target, call) else outcome(response)
+
+    detection = {
+        "detectors": {"totalFailures": {"consecutive": 1}},
+        "baseEjectionTime": "300s",
+        "maxEjectionPercent": 100,
+        "healthyPanicThreshold": 0,
+    }
+    await switches(scene, scene.spec({"outlierDetection": detection}), observe, "ejected")
+
+
+async def _connection_limits(scene: Scene) -> None:
     """Of several calls at a time, some are served, and the others are refused before they reach the application."""
 
     async def observe(target: Target) -> str:

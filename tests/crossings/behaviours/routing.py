@@ -41,7 +41,7 @@ async def http_route(scene: Scene) -> None:
         "path": {"type": "PathPrefix", "value": "/"},
         "headers": [{"name": "x-route", "value": "second"}],
     }
-    rule = {"matches": [match], "default": {"backendRefs": [scene.second.backend_ref]}}
+    rule = {"matches": [match], "default": {"backendRefs": [scene.backend_ref(scene.second)]}}
 
     async def observe(target: Target) -> str:
         return f"{await _service(scene, target, {'x-route': 'second'})}, {await _service(scene, target)}"
@@ -53,7 +53,7 @@ async def http_route(scene: Scene) -> None:
 
 async def tcp_route(scene: Scene) -> None:
     """Connections go to another service."""
-    spec = scene.spec(None, rules=[{"default": {"backendRefs": [scene.second.backend_ref]}}])
+    spec = scene.spec(None, rules=[{"default": {"backendRefs": [scene.backend_ref(scene.second)]}}])
     await switches(scene, spec, partial(_service, scene), "second", "first", scene.target)
 
 

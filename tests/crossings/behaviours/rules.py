@@ -27,7 +27,7 @@ RULES: tuple[Rule, ...] = (
     unsupported(
         "These settings are for requests, and proxies see only bytes of a port that is declared as `tcp`.",
         says="the protocol tcp",
-        policy=kinds("MeshFaultInjection", "MeshHTTPRoute", "MeshRetry"),
+        policy=kinds("MeshFaultInjection", "MeshHTTPRoute"),
         protocol=_BYTES,
     ),
     impossible(

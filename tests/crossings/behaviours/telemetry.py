@@ -31,6 +31,7 @@ async def access_log(scene: Scene) -> None:
     is_outbound = scene.case.policy.field == "to"
     proxy = scene.caller if is_outbound else scene.server
     path = proxy.log_dir / f"{uuid.uuid4().hex}.log"
+    file = proxy.file(path)
     start = f"{'OUTBOUND' if is_outbound else 'INBOUND'} {scene.mesh} "
     lines = set() if has_requests(scene) else {f"{start}-"}
     spared: set[str] = set()
@@ -41,7 +42,7 @@ async def access_log(scene: Scene) -> None:
             spared.add(start + call.text())
         response = await ask(scene, target, call := Call())
         lines.add(start + call.text())
-        logged = set(path.read_text().splitlines() if path.exists() else ())
+        logged = set(file.read_text().splitlines() if file.exists() else ())
         if logged & spared:
             raise Violated(f"a call to the neighbour is logged: {min(logged & spared)}")
         return "logged" if logged & lines else f"{outcome(response)}, but the log has {sorted(logged)[:2]}"

@@ -13,7 +13,7 @@ from mesh.registry import KINDS, POLICY_KINDS
 from tests.crossings import covering
 from tests.crossings.behaviours import BEHAVIOURS
 from tests.crossings.builds import BROKEN
-from tests.crossings.covering import NOT_BUILT, OF_KUMA
+from tests.crossings.covering import LEFT_OUT
 from tests.crossings.dimensions import DIMENSIONS, POLICIES, Case, Destination, Policy, Value
 from tests.crossings.limits import RULES
 
@@ -41,14 +41,14 @@ def test_each_kind_of_destination_has_a_row() -> None:
 
 
 def test_each_value_has_a_case() -> None:
-    used = {value for case in covering.pairs(with_kuma=True) for value in case}
-    assert {value for values in DIMENSIONS.values() for value in values} - used == NOT_BUILT, REMEDY
+    used = {value for case in covering.pairs() for value in case}
+    assert {value for values in DIMENSIONS.values() for value in values} == used, REMEDY
 
 
-@pytest.mark.parametrize("with_kuma", [False, True])
-def test_each_valid_pair_is_covered(with_kuma: bool) -> None:
+@pytest.mark.parametrize("without", LEFT_OUT, ids=["without Kuma", "without Kubernetes", "all"])
+def test_each_valid_pair_is_covered(without: frozenset[Value]) -> None:
     """Without the library: for each pair that no case has, a search through all other values finds no valid case."""
-    cases, without = covering.pairs(with_kuma=with_kuma), NOT_BUILT if with_kuma else NOT_BUILT | OF_KUMA
+    cases = covering.pairs(without)
     assert not [case for case in cases for rule in RULES if rule.matches(case)]
     named = ([(name, each) for each in values if each not in without] for name, values in DIMENSIONS.items())
     all_pairs = {pair for one, other in combinations(named, 2) for pair in product(one, other)}
@@ -59,8 +59,8 @@ def test_each_valid_pair_is_covered(with_kuma: bool) -> None:
 
 
 def test_the_search_finds_the_pairs_that_are_valid() -> None:
-    for pair in sorted(pairs_in(covering.pairs(with_kuma=True)[::60])):
-        case = covering.completed(dict(pair), NOT_BUILT)
+    for pair in sorted(pairs_in(covering.pairs()[::60])):
+        case = covering.completed(dict(pair), ())
         assert case is not None and pair in pairs_in([case])
         assert not any(rule.matches(case) for rule in RULES)
 

@@ -1,0 +1,149 @@
+"""A zone of Kuma on Kubernetes. Each world has a namespace there, with a pod that all its Services select.
+
+The applications of the pod run in this process, like all others: their sockets are in its network namespace.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from chaos.commands import CommandFailed
+from chaos.outages.clusters import KDS_PORT, Cluster
+from chaos.outages.machines import Machine
+from chaos.outages.proxies import BORDER_PORT
+from chaos.processes.namespaces import entered
+from chaos.trials import until
+from dp.workdir import BOOTSTRAP
+from tests.crossings.applications import serve
+from tests.crossings.dimensions import Line
+from tests.crossings.parties import Party
+from tests.crossings.services import EAST, PORT, SECTION, ZONE, Json, Target, namespace_of
+from tests.support.kubernetes import kuma
+from tests.support.kubernetes.cluster import BUSYBOX, POLL_S, Kubernetes, Pod
+
+ACCOUNT = "clerk"  # the service account of all pods
+_MESH = "kuma.io/mesh"
+
+
+class PodHost:
+    """A pod, where the machine of a proxy is expected: it has an address, and opens sockets."""
+
+    def __init__(self, pod: Pod, node: Machine) -> None:
+        self.address, self.network, self._pod = pod.address, node.network, pod
+
+    def new_socket(self, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+        """A non-blocking socket of the pod."""
+        with entered(self._pod.network):
+            made = socket.socket(type=kind)
+        made.setblocking(False)
+        return made
+
+
+@dataclass(eq=False)
+class PodParty(Party):
+    """A proxy in a pod, whose `machine` is a PodHost."""
+
+    @property
+    def log_dir(self) -> Path:
+        return Path("/tmp")
+
+    @property
+    def bootstrap(self) -> Path:
+        return next(self.file(Path("/tmp")).rglob(BOOTSTRAP))
+
+
+class KubernetesZone:
+    """All methods raise CommandFailed and RigFailed."""
+
+    def __init__(self, name: str, line: Line, node: Machine) -> None:
+        self.name, self.line, self.cluster = name, line, Kubernetes(node)
+
+    async def start(self, programs: kuma.Programs, global_: Cluster) -> None:
+        """Start the cluster and its control plane; in 2.14 also the ingress for all meshes."""
+        link = {
+            "zone": self.name,
+            "kdsGlobalAddress": f"grpcs://{global_.replicas[0].address}:{KDS_PORT}",
+            "tls": {"kdsZoneClient": {"create": True, "cert": global_.ca_path.read_text()}},
+        }
+        ingress = {"ingress": {"enabled": True, "service": {"type": "NodePort"}}}
+        await self.cluster.start()
+        await kuma.install(
+            self.cluster, programs, {"controlPlane": link} | (ingress if self.line is Line.V2 else {})
+        )
+
+    async def until_has_mesh(self, mesh: str) -> None:
+        async def has() -> str:
+            return await self.cluster.kubectl("get", "mesh", mesh, "--ignore-not-found", "-oname")
+
+        await until(f"{self.name} has the mesh {mesh}", has, poll_s=POLL_S)
+
+    async def write(self, policy: Json) -> str:
+        """Write a policy into the namespace of its mesh. Returns why it is refused, or ""."""
+        mesh = policy["mesh"]
+        try:
+            await self.cluster.apply(
+                _object(policy["type"], policy["name"], mesh, policy["spec"], "kuma.io/v1alpha1")
+            )
+        except CommandFailed as error:
+            return str(error)
+        return ""
+
+    async def delete(self, policy: Json) -> None:
+        kind = f"{policy['type']}.kuma.io"
+        await self.cluster.kubectl("delete", kind, policy["name"], "-n", namespace_of(policy["mesh"]))
+
+    # --- pods -------------------------------------------------------------------------------------
+
+    async def ingress(self) -> Party:
+        """The ZoneIngress."""
+        pod = await self.cluster.pod(kuma.SYSTEM_NAMESPACE, "app=kuma-ingress")
+        return PodParty(pod.name, PodHost(pod, self.cluster.node), root=pod.root("ingress"))
+
+    async def ingress_of(self, mesh: str) -> Party:
+        """Start the ingress of one mesh, which is a Dataplane."""
+        spec = {"type": "NodePort", "selector": {"app": "ingress"}, "ports": [{"port": BORDER_PORT}]}
+        service = _object("Service", "ingress", mesh, spec)
+        service["metadata"]["labels"]["k8s.kuma.io/zone-proxy-type"] = "ingress"
+        return await self._start_pod(mesh, "ingress", [], [service])
+
+    async def server(self, mesh: str, targets: Sequence[Target]) -> Party:
+        """Start the pod that is named after the zone, its Services, and their applications."""
+        ports = [{"name": each.name, "containerPort": each.inbound_port} for each in targets]
+        party = await self._start_pod(mesh, self.name, ports, [self._service(each) for each in targets])
+        for target in targets:
+            listening = party.machine.new_socket()
+            listening.bind(("0.0.0.0", target.inbound_port))
+            listening.listen()
+            name = f"{target.name}-{self.name}"
+            target.applications.append(await serve(target.sort.protocol, listening, name))
+        return party
+
+    def _service(self, target: Target) -> Json:
+        protocol = target.sort.protocol.declared
+        port = {"name": SECTION, "port": PORT, "targetPort": target.name, "appProtocol": protocol}
+        return _object("Service", target.name, target.mesh, {"selector": {"app": self.name}, "ports": [port]})
+
+    async def _start_pod(self, mesh: str, name: str, ports: list[Json], services: Sequence[Json]) -> Party:
+        labels = {"kuma.io/sidecar-injection": "enabled", _MESH: mesh}
+        namespace = {"name": namespace_of(mesh), "labels": labels}
+        container = {"name": "app", "image": BUSYBOX, "command": ["sleep", "86400"], "ports": ports}
+        pod = _object("Pod", name, mesh, {"serviceAccountName": ACCOUNT, "containers": [container]})
+        pod["metadata"]["labels"] = {"app": name}
+        reachable = f"refs: [{{kind: MeshService, labels: {{{ZONE}: {EAST}}}}}]"
+        pod["metadata"]["annotations"] = {"kuma.io/reachable-backends": reachable}
+        await self.cluster.apply_when_ready(
+            {"apiVersion": "v1", "kind": "Namespace", "metadata": namespace},
+            _object("ServiceAccount", ACCOUNT, mesh, None),
+            *services,
+            pod,
+        )
+        running = await self.cluster.pod(namespace_of(mesh), f"app={name}")
+        return PodParty(name, PodHost(running, self.cluster.node), root=running.root("kuma-sidecar"))
+
+
+def _object(kind: str, name: str, mesh: str, spec: Json | None, version: str = "v1") -> Json:
+    metadata = {"name": name, "namespace": namespace_of(mesh), "labels": {_MESH: mesh}}
+    return {"apiVersion": version, "kind": kind, "metadata": metadata} | ({"spec": spec} if spec else {})
