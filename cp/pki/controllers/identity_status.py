@@ -59,7 +59,7 @@ def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s:
     """The resources of a mesh that differ from what its identities need; None: to be deleted. now_s: Unix seconds."""
     for identity in reader.list("MeshIdentity", mesh):
         try:
-            status, trust = _judged(reader, identity, zone, read_file, now_s)
+            status, trust = _status_and_trust(reader, identity, zone, read_file, now_s)
         except NotReadYet:
             continue
         if trust is not None and trust != reader.get(*trust.key):
@@ -70,7 +70,7 @@ def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s:
         yield each.key, None
 
 
-def _judged(
+def _status_and_trust(
     reader: Reader, identity: Resource, zone: str, read_file: ReadFile, now_s: float
 ) -> tuple[MeshIdentityStatus, Resource | None]:
     """The status of an identity, and its MeshTrust. Raises NotReadYet."""

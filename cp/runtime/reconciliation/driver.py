@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Coroutine
 from typing import Generic
 
@@ -96,8 +97,8 @@ class ReconcilerDriver(Generic[K]):
     def _step(self, at: float = 0.0) -> None:
         """Step now. at: the time for which the timer was set; the event loop may be early by its clock's resolution."""
         self._is_soon = True  # what reconcile functions enqueue is covered by the deadline below
-        reconciler, began = self._reconciler, self._loop.time()
-        now = max(began, at)
+        reconciler, began = self._reconciler, time.perf_counter()  # uvloop's clock counts milliseconds
+        now = max(self._loop.time(), at)
         try:
             for attempt in reconciler.step(self._live.view, now):
                 self._tasks.start(attempt.txn.cause, self._write(attempt))
@@ -117,7 +118,7 @@ class ReconcilerDriver(Generic[K]):
         stepped.set()
 
     def _observe(self, began: float) -> None:
-        self._seconds.inc(self._loop.time() - began)
+        self._seconds.inc(time.perf_counter() - began)
         self._depth.set(len(self._reconciler))
         while self._reconciler.results:
             result, count = self._reconciler.results.popitem()
