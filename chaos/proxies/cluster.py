@@ -21,7 +21,7 @@ from chaos.memory.store import MemoryStore
 from chaos.proxies.processes import BEGIN_S, Machine, Process, now
 from chaos.trials import Patches, returns
 from cp.pki.certificates.x509 import self_signed
-from cp.process.worker import Worker
+from cp.process.worker import Component, Worker
 from cp.runtime.settings.loader import load_tree
 from cp.runtime.settings.schema import Config
 from raftstore.errors import Unavailable, UnknownOutcome
@@ -109,11 +109,10 @@ class SimWorker(Worker):
     def open_port(self, host: str, port: int, setting: str) -> socket.socket:
         return cast("socket.socket", self.port)
 
-    async def _serve_api(self, unix_socket: str) -> None:
-        """Operators write through `resources`."""
-
-    async def _serve_diagnostics(self, siblings: Sequence[str]) -> None:
-        """Nobody asks for metrics."""
+    def components(self) -> list[Component]:
+        """Operators write through `resources`, and nobody asks for metrics."""
+        left_out = Worker._serve_api, Worker._serve_diagnostics
+        return [component for component in super().components() if component.start not in left_out]
 
 
 class Link:

@@ -173,9 +173,14 @@ class Worker:
         if there is only one worker.
         """
         self._unix_sockets = unix_sockets
-        for component in (*COMPONENTS, *map(_component_of, discover(CONTROLLER_PACKAGES))):
-            if component.runs_in(self) and (starting := component.start(self)) is not None:
+        for component in self.components():
+            if (starting := component.start(self)) is not None:
                 await starting
+
+    def components(self) -> list[Component]:
+        """Return the components and controllers of this worker, in the order in which they start."""
+        declared = (*COMPONENTS, *map(_component_of, discover(CONTROLLER_PACKAGES)))
+        return [component for component in declared if component.runs_in(self)]
 
     async def stop(self) -> None:
         """Stop accepting connections, finish requests in flight, then close the feed."""
