@@ -13,7 +13,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 from aiohttp import web
@@ -155,16 +155,19 @@ class Worker:
         self._unix_sockets: Sequence[str] = ()
         self.background = self.metrics.background_tasks()
         self.leadership = Leadership(store)
-        # What controllers can get by its class; components add theirs.
-        self._services: list[object] = [
-            store,
+
+    @cached_property
+    def environment(self) -> Environment:
+        """What controllers use. Components add their services to it."""
+        services = [
+            self.store,
             self.metrics,
             self.resources,
             self.connections,
             self._breakers,
             Provisions(self._provided),
         ]
-        self.environment = Environment(config, store, self.live, self.leadership, self._services, number)
+        return Environment(self.config, self.store, self.live, self.leadership, services, self.number)
 
     async def start(self, unix_sockets: Sequence[str] = ()) -> None:
         """Build the view from the feed, then serve. Raises Unusable if a port cannot be opened.
@@ -338,7 +341,7 @@ class Worker:
         server = self.config.dp_server
         opened = self.open_port(server.interface, server.port, "dpServer.port")
         await proxies.start(opened)
-        self._services += (proxies.holds, Progress(source.when_derived, issuer.is_current))
+        self.environment.services.extend((proxies.holds, Progress(source.when_derived, issuer.is_current)))
         if interval_s := self.config.xds_server.consistency_check_interval:
             zone = self.config.multizone.zone.name
             auditor = Auditor(source.source_of, self.connections, zone, self.metrics, interval_s)
@@ -360,7 +363,7 @@ class Worker:
         limits = "monitoringAssignmentServer.limits"
         stop = await serve_port(assignments.app(), opened, settings.limits, limits, tls)
         self._stops.append(stop)
-        self._services.append(assignments)
+        self.environment.services.append(assignments)
 
     async def _serve_zones(self) -> None:
         """Serve the control planes of zones."""
@@ -370,7 +373,7 @@ class Worker:
             return next(iter(self._provided(view, "")), None) is None
 
         server = ZoneServer(self.config, self.store, self.live, is_complete)
-        self._services += (server.reporter, server.reporter.side)
+        self.environment.services.extend((server.reporter, server.reporter.side))
         self._stops.append(server.stop)
         await server.start(self.open_port(kds.interface, kds.grpc_port, "multizone.global.kds.grpcPort"))
 
