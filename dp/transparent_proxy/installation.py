@@ -50,6 +50,7 @@ _PUBLISHED_LATER: Final = (
     "ports that Docker publishes later will go past the proxy, without mTLS or another warning; name the ports of all "
     "inbounds with --protect-inbound-ports"
 )
+_OWN_RESOLVER: Final = "%s names a DNS server of this host, so queries to other servers are not redirected"
 PORTS_SHOWN: Final = 20
 _CAPTURED: Final = (
     "these ports now lead to the proxy, although other rules forward them: %s; name those that are to stay published "
@@ -101,12 +102,22 @@ def without_dns_loop(settings: Settings) -> Settings:
         return settings
     if not has_own_resolver(name_servers(dns.resolv_config_path)):
         return settings
-    log.warning(
-        "%s names a DNS server of this host, so queries to other servers are not redirected",
-        dns.resolv_config_path,
-    )
+    log.warning(_OWN_RESOLVER, dns.resolv_config_path)
     dns = msgspec.structs.replace(dns, capture_all=False)
     return msgspec.structs.replace(settings, redirect=msgspec.structs.replace(redirect, dns=dns))
+
+
+def _redirected_servers(settings: Settings) -> list[str]:
+    """The servers of resolv.conf whose queries are to be redirected. If the first is a resolver of this host, it
+    probably asks the others, and the runner would pass these queries back to it."""
+    redirect = settings.redirect
+    servers = name_servers(redirect.dns.resolv_config_path) if redirect.dns.enabled else []
+    own = [each for each in servers if ipaddress.ip_address(each).is_loopback]
+    is_first = own != servers and own[:1] == servers[:1] and has_own_resolver(own[:1])
+    if not is_first or redirect.outbound.exclude_ports_for_uids:
+        return servers
+    log.warning(_OWN_RESOLVER, redirect.dns.resolv_config_path)
+    return own
 
 
 def without_missing_tcp(settings: Settings) -> Settings:
@@ -126,6 +137,7 @@ def without_missing_tcp(settings: Settings) -> Settings:
 def rules_as_text(settings: Settings, uid: int, *, hardened: bool = False) -> dict[Family, str]:
     """The rules as input of iptables-restore. hardened: see Host."""
     servers = name_servers(settings.redirect.dns.resolv_config_path) if settings.redirect.dns.enabled else []
+    servers = _redirected_servers(settings) if hardened else servers
     comments = not settings.comments.disabled
     return {
         family: restore_text(
@@ -140,8 +152,7 @@ def install(settings: Settings, uid: int, tests: Sequence[Callable[[], None]]) -
 
     Raises BadInput, CannotInstall.
     """
-    dns = settings.redirect.dns
-    servers = name_servers(dns.resolv_config_path) if dns.enabled else []
+    servers = _redirected_servers(settings)
     _check_firewalld(settings)
     used: dict[Family, Filter] = {}
     try:

@@ -17,6 +17,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
@@ -287,3 +288,15 @@ async def test_containers_of_a_virtual_network_are_in_the_mesh(machine: Machine,
             stranger.setblocking(False)
             with pytest.raises(BlockingIOError):
                 stranger.recv(512)
+
+
+def test_a_resolver_of_this_host_reaches_the_next_server(
+    machine: Machine, docker: str, tmp_path: Path
+) -> None:
+    """Its queries would otherwise come back to it through the runner."""
+    (tmp_path / "resolv.conf").write_text(f"nameserver 127.0.0.1\nnameserver {SWITCH}\n")
+    dns = {"enabled": True, "port": 17053, "resolvConfigPath": str(tmp_path / "resolv.conf")}
+    with made_in(machine.host.name, "127.0.0.1", socket.SOCK_DGRAM) as resolver:
+        resolver.bind(("127.0.0.1", 53))
+        install(merged([{"redirect": {"dns": dns}}]), PROXY_UID, [])
+        assert resolved(machine.host.name, SWITCH, "web.mesh") == OUTSIDE
