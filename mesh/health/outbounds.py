@@ -1,16 +1,25 @@
-"""Declared outbounds that cannot work, because their proxy lacks the certificate that the destination needs."""
+"""Declared outbounds that cannot work, because their proxy lacks the certificate that the destination needs, or
+because an external service has taken their tag."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca, intended_identity
+from mesh.proxies.external_access import STANDS_FOR
 from mesh.reader import Reader
 from mesh.resource import MESH, ZONE, Resource
 
 
 def unreachable_outbounds(resource: Resource, reader: Reader) -> Iterator[str]:
-    """One sentence for each outbound of a Dataplane that cannot work; none for other kinds."""
+    """One sentence for each outbound of a Dataplane that cannot work, and for an external service that takes the
+    outbounds of a service of the mesh; none for other kinds."""
+    tag = resource.labels.get(STANDS_FOR) if resource.kind == "MeshExternalService" else None
+    if tag and reader.lookup("dataplane_by_service", resource.mesh, tag):
+        yield (
+            f'labels["{STANDS_FOR}"]: Dataplanes have the service tag {tag!r}, too; their callers now reach this '
+            "external service instead, outside the mesh; remove the label if that is not intended"
+        )
     networking = resource.spec.networking if resource.kind == "Dataplane" else None
     if networking is None or not networking.outbound:
         return

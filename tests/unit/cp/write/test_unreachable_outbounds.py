@@ -6,7 +6,7 @@ import pytest
 
 from cp.write.operations import PutOp
 from tests.support.cp.write.lost_identities import planned
-from tests.support.identity.documents import MTLS, Document, identity, mesh, sidecar
+from tests.support.identity.documents import MTLS, Document, identity, mesh, of_mesh, sidecar
 
 FAR = {"backendRef": {"kind": "MeshService", "labels": {"kuma.io/zone": "far"}, "port": 80}}
 OTHER_MESH = {"tags": {"kuma.io/service": "edge", "kuma.io/mesh": "other"}}
@@ -29,3 +29,11 @@ def test_an_outbound_needs_the_right_certificate(
 ) -> None:
     (result,) = planned(stored, PutOp(sidecar("web", {"port": 1001, **outbound}))).results
     assert any(each.startswith("networking.outbound[0]: has no") for each in result.warnings) == is_warned
+
+
+@pytest.mark.parametrize("tag", ["db", "bank"])
+def test_an_external_service_that_takes_the_tag_of_dataplanes_is_warned_of(tag: str) -> None:
+    spec = {"match": {"port": 80}, "endpoints": [{"address": "192.0.2.1", "port": 80}]}
+    external = of_mesh("MeshExternalService", "bank", **spec) | {"labels": {"raftmesh.io/service": tag}}
+    warnings = planned([mesh(), sidecar("db")], PutOp(external)).results[0].warnings
+    assert any("outside the mesh" in each for each in warnings) == (tag == "db")
