@@ -214,10 +214,6 @@ def validate(resource: Resource, reader: Reader) -> Errors:
     if mesh.zone_egress and (mesh.mtls is None or not mesh.mtls.enabled_backend):
         yield FieldError("mtls", "has to be set when zoneEgress enabled")
     previous = reader.get("Mesh", "", resource.name)
-    if previous is None and "." in resource.name:
-        yield FieldError(
-            "name", "must not contain a dot, which separates mesh and name in the ID of a proxy; use '-'"
-        )
     if previous is not None and not (
         mesh.mtls and is_trusted(reader, resource.name, mesh.mtls.enabled_backend)
     ):

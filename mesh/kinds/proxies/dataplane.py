@@ -80,6 +80,10 @@ def validate(resource: Resource, reader: Reader) -> Errors:
     if networking is None:
         yield FieldError("networking", "must be defined")
         return
+    if "." in resource.mesh:  # which separates mesh and name in the ID of a proxy
+        yield FieldError(
+            "mesh", "a mesh with a dot in its name cannot have proxies; use a mesh with another name"
+        )
     yield from validate_networking(networking, probes=dataplane.probes is not None)
     if networking.gateway is None:
         yield from _metrics(dataplane)

@@ -60,7 +60,7 @@ def test_a_document_with_many_faults_is_not_read_to_its_end() -> None:
     assert len(validate(decode(document))) == ERRORS_MAX
 
 
-def test_a_new_mesh_has_no_dot_in_its_name() -> None:
-    dotted = decode({"type": "Mesh", "name": "a.b"})
-    assert [each.field for each in validate(dotted, view_of([]))] == ["name"]
-    assert validate(dotted, view_of([dotted])) == []
+def test_a_mesh_with_a_dot_in_its_name_has_no_proxies() -> None:
+    networking = {"address": "10.0.0.1", "inbound": [{"port": 80, "tags": {"kuma.io/service": "web"}}]}
+    proxy = decode({"type": "Dataplane", "mesh": "a.b", "name": "web", "networking": networking})
+    assert [each.field for each in validate(proxy)] == ["mesh"]
