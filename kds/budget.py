@@ -14,6 +14,7 @@ from typing import NamedTuple
 from kds.link_status import permissions_of
 from mesh.documents.codec import encode_value
 from mesh.kinds.base import Kds
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.reader import Reader
 from mesh.registry import KINDS
 from mesh.resource import POLICY_ROLE, SERVICE_TAG, Resource, ResourceKey
@@ -118,7 +119,7 @@ def _charge_of(resource: Resource, size: int, reader: Reader) -> _Charge:
 
 def _entries(resource: Resource) -> Iterator[Hashable]:
     """What proxies of other zones get a cluster or a principal for. A service counts once for all ingresses."""
-    if resource.kind == "MeshService":
+    if MESH_SERVICE.owns(resource):
         count = len(resource.spec.ports or ()) + len(resource.spec.identities or ())
         yield from ((resource.key, number) for number in range(count))
     elif resource.kind in ("ZoneIngress", "ZoneServices"):

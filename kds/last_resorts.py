@@ -22,6 +22,10 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES
+from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
+from mesh.kinds.zone import ZONE
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.serving import is_serving
 from mesh.proxies.silence import LAST_RESORT, SILENT, Pair
@@ -61,7 +65,7 @@ class LastResorts:
         """The resource without what is withdrawn; the same object if nothing is."""
         if source.kind not in ("ZoneIngress", "MeshService") or source.key not in self._withdrawn(view):
             return source
-        if source.kind == "MeshService":
+        if MESH_SERVICE.owns(source):
             return replace(source, spec=msgspec.structs.replace(source.spec, state="Unavailable"))
         gone = self._withdrawn(view)[source.key]
         kept = tuple(each for each in source.spec.available_services if (each.mesh, _tags(each)) not in gone)
@@ -89,7 +93,7 @@ class _Zones:
     def __init__(self, view: View, receiver: str, own: str, known: Mapping[ResourceKey, _Offers]) -> None:
         self._view, self._receiver, self._own = view, receiver, own
         self._ingresses: dict[str, list[Resource]] = defaultdict(list)
-        for each in view.list("ZoneIngress"):
+        for each in ZONE_INGRESS.list(view):
             zone = zone_of_proxy(each) or own
             if is_serving(each) and each.spec.is_advertised and self._is_enabled(zone):
                 self._ingresses[zone].append(each)
@@ -99,7 +103,7 @@ class _Zones:
         }
         self._heard = {zone for zone, found in heard.items() if found}
         records = {zone: list(found or self._ingresses[zone]) for zone, found in heard.items()}
-        for part in view.list("ZoneServices"):
+        for part in ZONE_SERVICES.list(view):
             records.get(part.zone, []).append(part)
 
         def offers_in(record: Resource) -> _Offers:
@@ -109,7 +113,7 @@ class _Zones:
         self.offers = {zone: list(map(offers_in, found)) for zone, found in records.items()}
 
     def _is_enabled(self, zone: str) -> bool:
-        known = self._view.get("Zone", "", zone)
+        known = ZONE.get(self._view, "", zone)
         return known is None or known.spec.enabled is not False
 
     # --- services known by tags ---
@@ -173,12 +177,12 @@ class _Zones:
             for key in view.lookup("by_zone", "MeshService", zone)
             if not self._is_reached(key.mesh, zone)
         }
-        for mesh in view.list("Mesh"):
+        for mesh in MESH.list(view):
             silent.update(view.lookup("by_label", "MeshService", mesh.name, SILENT, LAST_RESORT))
         replaced: set[ResourceKey] = set()
         needed: set[ResourceKey] = set()
         for mesh_name in {key.mesh for key in silent}:
-            for whole in view.list("MeshMultiZoneService", mesh_name):
+            for whole in MESH_MULTI_ZONE_SERVICE.list(view, mesh_name):
                 wanted = (whole.spec.selector.mesh_service.match_labels or {}).items()
                 found = [set(view.lookup("by_label", "MeshService", mesh_name, *pair)) for pair in wanted]
                 members = set.intersection(*found) if found else set()

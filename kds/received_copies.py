@@ -38,6 +38,7 @@ from kds.rules.mass_deletion import follows_pods, is_suspicious, meshes_in_use
 from kds.rules.receiver import Refused
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
+from mesh.kinds.mesh import MESH
 from mesh.proxies import mtls_rollout
 from mesh.reader import Reader
 from mesh.records import RETIRED_STATES
@@ -191,7 +192,7 @@ class ReceivedCopies:
             return _problem(key, "; ".join(f"{fault.field}: {fault.reason}" for fault in faults[:3]))
         if refused := self._rule.charge(new, len(encode_value(new)), reader):
             return _problem(key, refused.reason)
-        if key.mesh and reader.get("Mesh", "", key.mesh) is None:
+        if key.mesh and MESH.get(reader, "", key.mesh) is None:
             self._waiting[key] = copy
             return _problem(key, f"mesh {key.mesh!r} does not exist here")
         if self._hold is not None:

@@ -13,6 +13,8 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from kds.rules.held_changes import is_revocation_list, zone_of
+from mesh.kinds.security.meshtls import KIND as MESH_TLS
+from mesh.kinds.security.meshtrafficpermission import KIND as MESH_TRAFFIC_PERMISSION
 from mesh.reader import Reader
 from mesh.records import RETIRED_STATES
 from mesh.records.record import RECORD_KIND
@@ -40,8 +42,8 @@ def remembered(reader: Reader, replaced: Iterable[Resource]) -> Iterator[Resourc
 
 def protects(stored: Resource) -> bool:
     """Whether more is allowed without a resource. A backup from before its creation shows no retired state."""
-    if stored.kind != "MeshTrafficPermission":
-        return stored.kind == "MeshTLS" or is_revocation_list(stored)
+    if not MESH_TRAFFIC_PERMISSION.owns(stored):
+        return MESH_TLS.owns(stored) or is_revocation_list(stored)
     text = msgspec.json.encode(stored.spec)
     return b'"Deny"' in text or b'"deny":' in text
 

@@ -35,7 +35,7 @@ from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADE
 from kds.link_status import epoch_of, is_current
 from kds.port import CallRefused, LiveViews
 from kds.submission import put_of, submit_and_wait, unchanged
-from mesh.kinds.zone import Zone
+from mesh.kinds.zone import ZONE_INSIGHT, Zone
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
 from mesh.records.links import Takeover
@@ -240,7 +240,7 @@ class Takeovers:
 
 def _was_served(view: View, zone: str) -> bool:
     """Whether a zone has connected since the restore, so under a release that did not record it."""
-    insight, epoch = view.get("ZoneInsight", "", zone), epoch_of(view.index)
+    insight, epoch = ZONE_INSIGHT.get(view, "", zone), epoch_of(view.index)
     times = [each.connect_time for each in insight.spec.subscriptions if each.connect_time] if insight else []
     since_ms = min(
         (each.modified_ms for each in view.unordered() if epoch_of(each.version) == epoch), default=0

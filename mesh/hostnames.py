@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from mesh.formats import go_templates
+from mesh.kinds.services.hostnamegenerator import HostnameGenerator
 from mesh.reader import Reader
 from mesh.resource import DISPLAY_NAME, ORIGIN, Resource
 from mesh.work import spend
@@ -30,7 +31,7 @@ class Hostname:
     zones: tuple[str, ...]
 
 
-def selects(generator: Resource, service: Resource, labels: Mapping[str, str]) -> bool:
+def selects(generator: Resource[HostnameGenerator], service: Resource, labels: Mapping[str, str]) -> bool:
     """Whether a generator selects a service that has these labels."""
     selector = generator.spec.selector
     chosen = getattr(selector, SELECTORS[service.kind]) if selector is not None else None
@@ -40,7 +41,7 @@ def selects(generator: Resource, service: Resource, labels: Mapping[str, str]) -
     return all(labels.get(key) == value for key, value in (chosen.match_labels or {}).items())
 
 
-def render(generator: Resource, service: Resource, zone: str) -> str:
+def render(generator: Resource[HostnameGenerator], service: Resource, zone: str) -> str:
     """The host name that a generator gives to a service. zone: used if the service has none.
 
     Raises TemplateError.

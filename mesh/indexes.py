@@ -14,6 +14,10 @@ from types import MappingProxyType
 from typing import Any
 
 from mesh.kinds.base import Kds
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import copy_name
 from mesh.records import FAILURE
 from mesh.records.record import RECORD_KIND
@@ -38,13 +42,13 @@ class Index:
     rule: Rule
 
 
-def _by_tag(dataplane: Resource) -> Iterable[Parts]:
+def _by_tag(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
     for tags in dataplane.spec.tag_sets:
         for tag, value in tags.items():
             yield dataplane.mesh, tag, value
 
 
-def _by_service(dataplane: Resource) -> Iterable[Parts]:
+def _by_service(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
     for tags in dataplane.spec.tag_sets:
         service = tags.get(SERVICE_TAG)
         if service:
@@ -56,7 +60,7 @@ def _by_service_shard(dataplane: Resource) -> Iterable[Parts]:
         yield mesh, SERVICE_SHARDS[zlib.crc32(service.encode()) % len(SERVICE_SHARDS)]
 
 
-def _by_outbound_tag(dataplane: Resource) -> Iterable[Parts]:
+def _by_outbound_tag(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
     """The tags by which outbounds select a subset of a service."""
     networking = dataplane.spec.networking
     for outbound in networking.outbound if networking is not None else ():
@@ -64,10 +68,12 @@ def _by_outbound_tag(dataplane: Resource) -> Iterable[Parts]:
             yield from ((dataplane.mesh, *pair) for pair in outbound.tags.items() if pair[0] != SERVICE_TAG)
 
 
-def inbound_addresses(dataplane: Resource) -> Iterable[Parts]:
+def inbound_addresses(dataplane: Resource[Dataplane]) -> Iterable[Parts]:
     """(mesh, address, port) at which other proxies reach each inbound, as declared."""
     networking = dataplane.spec.networking
-    for inbound in networking.inbound if networking is not None else ():
+    if networking is None:
+        return
+    for inbound in networking.inbound:
         address = networking.reached_at(inbound)
         yield dataplane.mesh, address, str(inbound.port)
 
@@ -138,11 +144,11 @@ def _by_selected(resource: Resource) -> Iterable[Parts]:
 def _selectors(resource: Resource) -> Iterator[Mapping[str, str] | None]:
     """The labels and tags by which a resource selects proxies; their names as the label DISPLAY_NAME."""
     spec = resource.spec
-    if resource.kind == "MeshGateway":
+    if MESH_GATEWAY.owns(resource):
         yield from (each.match for each in spec.selectors)
-    elif resource.kind == "MeshIdentity":
+    elif MESH_IDENTITY.owns(resource):
         yield spec.selector.dataplane.match_labels if spec.selector and spec.selector.dataplane else None
-    elif resource.kind == "MeshService":
+    elif MESH_SERVICE.owns(resource):
         by_name, by_labels = spec.selector.dataplane_ref, spec.selector.dataplane_labels
         yield spec.selector.dataplane_tags
         yield by_labels.match_labels if by_labels else None

@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from mesh.kinds.base import required
+from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import (
     DataplanesByType,
     DataplaneStat,
@@ -24,6 +26,7 @@ from mesh.kinds.observability.insights import (
     ServiceType,
     Stat,
 )
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.overview import Status, dataplane_status, insight_of, zone_proxy_status, zone_status
 from mesh.reader import Reader
 from mesh.registry import KINDS
@@ -73,7 +76,7 @@ def mesh_insight(reader: Reader, mesh: str) -> Resource:
 def _mesh(reader: Reader, mesh: str) -> MeshInsight:
     by_type = {"standard": _Counts(), "gateway_builtin": _Counts(), "gateway_delegated": _Counts()}
     kuma_dp, envoy, issued, supported = _Tally(), _Tally(), _Tally(), _Tally()
-    for dataplane in reader.list("Dataplane", mesh):
+    for dataplane in DATAPLANE.list(reader, mesh):
         insight = insight_of(dataplane, reader)
         status, _ = dataplane_status(dataplane, insight)
         by_type[_proxy_type(dataplane)][status] += 1
@@ -98,7 +101,7 @@ def _mesh(reader: Reader, mesh: str) -> MeshInsight:
     )
 
 
-def _proxy_type(dataplane: Resource) -> str:
+def _proxy_type(dataplane: Resource[Dataplane]) -> str:
     if dataplane.spec.is_builtin_gateway:
         return "gateway_builtin"
     return "gateway_delegated" if dataplane.spec.is_delegated_gateway else "standard"
@@ -144,7 +147,7 @@ def service_insight(reader: Reader, mesh: str) -> Resource:
 def _services(reader: Reader, mesh: str) -> dict[str, Service]:
     proxies: dict[str, list[tuple[Resource, Resource | None]]] = {}
     is_exclusive = _is_exclusive(reader, mesh)
-    for dataplane in reader.list("Dataplane", mesh):
+    for dataplane in DATAPLANE.list(reader, mesh):
         if is_exclusive and not dataplane.spec.is_delegated_gateway:
             continue
         insight = insight_of(dataplane, reader)
@@ -154,7 +157,7 @@ def _services(reader: Reader, mesh: str) -> dict[str, Service]:
 
 
 def _is_exclusive(reader: Reader, mesh: str) -> bool:
-    stored = reader.get("Mesh", "", mesh)
+    stored = MESH.get(reader, "", mesh)
     return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
 
 
@@ -181,25 +184,25 @@ def _service(service: str, proxies: list[tuple[Resource, Resource | None]]) -> S
     )
 
 
-def _serves(dataplane: Resource, insight: Resource | None, service: str) -> bool:
+def _serves(dataplane: Resource[Dataplane], insight: Resource | None, service: str) -> bool:
     """Whether a proxy is connected and has a ready inbound of the service."""
     if insight is None or not insight.spec.is_online:
         return False
-    networking = dataplane.spec.networking
+    networking = required(dataplane.spec.networking)
     if networking.gateway is not None:
         return True
     ready = (each for each in networking.inbound if each.service == service and each.is_ready)
     return any(not insight.spec.is_closed_at(each.port) for each in ready)
 
 
-def _service_type(dataplane: Resource) -> ServiceType:
+def _service_type(dataplane: Resource[Dataplane]) -> ServiceType:
     """The type of a service, given one of its proxies."""
     if dataplane.spec.is_builtin_gateway:
         return "gateway_builtin"
     return "gateway_delegated" if dataplane.spec.is_delegated_gateway else "internal"
 
 
-def _zones(dataplane: Resource, service: str) -> Iterator[str]:
+def _zones(dataplane: Resource[Dataplane], service: str) -> Iterator[str]:
     if dataplane.zone:
         yield dataplane.zone
         return
@@ -213,8 +216,8 @@ def _zones(dataplane: Resource, service: str) -> Iterator[str]:
 
 def global_insight(reader: Reader, now: str) -> Json:
     """The body of `/global-insight`. now: the time of the response, RFC 3339."""
-    meshes = [mesh_insight(reader, mesh.name).spec for mesh in reader.list("Mesh")]
-    services = [service_insight(reader, mesh.name).spec for mesh in reader.list("Mesh")]
+    meshes = [mesh_insight(reader, mesh.name).spec for mesh in MESH.list(reader)]
+    services = [service_insight(reader, mesh.name).spec for mesh in MESH.list(reader)]
     resources = _added((insight.resources for insight in meshes), reader)
     return {
         "createdAt": now,

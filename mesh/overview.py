@@ -11,6 +11,8 @@ from enum import StrEnum
 from typing import Any
 
 from mesh.documents.json_form import plain, rfc3339
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.zone import Zone
 from mesh.naming import kri_of
 from mesh.reader import Reader
 from mesh.registry import KINDS
@@ -56,7 +58,7 @@ def _member(kind: str) -> str:
     return kind[0].lower() + kind[1:]
 
 
-def dataplane_status(dataplane: Resource, insight: Resource | None) -> tuple[Status, list[str]]:
+def dataplane_status(dataplane: Resource[Dataplane], insight: Resource | None) -> tuple[Status, list[str]]:
     """The status of a proxy, and a sentence for each inbound that is not ready.
 
     Offline: not connected, or no inbound is ready. For gateways, and proxies without inbounds, only
@@ -79,7 +81,7 @@ def _not_ready(inbounds: list[Any], insight: Resource | None) -> Iterator[str]:
             yield f"inbound[port={inbound.port},svc={inbound.service}] is not ready"
 
 
-def zone_status(zone: Resource, insight: Resource | None) -> Status:
+def zone_status(zone: Resource[Zone], insight: Resource | None) -> Status:
     """The status of a zone: online while it is connected and enabled."""
     online = zone.spec.is_enabled and insight is not None and insight.spec.is_online
     return Status.ONLINE if online else Status.OFFLINE

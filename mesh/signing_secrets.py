@@ -7,7 +7,8 @@ certificate of a gateway, nor as the client key for an external service.
 from __future__ import annotations
 
 from mesh.errors import FieldError
-from mesh.kinds.security.meshidentity import authority_secrets, generated_names
+from mesh.kinds.mesh import MESH
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, authority_secrets, generated_names
 from mesh.kinds.security.transition import RECORD
 from mesh.reader import Reader
 from mesh.redaction import secret_references
@@ -33,11 +34,11 @@ def signs(reader: Reader, mesh: str, name: str) -> str:
 
 def _authority_keys(reader: Reader, mesh: str) -> set[str]:
     found = {RECORD}
-    stored = reader.get("Mesh", "", mesh)
+    stored = MESH.get(reader, "", mesh)
     for backend in stored.spec.mtls.backends if stored is not None and stored.spec.mtls else ():
         key = (backend.conf or {}).get("key")
         found.add(str(key.get("secret", "")) if isinstance(key, dict) else "")
-    for identity in reader.list("MeshIdentity", mesh):
+    for identity in MESH_IDENTITY.list(reader, mesh):
         found |= {generated_names(identity.display_name)[1], authority_secrets(identity)[1]}
     return found - {""}
 

@@ -24,6 +24,7 @@ from cp.limits import ACCESS_USERS_MAX
 from cp.problems import Problem
 from cp.runtime.settings.schema import Config, StaticAccess, Subjects
 from cp.runtime.view.live import LiveView
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.registry import KINDS, Kind
 from mesh.resource import SERVICE_TAG, Resource, ResourceKey
 from mesh.view import KIND, Changes, View
@@ -80,7 +81,7 @@ def denied(user: User, what: str) -> Problem:
 
 
 def _is_cross_mesh(resource: Resource | None) -> bool:
-    conf = resource.spec.conf if resource is not None and resource.kind == "MeshGateway" else None
+    conf = resource.spec.conf if resource is not None and MESH_GATEWAY.owns(resource) else None
     return conf is not None and any(listener.cross_mesh for listener in conf.listeners)
 
 

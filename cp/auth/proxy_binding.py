@@ -18,6 +18,7 @@ import msgspec
 
 from cp.auth.proxy_claims import GATEWAY, Claims, check_dataplane, check_workload, types_of
 from cp.auth.tokens import InvalidToken, dataplane_claims
+from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.proxies import identity
 from mesh.proxies.credential import Binding
 from mesh.proxies.local_addresses import local_addresses
@@ -49,7 +50,7 @@ class Description(msgspec.Struct, frozen=True, omit_defaults=True):
         return {pair for each in (self.labels, *self.tags) for pair in each.items()}
 
 
-def describe(dataplane: Resource, reader: Reader) -> Description:
+def describe(dataplane: Resource[Dataplane], reader: Reader) -> Description:
     """What decides who the proxy of a Dataplane is."""
     found = dict(claimed(dataplane))
     labels = found.pop("labels", {})
@@ -64,7 +65,7 @@ def describe(dataplane: Resource, reader: Reader) -> Description:
 # --- issuing ------------------------------------------------------------------------------
 
 
-def bound_claims(dataplane: Resource, *, any_name: bool = False) -> dict[str, Any]:
+def bound_claims(dataplane: Resource[Dataplane], *, any_name: bool = False) -> dict[str, Any]:
     """The claims of a token for this Dataplane. Kuma's claims say as much of it as they can, for zones of Kuma."""
     own = describe(dataplane, NoResources())
     kind = own.types[0] if len(own.types) == 1 and own.types[0] in ZONE_PROXY_TYPES else SIDECAR

@@ -16,6 +16,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from cp.auth.tokens import InvalidToken
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.proxies.identity import PATH
 from mesh.proxies.types import SIDECAR, TYPE_OF_KIND
 from mesh.reader import Reader
@@ -37,7 +39,7 @@ def check_zone(claims: Claims, zone: str) -> None:
     _equal("zone of this control plane", zone, claims.get(IN_ZONE))
 
 
-def check_dataplane(claims: Claims, dataplane: Resource) -> None:
+def check_dataplane(claims: Claims, dataplane: Resource[Dataplane]) -> None:
     """Check that a token of a mesh admits a proxy with this Dataplane. Raises InvalidToken."""
     wanted = claims.get("Type") or SIDECAR
     types = types_of(dataplane)
@@ -85,7 +87,7 @@ def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:
     ):
         return
     # Also those that do not select it: its document lacks the labels that the control plane adds.
-    for identity in reader.list("MeshIdentity", dataplane.mesh):
+    for identity in MESH_IDENTITY.list(reader, dataplane.mesh):
         path = (identity.spec.spiffe_id and identity.spec.spiffe_id.path) or PATH
         if ".Workload" in path or WORKLOAD in path:
             raise InvalidToken(
@@ -126,7 +128,7 @@ def _equal(what: str, asked: str, claim: Any) -> None:
         raise InvalidToken(f"{what}: {asked} is different than in token: {claim}")
 
 
-def types_of(dataplane: Resource) -> set[str]:
+def types_of(dataplane: Resource[Dataplane]) -> set[str]:
     """The types of a Dataplane's proxy: sidecar (or gateway), ingress, egress, or several."""
     networking = dataplane.spec.networking
     if networking is None:
@@ -154,7 +156,7 @@ def _check_tags(dataplane: Resource, allowed: Any) -> None:
                 )
 
 
-def _tag_sets(dataplane: Resource) -> list[Mapping[str, str]]:
+def _tag_sets(dataplane: Resource[Dataplane]) -> list[Mapping[str, str]]:
     """The tags of the gateway, or of each inbound; also of ignored inbounds, which may be served later."""
     networking = dataplane.spec.networking
     if networking is None:

@@ -19,6 +19,8 @@ from msgspec.structs import replace
 from cp.auth.users import User
 from mesh.kinds.base import Kind
 from mesh.kinds.security.accessrole import (
+    ACCESS_ROLE,
+    ACCESS_ROLE_BINDING,
     AccessRole,
     AccessRoleBinding,
     Qualifier,
@@ -39,13 +41,13 @@ Rules = tuple[Rule, ...]
 def rules_of(reader: Reader, user: User) -> Rules:
     """The rules of all roles that are bound to the user, or to a group of the user."""
     names: dict[str, None] = {}
-    for each in reader.list("AccessRoleBinding"):
+    for each in ACCESS_ROLE_BINDING.list(reader):
         binding: AccessRoleBinding = each.spec
         if any(_is_subject(subject.type, subject.name, user) for subject in binding.subjects):
             names |= dict.fromkeys(binding.roles)
     found: list[Rule] = []
     for name in names:
-        stored = reader.get("AccessRole", "", name)
+        stored = ACCESS_ROLE.get(reader, "", name)
         if stored is not None:
             role: AccessRole = stored.spec
             found += role.rules

@@ -15,6 +15,7 @@ from cp.isolation.limits import UNSUSPECTED_INBOUNDS_MAX
 from cp.isolation.trials import Failed, Question
 from mesh.documents.codec import decode
 from mesh.health.set_aside import failure_of, replacements, substitutes, with_first_ports
+from mesh.kinds.mesh import MESH
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.records.values import Failure
 from mesh.registry import KINDS
@@ -70,7 +71,7 @@ async def _proxy_or_other(
     if culprit is proxy:  # it is the first that makes anything of the Mesh be derived
         bare = _bare(proxy)
         plain = question._replace(subjects=(NodeInfo(f"{bare.mesh}.{bare.name}"),))
-        mesh = view.get("Mesh", "", proxy.mesh)
+        mesh = MESH.get(view, "", proxy.mesh)
         fails = await trial(plain, lambda: view.with_changes(0, [(proxy.key, None), (bare.key, bare)])[0])
         return mesh if fails and mesh is not None else proxy
     ordinary = with_first_ports(proxy)

@@ -6,7 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from cp.proxies.lifecycle.presence import PROXIES, belongs_to_proxy, insight_key, is_open, newest, proxy_key
 from cp.restore.epoch import first_index
+from mesh.kinds.base import required
 from mesh.kinds.observability.insights import HeldChanges
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.proxies.host_addresses import ip_of
 from mesh.records import LINK_STATUS
 from mesh.resource import Resource, ResourceKey
@@ -112,9 +115,9 @@ def _has_heard_global(view: View) -> bool:
 
 
 def _service_of(proxy: Resource) -> str:
-    if proxy.kind != "Dataplane":
+    if not DATAPLANE.owns(proxy):
         return proxy.kind
-    networking = proxy.spec.networking
+    networking = required(proxy.spec.networking)
     tagged = (networking.gateway,) if networking.gateway else networking.inbound
     services = sorted({name for each in tagged if (name := (each.tags or {}).get("kuma.io/service"))})
     return " ".join(services) or proxy.labels.get("kuma.io/workload", proxy.name)
@@ -124,11 +127,11 @@ def _addresses(proxy: Resource, view: View) -> Iterator[Address]:
     networking = proxy.spec.networking
     if networking is None:
         return
-    if proxy.kind == "Dataplane":
+    if DATAPLANE.owns(proxy):
         for inbound in networking.inbound:
             address = networking.reached_at(inbound)
             yield ip_of(view, address), inbound.port
         return
     yield ip_of(view, networking.address), networking.port
-    if proxy.kind == "ZoneIngress":
+    if ZONE_INGRESS.owns(proxy):
         yield ip_of(view, networking.advertised_address), networking.advertised_port

@@ -34,6 +34,8 @@ from mesh.documents.codec import encode_value
 from mesh.features import Feature
 from mesh.hostnames import SELECTORS
 from mesh.kinds.common import EmptySpec
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.zoneproxy import ZoneServices
 from mesh.proxies.serving import LABELLED_KINDS, is_serving, serving_labels
 from mesh.proxies.silence import LAST_RESORT, silence_labels
@@ -85,7 +87,7 @@ class Generators:
         for kind in KINDS:
             for resource in view.list(kind):
                 self._look_at(resource.key)
-        for dataplane in view.list("Dataplane"):
+        for dataplane in DATAPLANE.list(view):
             for service in dataplane.spec.services:
                 self._look_at(ResourceKey("MeshService", dataplane.mesh, service))
             if WORKLOAD in dataplane.labels:
@@ -219,7 +221,7 @@ class Generators:
             self.failures[key] = failed.summary
             return None  # the stored resource stays; a change of what was read marks it again
         if wanted is None and key.kind == "ZoneServices":
-            if key.name not in ingresses.PARTS or self._view.get("Mesh", "", key.mesh) is None:
+            if key.name not in ingresses.PARTS or MESH.get(self._view, "", key.mesh) is None:
                 self._forget(key)
             return None if stored is None else Delete(Key(*key))
         if wanted is None:

@@ -17,6 +17,9 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from mesh.features import Feature
+from mesh.kinds.mesh import MESH
+from mesh.kinds.observability.insights import ZONE_INGRESS_INSIGHT
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.kinds.proxies.zoneproxy import OFFERS_BYTES_MAX, AvailableService, fitting_offers, offers_bytes
 from mesh.proxies.serving import said_goodbye, takes_traffic
@@ -75,13 +78,13 @@ def silence_of(ctx: Context, ingress: str) -> str:
     """The value of the label by which other zones know that an ingress of the local zone is silent; "" if it is not."""
     if not is_silent(ctx, "ZoneIngress", "", ingress):
         return ""
-    others = (each for each in ctx.list("ZoneIngressInsight", "") if not said_goodbye(each))
+    others = (each for each in ZONE_INGRESS_INSIGHT.list(ctx, "") if not said_goodbye(each))
     return LAST_RESORT if all(each.spec.is_silent for each in others) else STANDBY
 
 
 @derivation
 def _has_ended(ctx: Context, ingress: str) -> bool:
-    insight = ctx.get("ZoneIngressInsight", "", ingress)
+    insight = ZONE_INGRESS_INSIGHT.get(ctx, "", ingress)
     return insight is not None and not insight.spec.is_online
 
 
@@ -121,7 +124,7 @@ def services_of_part(ctx: Context, mesh: str, part: str) -> tuple[AvailableServi
 
 @derivation
 def _meshes(ctx: Context) -> tuple[str, ...]:
-    return tuple(mesh.name for mesh in ctx.list("Mesh", "") if mesh.spec.mesh_services_mode != "Exclusive")
+    return tuple(mesh.name for mesh in MESH.list(ctx, "") if mesh.spec.mesh_services_mode != "Exclusive")
 
 
 @derivation
@@ -193,7 +196,7 @@ def _of_dataplane(
     ctx: Context, mesh: str, name: str, service: str
 ) -> tuple[tuple[tuple[str, str], ...], ...]:
     """The sets of tags of the inbounds that serve a service now."""
-    dataplane = ctx.get("Dataplane", mesh, name)
+    dataplane = DATAPLANE.get(ctx, mesh, name)
     networking = dataplane.spec.networking if dataplane is not None else None
     if networking is None or networking.gateway is not None:
         return ()

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from mesh.kinds.base import required
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.identity import services_of
@@ -57,10 +60,10 @@ def proxies_behind(ctx: Context, mesh: str, selector: Selector, ports: Ports = (
 @derivation
 def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Ports) -> Behind | None:
     """The contribution of one proxy; None if it is not selected."""
-    dataplane = ctx.get("Dataplane", mesh, name)
+    dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None or not _is_selected(dataplane, selector):
         return None
-    networking = dataplane.spec.networking
+    networking = required(dataplane.spec.networking)
     inbounds = [inbound for inbound in networking.inbound if inbound.state != "Ignored"]
     gateway = networking.gateway
     closed = closed_ports(ctx, *dataplane.key)
@@ -84,7 +87,7 @@ def one_behind(ctx: Context, mesh: str, name: str, selector: Selector, ports: Po
 @derivation
 def is_online(ctx: Context, mesh: str, name: str) -> bool | None:
     """Whether a proxy is connected to any replica; None if it never was."""
-    insight = ctx.get("DataplaneInsight", mesh, name)
+    insight = DATAPLANE_INSIGHT.get(ctx, mesh, name)
     return None if insight is None else insight.spec.is_online
 
 
@@ -94,7 +97,7 @@ def _serves(ready: list[Inbound], ports: Ports) -> bool:
     return bool(ready) and all(port in served for port in ports)
 
 
-def _is_selected(dataplane: Resource, selector: Selector) -> bool:
+def _is_selected(dataplane: Resource[Dataplane], selector: Selector) -> bool:
     if any(dataplane.labels.get(key) != value for key, value in selector.labels):
         return False
     networking = dataplane.spec.networking

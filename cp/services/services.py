@@ -15,8 +15,10 @@ from msgspec.structs import replace
 
 from mesh.formats.dns_names import is_1035_label
 from mesh.kinds.common import LabelSelector
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.kinds.proxies.dataplane_networking import Inbound
-from mesh.kinds.services.meshservice import Identity, MeshService, Port, Selector
+from mesh.kinds.services.meshservice import MESH_SERVICE, Identity, MeshService, Port, Selector
 from mesh.proxies.coverage import has_mesh_ca
 from mesh.proxies.serving import takes_traffic
 from mesh.proxies.silence import is_silent
@@ -86,14 +88,14 @@ def _belongs_to_workload(ctx: Context, mesh: str, service: str) -> bool:
 @derivation
 def selects_workload(ctx: Context, mesh: str, service: str) -> bool:
     """Whether the stored MeshService selects by labels."""
-    stored = ctx.get("MeshService", mesh, service)
+    stored = MESH_SERVICE.get(ctx, mesh, service)
     return stored is not None and stored.spec.selector.dataplane_labels is not None
 
 
 @derivation
 def generates(ctx: Context, mesh: str) -> bool:
     """Whether MeshServices are generated in a mesh."""
-    resource = ctx.get("Mesh", "", mesh)
+    resource = MESH.get(ctx, "", mesh)
     return resource is not None and resource.spec.mesh_services_mode != "Disabled"
 
 
@@ -101,7 +103,7 @@ def generates(ctx: Context, mesh: str) -> bool:
 def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
     """The contribution of a Dataplane to a service; None without an inbound of that service. service: "" for the
     inbounds of a Dataplane that names no services in tags."""
-    dataplane = ctx.get("Dataplane", mesh, name)
+    dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None:
         return None
     if not service and dataplane.spec.services:
@@ -116,7 +118,7 @@ def offer(ctx: Context, name: str, mesh: str, service: str) -> Offer | None:
     return Offer(tuple(ports.values()), ready, spiffe_ids, is_silent(ctx, *dataplane.key))
 
 
-def _inbounds(dataplane: Resource, service: str) -> list[Inbound]:
+def _inbounds(dataplane: Resource[Dataplane], service: str) -> list[Inbound]:
     networking = dataplane.spec.networking
     inbounds = networking.inbound if networking is not None else ()
     spend(len(inbounds))

@@ -12,6 +12,7 @@ from cp.services.proxies import Behind, proxies_behind
 from mesh.kinds.common import Address, Condition, HostnameGeneratorStatus, Vip
 from mesh.kinds.services.meshexternalservice import MeshExternalServiceStatus
 from mesh.kinds.services.meshservice import (
+    MESH_SERVICE,
     DataplaneProxies,
     Identity,
     MatchedMeshService,
@@ -61,7 +62,7 @@ def found_of(ctx: Context, kind: str, mesh: str, name: str) -> Found:
 @derivation
 def target_ports(ctx: Context, mesh: str, name: str) -> tuple[int | str, ...]:
     """The ports of its proxies that a MeshService names."""
-    service = ctx.get("MeshService", mesh, name)
+    service = MESH_SERVICE.get(ctx, mesh, name)
     ports = service.spec.ports if service is not None else ()
     return tuple(port.target_port or port.port for port in ports)
 

@@ -16,6 +16,8 @@ from typing import NamedTuple
 
 from mesh.errors import FieldError
 from mesh.formats.pem import certificates_in
+from mesh.kinds.base import required
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
 from mesh.proxies.coverage import (
     Gap,
     allows_plain_text,
@@ -88,7 +90,7 @@ def narrowed_meshes(before: Reader, after: Reader, written: Iterable[ResourceKey
     """The meshes in which a proxy with some labels would have had an issuer, and would have none afterwards."""
 
     def selectors(reader: Reader, mesh: str) -> list[dict[str, str]]:
-        issuing = (each for each in reader.list("MeshIdentity", mesh) if each.spec.provider is not None)
+        issuing = (each for each in MESH_IDENTITY.list(reader, mesh) if each.spec.provider is not None)
         found = [labels for each in issuing if (labels := selector_of(each)) is not None]
         return [*found, {}] if has_mesh_ca(reader, mesh) else found
 
@@ -165,13 +167,13 @@ def identity_warnings(found: Iterable[Unidentified]) -> dict[ResourceKey, list[s
 
 def advice(resource: Resource, after: Reader) -> Iterator[str]:
     """Warnings about a MeshIdentity or MeshTrust that Kuma does not give."""
-    if resource.kind == "MeshIdentity" and resource.spec.provider and has_mesh_ca(after, resource.mesh):
+    if MESH_IDENTITY.owns(resource) and resource.spec.provider and has_mesh_ca(after, resource.mesh):
         yield (
             "requests may fail while proxies change to this identity, and those that stay with Mesh.mtls accept any "
             "trusted server; `raftmesh mesh migrate-identity` avoids both"
         )
-    for position, bundle in enumerate(resource.spec.ca_bundles) if resource.kind == "MeshTrust" else ():
-        if not certificates_in(bundle.pem.value.encode()):
+    for position, bundle in enumerate(resource.spec.ca_bundles) if MESH_TRUST.owns(resource) else ():
+        if not certificates_in(required(bundle.pem).value.encode()):
             yield f"spec.caBundles[{position}].pem.value: is no certificate, and has no effect"
 
 

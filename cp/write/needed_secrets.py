@@ -14,7 +14,11 @@ import msgspec
 from cp.auth.roles import Edit
 from cp.runtime.settings.data_source_files import named_files
 from mesh.formats.log_formats import READS_HOST
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.meshproxypatch import KIND as MESH_PROXY_PATCH
 from mesh.kinds.security.meshidentity import sources_on_replicas
+from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
+from mesh.kinds.services.others import MESH_OPEN_TELEMETRY_BACKEND
 from mesh.redaction import secret_references
 from mesh.resource import Resource, ResourceKey
 
@@ -35,9 +39,9 @@ def needed_secrets(edit: Edit, admin_port: int) -> Iterator[Needed]:
     """
     resource = edit.after or edit.before
     assert resource is not None
-    mesh = resource.name if resource.kind == "Mesh" else resource.mesh
+    mesh = resource.name if MESH.owns(resource) else resource.mesh
     of_mesh = ResourceKey("Secret", mesh, "")
-    if resource.kind == "MeshProxyPatch":
+    if MESH_PROXY_PATCH.owns(resource):
         yield Needed(of_mesh, "a MeshProxyPatch can read the keys and files of proxies")
     if edit.after is None:
         return
@@ -46,7 +50,7 @@ def needed_secrets(edit: Edit, admin_port: int) -> Iterator[Needed]:
     yield from (Needed(of_mesh, reason) for reason in _reads_hosts(resource))
     for field in _on_replicas(edit.before, resource):
         yield Needed(_OF_REPLICAS, f"{field} refers to a file or variable of the replicas; use a Secret")
-    if resource.kind == "MeshExternalService" and any(
+    if MESH_EXTERNAL_SERVICE.owns(resource) and any(
         each.port == admin_port for each in resource.spec.endpoints or ()
     ):
         # Whatever the address, which may be a name for loopback. A ZoneEgress serves all meshes.
@@ -60,7 +64,7 @@ def _reads_hosts(resource: Resource) -> Iterator[str]:
     spec = resource.spec
     if found := READS_HOST.search(msgspec.json.encode(spec).decode()):
         yield f"{found[0]}…)% reads from the hosts of proxies; remove it"
-    if resource.kind == "MeshOpenTelemetryBackend" and (spec.env is None or spec.env.mode != "Disabled"):
+    if MESH_OPEN_TELEMETRY_BACKEND.owns(resource) and (spec.env is None or spec.env.mode != "Disabled"):
         yield "proxies would send the credentials in their OTEL_* variables there; set spec.env.mode to Disabled"
 
 

@@ -54,6 +54,9 @@ from mesh.errors import FieldError
 from mesh.health import permissions, protocols
 from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.meshproxypatch import KIND as MESH_PROXY_PATCH
+from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.proxies import mtls_rollout
 from mesh.records import IDENTITY_ARRIVALS, MTLS_STEP, ZONE_REMOVAL
 from mesh.redaction import HIDDEN, hidden_fields
@@ -266,10 +269,10 @@ class _Planner:
         if admitted.step == "request":
             raise bad_request(admitted.refusal)
         faults = list(admitted.faults)
-        if resource.kind == "Mesh" and admitted.step == "resource":
+        if MESH.owns(resource) and admitted.step == "resource":
             faults += file_faults(resource, self._config.general.data_source_dir)
             faults += unusable_authorities(resource, self._config)
-        if resource.kind == "MeshProxyPatch":
+        if MESH_PROXY_PATCH.owns(resource):
             faults += proxypatch_values.faults(resource.spec, self._patches)
         if faults:
             verb = "create" if admitted.previous is None else "update"
@@ -280,7 +283,7 @@ class _Planner:
         if resource.kind in ROLE_KINDS and self._config.access.type == "static":
             without_effect = f"access.type is static: {resource.kind} has no effect; set it to rbac"
             return (*admitted.warnings, without_effect)
-        if resource.kind == "MeshProxyPatch":
+        if MESH_PROXY_PATCH.owns(resource):
             return (*admitted.warnings, *proxypatch_values.warnings(resource.spec))
         if files := tuple(log_file_warnings(resource, self._config.defaults.access_log_dirs)):
             return (*admitted.warnings, *files)
@@ -378,7 +381,7 @@ class _Planner:
 
     def _begin_zone_removal(self, zone: str, title: str) -> None:
         """What came from the zone is removed afterwards, in transactions of limited size (cp/zones/removal.py)."""
-        insight = self._plan.view.get("ZoneInsight", "", zone)
+        insight = ZONE_INSIGHT.get(self._plan.view, "", zone)
         if insight is not None and insight.spec.is_online and not self._config.store.unsafe_delete:
             raise not_valid(title, [ZONE_CONNECTED])
         if self._control_plane.mode == "global":

@@ -16,8 +16,9 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cp.auth.private_keys import load_private_key
 from mesh.errors import FieldError
 from mesh.kinds.common import DataSource
-from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf
+from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf, Mesh
 from mesh.kinds.mesh_backends import read_conf
+from mesh.kinds.security.secrets import SECRET
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -29,7 +30,7 @@ class _Missing(Exception):
     """A source has no data; the message gives the reason."""
 
 
-def authority_faults(mesh: Resource, reader: Reader) -> Iterator[FieldError]:
+def authority_faults(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldError]:
     """Faults of the provided authorities of a valid Mesh, unless it has `mtls.skipValidation`.
 
     reader: reads the Secrets, including those that the same transaction writes.
@@ -76,7 +77,7 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
             raise _Missing("could not load data: inline has to be base64-encoded bytes") from None
     if source.secret is None:
         return None
-    stored = reader.get("Secret", mesh, source.secret)
+    stored = SECRET.get(reader, mesh, source.secret)
     if stored is None:
         text = (
             f'could not load data: Secret "{source.secret}" does not exist in mesh "{mesh}"; create it first'

@@ -34,7 +34,7 @@ from kds.events import position
 from kds.link_status import holder_of, is_current
 from kds.port import CallRefused
 from kds.submission import put_of, submit_and_wait, unchanged
-from mesh.kinds.zone import KdsSubscription, Zone, ZoneInsight
+from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, Zone, ZoneInsight
 from mesh.records import ZONE_HOLDER
 from mesh.records.links import Holder
 from mesh.resource import Resource, ResourceKey
@@ -127,7 +127,7 @@ class Claims:
         if is_being_removed(view, zone):
             reason = f"zone {zone!r} was deleted on Global, and its resources are being removed"
             return CallRefused("UNAVAILABLE", reason)
-        insight = view.get("ZoneInsight", "", zone)
+        insight = ZONE_INSIGHT.get(view, "", zone)
         held = holder(insight.spec if insight is not None else None)
         if held is None or is_holder(view, zone, claimant):
             return None
@@ -195,7 +195,7 @@ def waiting_rival(view: View, zone: str) -> str:
 
 def is_connected(view: View, zone: str) -> bool:
     """Whether a connection holds the name."""
-    insight = view.get("ZoneInsight", "", zone)
+    insight = ZONE_INSIGHT.get(view, "", zone)
     return insight is not None and holder(insight.spec) is not None
 
 

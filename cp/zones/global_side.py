@@ -48,7 +48,8 @@ from kds.port import CallRefused
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToZone
 from kds.takeover import CONFIRMED, Takeovers, announced, as_new, first_lists, lost_permissions, why_refused
-from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
+from mesh.kinds.zone import ZONE as ZONE_KIND
+from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import LINK_STATUS
 from mesh.records.links import Holder
 from mesh.view import View
@@ -187,9 +188,9 @@ class GlobalSide:
                 connection.end("UNAVAILABLE", "the holder of the zone's name has changed; connect again")
             if not connection.claimed.is_set():
                 continue
-            insight = self._live.view.get("ZoneInsight", "", zone)
+            insight = ZONE_INSIGHT.get(self._live.view, "", zone)
             held = holder(insight.spec) if insight is not None else None
-            if self._live.view.get("Zone", "", zone) is None:
+            if ZONE_KIND.get(self._live.view, "", zone) is None:
                 connection.end("UNAVAILABLE", f"zone {zone!r} was deleted on Global")
             elif held is None or mine is None or held.id != mine.id:
                 connection.end("UNAVAILABLE", "another replica serves this zone; connect again")
@@ -261,7 +262,7 @@ class GlobalSide:
             await connection.claimed.wait()  # or until that call is refused, which ends the connection
             return
         await self._live.become_current()
-        insight = self._live.view.get("ZoneInsight", "", connection.zone)
+        insight = ZONE_INSIGHT.get(self._live.view, "", connection.zone)
         if insight is None or holder(insight.spec) is None:
             raise CallRefused("UNAVAILABLE", "the zone has no open GlobalToZoneSync stream yet")
         if not self._may_be_separate(call):

@@ -28,6 +28,8 @@ from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import holder
 from kds.kuma.proxy_requests import ANSWER_TIMEOUT_S, ASPECTS, CannotInspect
 from kds.link_status import REQUEST_KEY
+from mesh.kinds.security.secrets import GLOBAL_SECRET
+from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.reader import Reader
 from mesh.records import REPLICA_PORT
 from mesh.resource import ENV, Resource, ResourceKey
@@ -86,7 +88,7 @@ async def inspect(
 
 def _served_by(reader: Reader, zone: str, aspect: str) -> tuple[str, str]:
     """The node id and the port of the replica that holds the stream. Raises Problem."""
-    insight = reader.get("ZoneInsight", "", zone)
+    insight = ZONE_INSIGHT.get(reader, "", zone)
     if insight is None or holder(insight.spec) is None:
         raise Problem(502, TITLE, f"zone {zone!r} is offline")
     streams = insight.spec.kds_streams
@@ -131,7 +133,7 @@ def _context(config: Config) -> ssl.SSLContext | bool:
 
 
 def _signed(reader: Reader, body: bytes, at: str = "") -> str:
-    key = reader.get("GlobalSecret", "", REQUEST_KEY)
+    key = GLOBAL_SECRET.get(reader, "", REQUEST_KEY)
     if key is None:
         raise Problem(503, TITLE, f"GlobalSecret {REQUEST_KEY}: does not exist yet; try again")
     at = at or str(int(time.time()))

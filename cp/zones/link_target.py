@@ -15,6 +15,7 @@ from cp.auth.tokens import unverified_claims
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.runtime.settings.schema import Config
 from kds.channel import CannotConnect, GlobalAddress
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.reader import Reader
 from mesh.records import GLOBAL_LINK
 
@@ -87,7 +88,7 @@ def _configured(config: Config, reader: Reader) -> LinkTarget | None:
 
 
 def _secret(reader: Reader, name: str) -> str:
-    found = reader.get("GlobalSecret", "", name)
+    found = GLOBAL_SECRET.get(reader, "", name)
     return found.spec.value().decode(errors="replace") if found is not None else ""
 
 

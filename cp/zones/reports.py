@@ -29,7 +29,7 @@ from cp.zones.subscriptions import closed, updated, with_streams
 from kds.link_status import REQUEST_KEY, allowed, epoch_of, newly_held, urgent
 from kds.submission import put_of, submit_and_wait
 from mesh.documents.codec import decode, encode_value
-from mesh.kinds.zone import HealthCheck, KdsSubscription
+from mesh.kinds.zone import ZONE, HealthCheck, KdsSubscription
 from mesh.records import (
     CONFIRMATION,
     CONFIRMATION_FOR_ZONE,
@@ -90,7 +90,7 @@ class LinkReports:
 
     def _insight(self, key: ResourceKey, view: View, now: float) -> Result:
         stored = view.get(*key)
-        if stored is None or view.get("Zone", "", key.name) is None:
+        if stored is None or ZONE.get(view, "", key.name) is None:
             return None
         connections = self._side.of(key.name)
         served = {each.subscription.id for each in connections if each.subscription is not None}

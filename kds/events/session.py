@@ -28,6 +28,7 @@ from kds.port import LiveViews
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver as Profile
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.records import CONFIRMATION_FOR_ZONE, ZONE_PERMISSIONS, ZONE_TAKEOVER
 from mesh.records.links import Allowed
 from mesh.records.permissions import ZONE_REVOCATIONS
@@ -216,7 +217,7 @@ class Session:
             meshes = () if self._is_global else sorted(receiver.hold.meshes())
             roots = {mesh: pem.decode(errors="replace") for mesh in meshes if (pem := self.roots(view, mesh))}
             is_held = not self._is_global and any(each.kind == "GlobalSecret" for each in receiver.held)
-            secret = view.get("GlobalSecret", "", ZONE_REVOCATIONS) if is_held else None
+            secret = GLOBAL_SECRET.get(view, "", ZONE_REVOCATIONS) if is_held else None
             revoked = secret.spec.value()[-REVOKED_CHARS_MAX:].decode(errors="replace") if secret else ""
             self._told_holding = frames.Holding(receiver.held, roots, self.notice, revoked)
             news.append(self._told_holding)

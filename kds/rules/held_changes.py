@@ -28,8 +28,10 @@ import msgspec
 
 from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
+from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import SecretSpec, in_use
 from mesh.kinds.security.transition import RECORD, parsed
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID
 from mesh.records.links import NAMES_MAX, Held
@@ -157,14 +159,14 @@ class LinkHold:
         # The controllers of a restored zone write what they know so far, while its proxies return one by one.
         if new.kind in ("ZoneIngress", "ZoneServices") and stored is not None:
             return self._with_services(new, stored)
-        if new.kind == "MeshService" and (stored is None or stored.spec.state == "Available"):
+        if MESH_SERVICE.owns(new) and (stored is None or stored.spec.state == "Available"):
             is_served = new.status is not None and new.status.dataplane_proxies.connected > 0
             return new if is_served and new.spec.state == "Available" else None
         return new
 
     def _builds_on_loss(self, new: Resource, stored: Resource | None, reader: Reader) -> bool:
         """Whether a write after the restore would replace a CA or signing key, or make proxies trust the old CA."""
-        if new.kind == "Mesh":
+        if MESH.owns(new):
             return self._is_held(new.key) if stored is None else stored.spec.mtls != new.spec.mtls
         if new.kind not in _SECRETS:
             return False
@@ -231,7 +233,7 @@ def name_of(key: ResourceKey) -> str:
 def _with_revocations(new: Resource, stored: Resource) -> Resource:
     """The list with the entries of both (cp/auth/revocations.py)."""
 
-    def entries(secret: Resource) -> set[bytes]:
+    def entries(secret: Resource[SecretSpec]) -> set[bytes]:
         return {each.strip() for each in secret.spec.value().replace(b"\n", b",").split(b",")} - {b""}
 
     sent, known = entries(new), entries(stored)

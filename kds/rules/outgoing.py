@@ -24,6 +24,8 @@ from kds.rules.rewriting import accepted_by_zones, rewritten
 from kds.rules.sources import Sources
 from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
+from mesh.kinds.zone import ZONE as ZONE_KIND
 from mesh.kinds.zone import Zone
 from mesh.naming import copy_name, hashed_name
 from mesh.proxies.serving import LABELLED_KINDS, is_serving
@@ -146,12 +148,12 @@ class ToZone:
         then, and ends the connection each time."""
         if trust.origin == "zone":
             return False
-        identity = reader.get("MeshIdentity", trust.mesh, trust.name)
+        identity = MESH_IDENTITY.get(reader, trust.mesh, trust.name)
         provider = identity.spec.provider if identity is not None else None
         if provider is not None and provider.type == "Bundled":
             return provider.bundled is None or provider.bundled.mesh_trust_creation != "Disabled"
         made = hashed_name(trust.mesh, copy_name(trust), zone=self.receiver.name)
-        return reader.get("MeshTrust", trust.mesh, made) is not None
+        return MESH_TRUST.get(reader, trust.mesh, made) is not None
 
 
 class ToGlobal:
@@ -273,7 +275,7 @@ def may_travel(resource: Resource) -> bool:
 
 def _is_enabled(reader: Reader, zone: str) -> bool:
     """Whether the other zones get what a zone shares; an unknown zone counts as enabled."""
-    known = reader.get("Zone", "", zone)
+    known = ZONE_KIND.get(reader, "", zone)
     return known is None or not isinstance(known.spec, Zone) or known.spec.is_enabled
 
 

@@ -15,6 +15,7 @@ import msgspec
 from kds.rules.receiver import Withheld
 from mesh.admission import removed_forms
 from mesh.documents.json_form import plain
+from mesh.kinds.traffic.meshloadbalancingstrategy import KIND as MESH_LOAD_BALANCING_STRATEGY
 from mesh.naming import parse_service_tag
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, PROTOCOL_TAG, SERVICE_TAG, ZONE, Resource
@@ -46,7 +47,7 @@ def rewritten_policy(policy: Resource) -> Resource | Withheld:
             spec["targetRef"] = {"kind": "Dataplane"}
         for target in _references(spec.get("to", [])):
             _select_by_labels(target, policy)
-        if policy.kind == "MeshLoadBalancingStrategy":
+        if MESH_LOAD_BALANCING_STRATEGY.owns(policy):
             _balance(spec)
         if KINDS[policy.kind].has_rules and not spec.get("to") and not spec.get("rules"):
             raise _NoEqualForm("spec: has neither 'to' nor 'rules', and Kuma 3.0 requires one")

@@ -18,6 +18,7 @@ from mesh.formats import regexes
 from mesh.kinds.mesh import Mesh, MeshServices
 from mesh.kinds.policy_structs import TargetRef
 from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.security.meshtrafficpermission import KIND as MESH_TRAFFIC_PERMISSION
 from mesh.kinds.services.hostnamegenerator import HostnameGenerator
 from mesh.kinds.services.meshexternalservice import (
     DataSource,
@@ -64,7 +65,7 @@ def accepted_by_zones(policy: Resource) -> Resource | Withheld:
     if not getattr(policy.spec, "rules", ()):
         return policy
     spec = plain(policy.spec)
-    if policy.kind != "MeshTrafficPermission":
+    if not MESH_TRAFFIC_PERMISSION.owns(policy):
         matches = (each for rule in spec["rules"] for each in rule.get("matches") or ())
         return Withheld(policy.key, SLASH) if any(map(_ends_with_slash, matches)) else policy
     configs = [rule["default"] for rule in spec["rules"]]

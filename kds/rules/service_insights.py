@@ -14,7 +14,9 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from mesh.insights import all_services_name, one_service, service_insight
+from mesh.kinds.mesh import MESH
 from mesh.kinds.observability.insights import Service
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
 
@@ -48,7 +50,7 @@ def affected_insights(before: View, after: View, changes: Changes) -> Iterator[R
         if key.kind in _PROXIES and _counted(before.get(*key)) != _counted(after.get(*key)):
             services = touched.setdefault(key.mesh, set())
             for view in (before, after):
-                proxy = view.get("Dataplane", key.mesh, key.name)
+                proxy = DATAPLANE.get(view, key.mesh, key.name)
                 services.update(proxy.spec.services if proxy is not None else ())
     was, now = _known.get(before, {}), _known.setdefault(after, {})
     for mesh, insight in was.items():
@@ -82,7 +84,7 @@ def _updated(insight: Resource | None, view: View, mesh: str, touched: set[str])
 
 
 def _is_needed(view: View, mesh: str) -> bool:
-    stored = view.get("Mesh", "", mesh)
+    stored = MESH.get(view, "", mesh)
     return stored is not None and stored.spec.mesh_services_mode != "Exclusive"
 
 
@@ -102,7 +104,7 @@ def _sent(service: Service) -> Service:
 
 def _counted(resource: Resource | None) -> object:
     """What a ServiceInsight depends on: most changes of an insight are counters of responses."""
-    if resource is None or resource.kind == "Dataplane":
+    if resource is None or DATAPLANE.owns(resource):
         return resource
     mtls = resource.spec.mtls
     return resource.spec.is_online, mtls.issued_backend if mtls is not None else ""

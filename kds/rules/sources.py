@@ -24,7 +24,7 @@ from kds.rules import service_insights
 from kds.rules.policies_3_0 import INBOUND_PART, inbound_part
 from kds.rules.receiver import Abilities, MissingFields
 from mesh.admission import removed_forms
-from mesh.kinds.proxies.zoneproxy import AvailableService, fitting_offers
+from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES, AvailableService, fitting_offers
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
@@ -89,7 +89,7 @@ class Sources:
         return self._last_resorts.spared(self._joined(stored, view), view)
 
     def _joined(self, stored: Resource, view: View) -> Resource:
-        if stored.kind != "ZoneIngress":
+        if not ZONE_INGRESS.owns(stored):
             return stored
         found = _apart(view) if view.count("ZoneServices") else {}
         apart = found.get(stored.zone)
@@ -103,13 +103,13 @@ class Sources:
 def _apart(view: View) -> dict[str, tuple[AvailableService, ...]]:
     """By zone, the services of its ZoneServices that each of its ingresses has room for."""
     by_zone: dict[str, dict[str, list[AvailableService]]] = {}
-    for part in view.list("ZoneServices"):
+    for part in ZONE_SERVICES.list(view):
         by_zone.setdefault(part.zone, {}).setdefault(part.mesh, []).extend(part.spec.available_services)
-    ingresses = sum(each.zone in by_zone for each in view.list("ZoneIngress"))
+    ingresses = sum(each.zone in by_zone for each in ZONE_INGRESS.list(view))
     bytes_max = min(_JOINED_BYTES_MAX, _ALL_JOINED_BYTES_MAX // max(ingresses, 1))
     found = {zone: fitting_offers(meshes.values(), bytes_max) for zone, meshes in by_zone.items()}
     # In its own zone, an ingress may have no label.
-    own = next((part.zone for part in view.list("ZoneServices") if part.origin != "global"), "")
+    own = next((part.zone for part in ZONE_SERVICES.list(view) if part.origin != "global"), "")
     return found | {"": found.get(own, ())}
 
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kds.rules.receiver import Withheld
-from mesh.kinds.security.secrets import SecretSpec
+from mesh.kinds.security.secrets import SECRET, SecretSpec
 from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
 from mesh.signing_secrets import TOKEN_KEY
 
@@ -31,7 +31,7 @@ def is_private(resource: Resource) -> bool:
 
 def replaced_by(public: Resource, get: Callable[[ResourceKey], Resource | None]) -> ResourceKey | None:
     """The stored private key for dataplane tokens of which a received copy is the public part, if there is one."""
-    if public.kind != "Secret" or _PUBLIC_PART not in public.name:
+    if not SECRET.owns(public) or _PUBLIC_PART not in public.name:
         return None
     private = get(public.key._replace(name=public.name.replace(_PUBLIC_PART, _PRIVATE_PART, 1)))
     if private is None or not is_private(private) or _public_pem(private.spec.value()) != public.spec.value():
@@ -39,7 +39,7 @@ def replaced_by(public: Resource, get: Callable[[ResourceKey], Resource | None])
     return private.key
 
 
-def public_key(secret: Resource) -> Resource | Withheld:
+def public_key(secret: Resource[SecretSpec]) -> Resource | Withheld:
     """The secret with the public part of a private key."""
     pem = _public_pem(secret.spec.value())
     if pem is None:

@@ -22,6 +22,7 @@ from mesh.admission.validation import validate, warnings
 from mesh.admission.zone_label import with_zone
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
+from mesh.kinds.mesh import MESH, Mesh
 from mesh.limits import NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
@@ -78,7 +79,7 @@ def admit_document(
     # Clients cannot set the status: the control plane observes it.
     status = previous.status if previous is not None else None
     resource = replace(complete(decoded, control_plane, previous), status=status)
-    if resource.kind == "Mesh" and resource.spec.compatibility is None:
+    if MESH.owns(resource) and resource.spec.compatibility is None:
         resource = _with_line(resource, previous, control_plane)
     try:
         faults = [*_name_faults(decoded, control_plane), *labels.check(decoded, control_plane)]
@@ -130,7 +131,7 @@ def complete(resource: Resource, control_plane: ControlPlane, stored: Resource |
     return with_zone(labelled, control_plane.zone) if control_plane.mode == "zone" else labelled
 
 
-def _with_line(mesh: Resource, previous: Resource | None, control_plane: ControlPlane) -> Resource:
+def _with_line(mesh: Resource[Mesh], previous: Resource | None, control_plane: ControlPlane) -> Resource:
     """The mesh with its line of Kuma. A document without one does not change it, because Kuma's clients drop it."""
     line = control_plane.compatibility if previous is None else previous.spec.compatibility
     return replace(mesh, spec=msgspec.structs.replace(mesh.spec, compatibility=line))

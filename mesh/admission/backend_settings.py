@@ -16,7 +16,7 @@ from mesh.documents.json_form import plain
 from mesh.formats import protobuf_json
 from mesh.kinds import mesh_backends
 from mesh.kinds.base import Model
-from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf
+from mesh.kinds.mesh import EXTERNAL_TYPES, MESH, AuthorityConf
 from mesh.kinds.mesh_backends import Prometheus, PrometheusTls, read_conf
 from mesh.resource import SERVICE_TAG, Resource
 
@@ -34,7 +34,7 @@ _SETTINGS: Mapping[str, Mapping[str, type[Model]]] = {
 
 def with_backend_settings(resource: Resource) -> Resource:
     """A Mesh whose backends have settings in plain form. Other kinds are returned unchanged."""
-    if resource.kind != "Mesh":
+    if not MESH.owns(resource):
         return resource
     changed = {}
     for section, declared in _SETTINGS.items():

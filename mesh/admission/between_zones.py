@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesh.admission.labels import ControlPlane
+from mesh.kinds.mesh import MESH as MESH_KIND
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.naming import kri_of
 from mesh.reader import Reader
 from mesh.registry import ROUTE_KINDS
@@ -45,7 +48,7 @@ def _has_namesake(resource: Resource, reader: Reader) -> bool:
 
 def _subsets(resource: Resource) -> Iterator[str]:
     """The fields that select some instances of a service known by tags."""
-    if resource.kind == "Dataplane" and resource.spec.networking is not None:
+    if DATAPLANE.owns(resource) and resource.spec.networking is not None:
         for number, outbound in enumerate(resource.spec.networking.outbound):
             if (outbound.tags or {}).keys() - {SERVICE_TAG, MESH}:
                 yield f"networking.outbound[{number}].tags"
@@ -59,8 +62,8 @@ def _subsets(resource: Resource) -> Iterator[str]:
 def _hides_identities(resource: Resource, reader: Reader) -> bool:
     """Whether a mesh has an identity that issues certificates, and no MeshServices."""
     is_mesh = resource.kind == "Mesh"
-    mesh = resource if is_mesh else reader.get("Mesh", "", resource.mesh)
-    identities = reader.list("MeshIdentity", resource.name) if is_mesh else [resource]
+    mesh = resource if is_mesh else MESH_KIND.get(reader, "", resource.mesh)
+    identities = MESH_IDENTITY.list(reader, resource.name) if is_mesh else [resource]
     issues = any(each.spec.provider is not None for each in identities)
     return issues and mesh is not None and mesh.spec.mesh_services_mode == "Disabled"
 
@@ -70,9 +73,9 @@ def _of_assigned(service: Resource, reader: Reader) -> Iterator[str]:
 
     Nothing is said while the mesh has no proxies: those of the zone may still be to come.
     """
-    if not reader.list("Dataplane", service.mesh):
+    if not DATAPLANE.list(reader, service.mesh):
         return
-    mesh = reader.get("Mesh", "", service.mesh)
+    mesh = MESH_KIND.get(reader, "", service.mesh)
     missing = [] if mesh is None or mesh.spec.enabled_ca is not None else ["mtls in the Mesh"]
     for kind in ("ZoneIngress", "ZoneEgress"):
         if all(each.zone != service.zone for each in reader.list(kind, "")):

@@ -10,6 +10,7 @@ from typing import Any, get_args
 
 from mesh.admission.labels import Mode
 from mesh.documents.codec import DEFAULT_MESH, decode
+from mesh.kinds.mesh import Mesh
 from mesh.kinds.security.accessrole import AccessKind
 from mesh.records import ADMINISTRATORS_BOUND
 from mesh.resource import Resource
@@ -22,7 +23,7 @@ def default_mesh(name: str = DEFAULT_MESH) -> Resource:
     return decode({"type": "Mesh", "name": name})
 
 
-def default_policies(mesh: Resource) -> list[Resource]:
+def default_policies(mesh: Resource[Mesh]) -> list[Resource]:
     """The policies that a new mesh starts with.
 
     None for a mesh of Kuma 3.0, or one whose `skipCreatingInitialPolicies` contains "*"; otherwise the kinds that it

@@ -13,7 +13,8 @@ from typing import Any
 
 from msgspec.structs import replace as changed
 
-from mesh.kinds.proxies.dataplane_networking import Health
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.dataplane_networking import Health, Inbound
 from mesh.resource import Resource
 
 
@@ -22,7 +23,7 @@ def with_probed_states(resource: Resource, stored: Resource | None) -> Resource:
 
     An inbound that the document declares as Ignored stays so, and resources without probes are returned unchanged.
     """
-    networking = resource.spec.networking if resource.kind == "Dataplane" else None
+    networking = resource.spec.networking if DATAPLANE.owns(resource) else None
     if networking is None or not any(inbound.service_probe for inbound in networking.inbound):
         return resource
     known = _probed(stored)
@@ -33,7 +34,7 @@ def with_probed_states(resource: Resource, stored: Resource | None) -> Resource:
 def states_without_effect(sent: Resource, resource: Resource, *, are_probed: bool) -> Iterator[str]:
     """One sentence for each state that a document sets in vain, or each probe if Envoys run none. sent: the decoded
     document, resource: what is stored."""
-    if sent.kind != "Dataplane" or sent.spec.networking is None:
+    if not DATAPLANE.owns(sent) or sent.spec.networking is None:
         return
     pairs = zip(sent.spec.networking.inbound, resource.spec.networking.inbound, strict=True)
     for number, (given, stored) in enumerate(pairs):
@@ -46,7 +47,7 @@ def states_without_effect(sent: Resource, resource: Resource, *, are_probed: boo
                 yield f"{path}.{field}: has no effect: the state of this inbound is what its serviceProbe finds"
 
 
-def _with_state(inbound: Any, stored: Any) -> Any:
+def _with_state(inbound: Inbound, stored: Any) -> Any:
     if inbound.service_probe is None or inbound.state == "Ignored":
         return inbound
     if stored is None or stored.state == "Ignored":
@@ -60,6 +61,6 @@ def _probed(stored: Resource | None) -> dict[tuple[str, int, str, int], Any]:
     return {_identity(inbound): inbound for inbound in inbounds if inbound.service_probe is not None}
 
 
-def _identity(inbound: Any) -> tuple[str, int, str, int]:
+def _identity(inbound: Inbound) -> tuple[str, int, str, int]:
     """What a probe's result is about: the port of the proxy, and that of the application."""
     return inbound.address, inbound.port, inbound.service_address, inbound.service_port

@@ -13,7 +13,7 @@ from mesh.admission.validation import NAMED_AS_LABELS
 from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
 from mesh.formats.dns_names import label_1035_faults
-from mesh.kinds.mesh import KumaLine, Mesh
+from mesh.kinds.mesh import MESH, KumaLine, Mesh
 from mesh.kinds.observability.meshmetric import MeshMetric
 from mesh.kinds.security.meshidentity import SpiffeId
 from mesh.kinds.traffic.meshpassthrough import MeshPassthrough
@@ -47,7 +47,7 @@ def line_of(resource: Resource, reader: Reader, default: KumaLine) -> KumaLine:
     """The line whose rules apply to a resource: that of its mesh. default: for resources outside of meshes."""
     if isinstance(resource.spec, Mesh):
         return resource.spec.compatibility or "2.14"
-    mesh = reader.get("Mesh", "", resource.mesh) if resource.mesh else None
+    mesh = MESH.get(reader, "", resource.mesh) if resource.mesh else None
     return default if mesh is None else mesh.spec.compatibility or "2.14"
 
 

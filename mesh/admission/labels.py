@@ -17,7 +17,7 @@ from typing import Any, Literal
 from mesh.errors import BadRequest, FieldError
 from mesh.formats.dns_names import NOT_A_1035_LABEL, is_1035_label, label_key_faults, label_value_faults
 from mesh.kinds.mesh import KumaLine
-from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.registry import KINDS
 from mesh.resource import (
     DISPLAY_NAME,
@@ -164,7 +164,7 @@ def computed(resource: Resource, control_plane: ControlPlane) -> dict[str, str]:
         if control_plane.zone:
             labels.setdefault(ZONE, control_plane.zone)
         labels.setdefault(ENV, _ENVIRONMENT)
-    if resource.kind == "Dataplane":
+    if DATAPLANE.owns(resource):
         for listener in (ZONE_INGRESS_LISTENER, ZONE_EGRESS_LISTENER):
             labels.pop(listener, None)
         labels |= _of_proxy(resource.spec)

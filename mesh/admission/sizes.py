@@ -12,6 +12,7 @@ from typing import Any
 
 from mesh.documents.json_form import plain
 from mesh.errors import FieldError
+from mesh.kinds.traffic.meshhttproute import KIND as MESH_HTTP_ROUTE
 from mesh.limits import LIST_ITEMS_MAX, MAP_ENTRIES_MAX, RESOURCE_VALUES_MAX, ROUTE_ENTRIES_MAX
 from mesh.registry import KINDS
 from mesh.resource import Resource
@@ -73,7 +74,7 @@ def _excess(resource: Resource) -> Iterator[tuple[str, int, str]]:
             ]
     if values > RESOURCE_VALUES_MAX:
         yield root or "(document)", values, _too_many(values, "values", RESOURCE_VALUES_MAX, _SPLIT)
-    if resource.kind == "MeshHTTPRoute" and (entries := _route_entries(resource.spec)) > ROUTE_ENTRIES_MAX:
+    if MESH_HTTP_ROUTE.owns(resource) and (entries := _route_entries(resource.spec)) > ROUTE_ENTRIES_MAX:
         what = "combinations of a host name, a match and a backend"
         yield "spec.to", entries, _too_many(entries, what, ROUTE_ENTRIES_MAX, "use fewer of one of them")
 

@@ -14,7 +14,7 @@ from mesh import signing_secrets
 from mesh.errors import FieldError
 from mesh.formats.dns_names import is_1123_subdomain, label_1035_faults
 from mesh.kinds.security import secrets
-from mesh.kinds.security.accessrole import AccessRole
+from mesh.kinds.security.accessrole import ACCESS_ROLE, AccessRole
 from mesh.limits import ERRORS_MAX, NAME_CHARS_MAX
 from mesh.reader import NoResources, Reader
 from mesh.registry import KINDS
@@ -82,7 +82,7 @@ def warnings(resource: Resource) -> list[str]:
                 f"Invalid {resource.kind} resource name: '{resource.name}'. It does not conform to the DNS "
                 f"format (RFC 1035). This is deprecated. Errors: {', '.join(faults)}"
             )
-    if resource.kind == "AccessRole":
+    if ACCESS_ROLE.owns(resource):
         found += _role_warnings(resource.spec)
     return [*found, *KINDS[resource.kind].warn(resource)]
 

@@ -7,6 +7,8 @@ from typing import Any
 
 import msgspec
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.resource import ZONE_TAG, Resource
 
 
@@ -17,13 +19,13 @@ def with_zone(resource: Resource, zone: str) -> Resource:
     """
     if not zone:
         return resource
-    if resource.kind == "Dataplane" and resource.spec.networking is not None:
+    if DATAPLANE.owns(resource) and resource.spec.networking is not None:
         networking = _networking_with_zone(resource.spec.networking, zone)
         return replace(resource, spec=msgspec.structs.replace(resource.spec, networking=networking))
     return resource
 
 
-def _networking_with_zone(networking: Any, zone: str) -> Any:
+def _networking_with_zone(networking: Networking, zone: str) -> Any:
     inbound = tuple(_tagged(inbound, zone) for inbound in networking.inbound)
     gateway = networking.gateway
     if gateway is not None:

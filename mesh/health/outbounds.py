@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca, intended_identity
 from mesh.proxies.external_access import STANDS_FOR
 from mesh.reader import Reader
@@ -20,7 +21,7 @@ def unreachable_outbounds(resource: Resource, reader: Reader) -> Iterator[str]:
             f'labels["{STANDS_FOR}"]: Dataplanes have the service tag {tag!r}, too; their callers now reach this '
             "external service instead, outside the mesh; remove the label if that is not intended"
         )
-    networking = resource.spec.networking if resource.kind == "Dataplane" else None
+    networking = resource.spec.networking if DATAPLANE.owns(resource) else None
     if networking is None or not networking.outbound:
         return
     has_ca = has_mesh_ca(reader, resource.mesh)

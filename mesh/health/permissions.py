@@ -7,6 +7,11 @@ from functools import cache
 from typing import NamedTuple
 
 from mesh.admission.labels import PROXY_TYPE
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
+from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
+from mesh.kinds.security.meshtls import KIND as MESH_TLS
+from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.naming import domain_prefix
 from mesh.policy.matching.proxy import Proxy, gateway_proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider
@@ -55,7 +60,7 @@ def mismatches(reader: Reader, mesh: str, among: Sequence[Resource] | None = Non
 
 def _restricts(policy: Resource) -> bool:
     spec = policy.spec
-    if policy.kind == "MeshTLS":
+    if MESH_TLS.owns(policy):
         return any(each.default.mode == "Strict" for each in (*spec.rules, *spec.from_))
     return any(each.default.action == "Deny" for each in spec.from_) or any(
         rule.default.deny for rule in spec.rules
@@ -101,7 +106,7 @@ def _at_gateways(reader: Reader, mesh: str, policies: Sequence[Resource]) -> Ite
 
 def _gateways(reader: Reader, mesh: str) -> Iterator[tuple[str, Proxy, bool]]:
     """The builtin gateways, also those without a proxy: (name, proxy, whether it has a cross-mesh listener)."""
-    for gateway in reader.list("MeshGateway", mesh):
+    for gateway in MESH_GATEWAY.list(reader, mesh):
         is_cross_mesh = (
             any(each.cross_mesh for each in gateway.spec.conf.listeners) if gateway.spec.conf else False
         )
@@ -116,13 +121,13 @@ def _gateways(reader: Reader, mesh: str) -> Iterator[tuple[str, Proxy, bool]]:
 def _in_permissive_mode(reader: Reader, mesh: str, denials: Sequence[Resource]) -> Iterator[Mismatch]:
     """Judged by the targets of the policies as they are written, without looking at proxies."""
     modes = [
-        (policy, each.default.mode)
-        for policy in reader.list("MeshTLS", mesh)
+        (policy, config.mode)
+        for policy in MESH_TLS.list(reader, mesh)
         if policy.labels.get("kuma.io/effect") != "shadow"
-        for each in (*policy.spec.rules, *policy.spec.from_)
-        if each.default.mode
+        for config in policy.spec.configs
+        if config.mode
     ]
-    found = reader.get("Mesh", "", mesh)
+    found = MESH.get(reader, "", mesh)
     backend = found.spec.enabled_ca if found is not None else None
     by_default = backend is not None and backend.mode == "PERMISSIVE"
     is_open = allows_plain_text(reader, mesh) if any(_is_for_all(each) for each, _ in modes) else by_default
@@ -138,11 +143,11 @@ def _in_permissive_mode(reader: Reader, mesh: str, denials: Sequence[Resource]) 
 
 
 def _at_external_services(reader: Reader, mesh: str, denials: Sequence[Resource]) -> Iterator[Mismatch]:
-    names = sorted(each.display_name for each in reader.list("MeshExternalService", mesh))
-    found = reader.get("Mesh", "", mesh)
+    names = sorted(each.display_name for each in MESH_EXTERNAL_SERVICE.list(reader, mesh))
+    found = MESH.get(reader, "", mesh)
     routing = found.spec.routing if found is not None else None
     is_closed = routing is not None and routing.default_forbid_mesh_external_service_access
-    is_open = names and not is_closed and has_mesh_ca(reader, mesh) and reader.list("ZoneEgress", "")
+    is_open = names and not is_closed and has_mesh_ca(reader, mesh) and ZONE_EGRESS.list(reader, "")
     for denial in denials:
         target = target_of(item_of(denial))
         name = (target.get("tags") or {}).get(SERVICE_TAG) or target.get("name")

@@ -13,6 +13,9 @@ from typing import Any
 from mesh.health.permissions import Mismatch
 from mesh.indexes import target_term
 from mesh.kinds.policy_structs import BYTES, REQUESTS
+from mesh.kinds.proxies.dataplane_networking import Inbound
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY, MeshGateway
+from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import gateway_proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import consider
@@ -115,7 +118,7 @@ def _known(protocol: str | None) -> str:
     return protocol if protocol is not None and protocol in REQUESTS | BYTES else "tcp"
 
 
-def _of_inbound(inbound: Any) -> str:
+def _of_inbound(inbound: Inbound) -> str:
     return _known(inbound.app_protocol)
 
 
@@ -123,11 +126,11 @@ def _of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]
     """The protocols of the ports that an entry of `to` selects, as resources or by their service tag."""
     if target["kind"] in ("Mesh", "MeshHTTPRoute"):
         return set()
-    protocols = set()
+    protocols: set[str] = set()
     for destination in resolve(reader, policy.meta, target):
         service = reader.get(*destination.meta.key)
         assert service is not None, "it was resolved in the same view"
-        if service.kind == "MeshExternalService":
+        if MESH_EXTERNAL_SERVICE.owns(service):
             protocols.add(service.spec.match.protocol)
             continue
         ports = (each for each in service.spec.ports or () if destination.section in ("", each.section))
@@ -140,14 +143,14 @@ def _of_destination(reader: Reader, policy: Item, target: TargetRef) -> set[str]
             }
         if any(
             _serves_other_meshes(each, name)
-            for each in reader.list("MeshGateway")
+            for each in MESH_GATEWAY.list(reader)
             if each.mesh != policy.meta.mesh
         ):
             protocols.add("http")
     return protocols
 
 
-def _serves_other_meshes(gateway: Resource, service: str) -> bool:
+def _serves_other_meshes(gateway: Resource[MeshGateway], service: str) -> bool:
     is_named = any((each.match or {}).get(SERVICE_TAG) == service for each in gateway.spec.selectors)
     return (
         is_named
@@ -166,7 +169,7 @@ def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str],
     if target["kind"] == "MeshGateway":
         return set(), {
             each
-            for gateway in reader.list("MeshGateway", mesh)
+            for gateway in MESH_GATEWAY.list(reader, mesh)
             for each in _listeners(reader, policy, gateway)
         }
     if (term := target_term(stored)) is None:
@@ -194,7 +197,7 @@ def _selected(reader: Reader, stored: Resource, policy: Item) -> tuple[set[str],
     return inbounds, set() if has_others else listeners
 
 
-def _listeners(reader: Reader, policy: Item, gateway: Resource) -> set[str]:
+def _listeners(reader: Reader, policy: Item, gateway: Resource[MeshGateway]) -> set[str]:
     """The protocols of the listeners of a MeshGateway that a policy selects, whether or not it has a proxy."""
     ports = set()
     for selector in gateway.spec.selectors:
@@ -205,6 +208,6 @@ def _listeners(reader: Reader, policy: Item, gateway: Resource) -> set[str]:
     return _protocols_at(gateway, ports)
 
 
-def _protocols_at(gateway: Resource, ports: set[int]) -> set[str]:
+def _protocols_at(gateway: Resource[MeshGateway], ports: set[int]) -> set[str]:
     listeners = gateway.spec.conf.listeners if gateway.spec.conf else ()
     return {"http" if each.protocol.startswith("HTTP") else "tcp" for each in listeners if each.port in ports}

@@ -16,6 +16,8 @@ from mesh.kinds.observability.insights import (
     RejectedResource,
     Version,
 )
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.identity import caller_name
 from mesh.proxies.serving import ClosedPorts, takes_traffic
 from mesh.resource import Resource
@@ -72,7 +74,7 @@ def summarise(proxy: Resource, insight: Resource | None, own_zone: str) -> Proxy
     version = stream.version or Version()
     certificate = getattr(insight and insight.spec, "mtls", None) or MtlsInsight()
     refused = ClosedPorts(ports=stream.refused_ports)
-    of_kind = _of_dataplane(proxy, refused) if proxy.kind == "Dataplane" else _of_zone_proxy(proxy)
+    of_kind = _of_dataplane(proxy, refused) if DATAPLANE.owns(proxy) else _of_zone_proxy(proxy)
     if rejections or not is_connected:
         of_kind["status"] = "rejecting" if rejections else "offline"
     return ProxySummary(
@@ -139,7 +141,7 @@ def _of_dataplane(proxy: Resource, refused: ClosedPorts) -> dict[str, Any]:
     }
 
 
-def _role(networking: Any) -> str:
+def _role(networking: Networking) -> str:
     if networking.listeners and not networking.inbound:
         return _zone_role(networking.listeners[0].type or "ZoneIngress")
     return "sidecar" if networking.gateway is None else "gateway"
@@ -149,7 +151,7 @@ def _zone_role(kind: str) -> str:
     return kind.removeprefix("Zone").lower()
 
 
-def _destinations(networking: Any) -> tuple[str, ...]:
+def _destinations(networking: Networking) -> tuple[str, ...]:
     names = {each.backend_ref.name if each.backend_ref else each.service for each in networking.outbound}
     if redirected := networking.transparent_proxying:
         names.update(redirected.reachable_services)

@@ -6,6 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mesh.formats.dns_names import is_1035_label
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.selection import is_selected
 from mesh.reader import Reader
 from mesh.resource import ENV, MANAGED_BY, Resource
@@ -20,7 +23,7 @@ def is_about_service(warning: str) -> bool:
 
 def problems_of(reader: Reader, dataplane: Resource) -> Iterator[tuple[str, str, str]]:
     """(code, service, predicate) for each service of a Dataplane that has such an inbound."""
-    mesh = reader.get("Mesh", "", dataplane.mesh)
+    mesh = MESH.get(reader, "", dataplane.mesh)
     if (
         mesh is None
         or mesh.spec.mesh_services_mode == "Disabled"
@@ -29,7 +32,7 @@ def problems_of(reader: Reader, dataplane: Resource) -> Iterator[tuple[str, str,
         return
     for service, ports in _ports(dataplane).items():
         if not is_1035_label(service):
-            if not any(is_selected(each, dataplane) for each in reader.list("MeshService", dataplane.mesh)):
+            if not any(is_selected(each, dataplane) for each in MESH_SERVICE.list(reader, dataplane.mesh)):
                 yield "invalid-service-name", service, "gets no MeshService, as its name is not a DNS label"
         elif (served := _served_ports(reader, dataplane, service)) and (others := ports - served):
             where = f"port {_listed(others)} at Dataplane {dataplane.display_name}, but {_listed(served)} elsewhere"
@@ -49,7 +52,7 @@ def _listed(ports: set[int]) -> str:
     return ", ".join(map(str, sorted(ports)))
 
 
-def _ports(dataplane: Resource) -> dict[str, set[int]]:
+def _ports(dataplane: Resource[Dataplane]) -> dict[str, set[int]]:
     found: dict[str, set[int]] = {}
     for inbound in dataplane.spec.networking.inbound if dataplane.spec.networking is not None else ():
         if inbound.service and inbound.state != "Ignored":

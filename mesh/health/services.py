@@ -10,6 +10,9 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct, field
 
 from mesh.health.proxies import ProxySummary, zone_of
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS, ZONE_SERVICES, ZoneIngress, ZoneServices
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.selection import dataplanes_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -73,14 +76,18 @@ def services_of(reader: Reader, proxies: Proxies, own_zone: str) -> list[Service
     for kind in _ROLES:
         for resource in reader.list(kind):
             selected.update(_add_declared(services, reader, resource, proxies, own_zone))
-    without_tags = {mesh.name for mesh in reader.list("Mesh") if mesh.spec.mesh_services_mode == "Exclusive"}
+    without_tags = {mesh.name for mesh in MESH.list(reader) if mesh.spec.mesh_services_mode == "Exclusive"}
     for key, proxy in proxies.items():
         if key.kind != "Dataplane" or (key in selected and (key.mesh in without_tags or not proxy.services)):
             continue
         role = "service" if proxy.role == "sidecar" else proxy.role
         for name in proxy.services or (proxy.caller,):
             services.add(proxy.mesh, name, proxy.zone, role, (proxy,))
-    for ingress in (*reader.list("ZoneIngress"), *reader.list("ZoneServices")):
+    offers: list[Resource[ZoneIngress | ZoneServices]] = [
+        *ZONE_INGRESS.list(reader),
+        *ZONE_SERVICES.list(reader),
+    ]
+    for ingress in offers:
         if own_zone and (zone := zone_of(ingress, own_zone)) != own_zone:
             for offered in ingress.spec.available_services:
                 services.add(offered.mesh, offered.service, zone, "service").status = "online"
@@ -97,7 +104,7 @@ def _add_declared(
     services: _Services, reader: Reader, resource: Resource, proxies: Proxies, own_zone: str
 ) -> list[ResourceKey]:
     """Add the service of a resource. Returns the keys of the Dataplanes that it selects."""
-    has_proxies = resource.kind == "MeshService"
+    has_proxies = MESH_SERVICE.owns(resource)
     zone = zone_of(resource, own_zone) if has_proxies else ""
     candidates = (each.key for each in dataplanes_of(reader, resource)) if has_proxies else ()
     keys = [key for key in candidates if key in proxies and proxies[key].zone == zone]

@@ -80,8 +80,10 @@ def _only_mode(policy: Resource) -> Resource:
     return replace(policy, spec=meshtls.MeshTLS(policy.spec.target_ref, rules=(rule,)))
 
 
-def _of_permission(policy: Resource, earlier: Resource | None) -> Iterator[Substitute]:
-    spec: permission.MeshTrafficPermission = policy.spec
+def _of_permission(
+    policy: Resource[permission.MeshTrafficPermission], earlier: Resource | None
+) -> Iterator[Substitute]:
+    spec = policy.spec
     before = earlier.spec if earlier is not None else permission.MeshTrafficPermission()
     reduced = replace(policy, spec=_without_new_allows(spec, before))
     if reduced.spec != spec and _can_be_recorded(reduced):

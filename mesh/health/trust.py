@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from mesh.formats.pem import certificates_in
+from mesh.kinds.security.meshidentity import MeshTrust
 from mesh.kinds.security.transition import transition_of
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -20,7 +22,7 @@ def untrusted(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, s
         yield from sorted(set(_in_zone(reader, mesh, own_zone, trusts) if own_zone else _on_global(trusts)))
 
 
-def _on_global(trusts: Sequence[Resource]) -> Iterator[tuple[str, str]]:
+def _on_global(trusts: Sequence[Resource[MeshTrust]]) -> Iterator[tuple[str, str]]:
     """A zone trusts the CAs of its own MeshTrusts, and those of Global's."""
     trusted: dict[str, set[tuple[str, bytes]]] = {}
     for trust in trusts:
@@ -32,10 +34,12 @@ def _on_global(trusts: Sequence[Resource]) -> Iterator[tuple[str, str]]:
     yield from ((zone, domain) for zone, own in trusted.items() for domain, _ in own - by_all)
 
 
-def _in_zone(reader: Reader, mesh: str, zone: str, trusts: Sequence[Resource]) -> Iterator[tuple[str, str]]:
+def _in_zone(
+    reader: Reader, mesh: str, zone: str, trusts: Sequence[Resource[MeshTrust]]
+) -> Iterator[tuple[str, str]]:
     """A zone knows the other zones' trust domains from their services, but not their CAs."""
     known = {trust.spec.trust_domain for trust in trusts}
-    for service in reader.list("MeshService", mesh):
+    for service in MESH_SERVICE.list(reader, mesh):
         ids = (each.value for each in service.spec.identities or () if each.type == "SpiffeID")
         domains = {each.removeprefix("spiffe://").partition("/")[0] for each in ids}
         if service.zone not in ("", zone) and known.isdisjoint(domains):

@@ -197,8 +197,8 @@ def restricts_outbound(setting: bool | None, *, is_3_0: bool) -> bool:
     return is_3_0 if setting is None else setting
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    mesh: Mesh = resource.spec
+def validate(resource: Resource[Mesh], reader: Reader) -> Errors:
+    mesh = resource.spec
     if len(resource.name) > MESH_NAME_CHARS_MAX:
         yield FieldError("name", f"cannot be longer than {MESH_NAME_CHARS_MAX} characters")
     if mesh.mtls is not None:

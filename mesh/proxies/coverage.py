@@ -8,6 +8,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from mesh.formats.go_templates import TemplateError
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.merging.inbound import inbound_rules
 from mesh.policy.precedence import sort_policies
@@ -49,7 +53,7 @@ def gap_of(reader: Reader, dataplane: Resource, *, on_global: bool = False) -> G
     return None
 
 
-def needs_identity(dataplane: Resource) -> bool:
+def needs_identity(dataplane: Resource[Dataplane]) -> bool:
     """False for a mere ingress, which forwards connections without decrypting them."""
     networking = dataplane.spec.networking
     if networking is None or networking.inbound or networking.outbound or networking.gateway:
@@ -59,13 +63,13 @@ def needs_identity(dataplane: Resource) -> bool:
 
 def has_mesh_ca(reader: Reader, mesh: str) -> bool:
     """Whether `Mesh.mtls` is enabled."""
-    found = reader.get("Mesh", "", mesh)
+    found = MESH.get(reader, "", mesh)
     return found is not None and found.spec.enabled_ca is not None
 
 
 def has_issuing_identity(reader: Reader, mesh: str) -> bool:
     """Whether a MeshIdentity of the mesh has a provider."""
-    return any(identity.spec.provider is not None for identity in reader.list("MeshIdentity", mesh))
+    return any(identity.spec.provider is not None for identity in MESH_IDENTITY.list(reader, mesh))
 
 
 def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
@@ -73,7 +77,7 @@ def allows_plain_text(reader: Reader, mesh: str, zone: str = "") -> bool:
     whose own policies count."""
     policies = [
         item_of(policy)
-        for policy in reader.list("MeshTLS", mesh)
+        for policy in MESH_TLS.list(reader, mesh)
         if policy.labels.get("kuma.io/effect") != "shadow"
         if policy.origin != "zone" or zone in ("", policy.zone)
         if (ref := policy.spec.target_ref) is None or (ref.kind == "Mesh" and not ref.proxy_types)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from mesh.kinds.mesh import MESH
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.reader import Reader
 from mesh.resource import Resource
@@ -43,7 +44,7 @@ def opened_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, 
 def is_open_to_all(reader: Reader, service: Resource, *, is_plain: bool) -> bool:
     """Whether every proxy may connect to a service: by its label, or without one if it has no client key and the mesh
     has no mTLS, which an egress needs. is_plain: the mesh has none, or is switching it on or off."""
-    mesh = reader.get("Mesh", "", service.mesh)
+    mesh = MESH.get(reader, "", service.mesh)
     routing = mesh.spec.routing if mesh is not None else None
     if routing is not None and routing.default_forbid_mesh_external_service_access:
         return False

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator
-from typing import Any
 
 from msgspec.structs import replace
 
+from mesh.kinds.proxies.dataplane_networking import Networking
+from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
+from mesh.kinds.services.others import MESH_ZONE_ADDRESS
 from mesh.records import HOST_ADDRESS
 from mesh.records.record import HasRecords
 from mesh.resource import Resource
@@ -26,7 +28,7 @@ def ip_of(reader: HasRecords, address: str) -> str:
     return HOST_ADDRESS.get(reader, address.lower()) or ""
 
 
-def at_ips(reader: HasRecords, networking: Any) -> Any:
+def at_ips(reader: HasRecords, networking: Networking | None) -> Networking | None:
     """The networking of a Dataplane with IP addresses in place of host names; None while its own name has none."""
     if networking is None or (is_ip(networking.address) and not networking.advertised_address):
         return networking
@@ -53,9 +55,9 @@ def host_names(resource: Resource) -> set[str]:
 
 def _addresses(resource: Resource) -> Iterator[str]:
     spec = resource.spec
-    if resource.kind == "MeshZoneAddress":
+    if MESH_ZONE_ADDRESS.owns(resource):
         yield spec.address
     elif spec.networking is not None:
         yield spec.networking.address
-        if resource.kind != "ZoneEgress":
+        if not ZONE_EGRESS.owns(resource):
             yield spec.networking.advertised_address

@@ -10,7 +10,8 @@ import re
 
 from mesh.formats import go_templates
 from mesh.formats.go_templates import TemplateError
-from mesh.kinds.security.meshidentity import is_trust_domain
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
+from mesh.kinds.security.meshidentity import MeshIdentity, is_trust_domain
 from mesh.reader import Reader
 from mesh.resource import SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 
@@ -39,7 +40,7 @@ def selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
     return [identity for *_, identity in sorted(found, key=lambda candidate: candidate[:2])]
 
 
-def selector_of(identity: Resource) -> dict[str, str] | None:
+def selector_of(identity: Resource[MeshIdentity]) -> dict[str, str] | None:
     """The labels that a proxy must have; None if the identity selects no proxy."""
     selector = identity.spec.selector.dataplane if identity.spec.selector else None
     return None if selector is None else dict(selector.match_labels or {})
@@ -51,7 +52,7 @@ def is_ready(identity: Resource) -> bool:
     return any(found.type == "Ready" and found.status == "True" for found in conditions)
 
 
-def is_in_use(identity: Resource) -> bool:
+def is_in_use(identity: Resource[MeshIdentity]) -> bool:
     """Whether an identity is or was ready. If its authority fails later, its proxies keep their certificates."""
     was_ready = identity.status is not None and bool(identity.status.trust_domain)
     return identity.spec.provider is not None and (was_ready or is_ready(identity))
@@ -64,7 +65,7 @@ def announced_ids(reader: Reader, dataplane: Resource, zone: str) -> tuple[str, 
     return tuple(sorted({valid_id(each, dataplane, zone) for each in found} - {""}))
 
 
-def trust_domain(identity: Resource, zone: str) -> str:
+def trust_domain(identity: Resource[MeshIdentity], zone: str) -> str:
     """The trust domain of an identity, for the zone that wrote it, else `zone`. Raises TemplateError."""
     if identity.status is not None and identity.status.trust_domain:
         return str(identity.status.trust_domain)
@@ -76,7 +77,7 @@ def trust_domain(identity: Resource, zone: str) -> str:
     return domain
 
 
-def spiffe_id(identity: Resource, dataplane: Resource, zone: str) -> str:
+def spiffe_id(identity: Resource[MeshIdentity], dataplane: Resource, zone: str) -> str:
     """The SPIFFE ID that an identity gives to a proxy. Raises TemplateError."""
     template = identity.spec.spiffe_id.path if identity.spec.spiffe_id else None
     labels = dataplane.labels
@@ -106,12 +107,12 @@ def valid_id(identity: Resource, dataplane: Resource, zone: str) -> str:
         return ""
 
 
-def services_of(dataplane: Resource) -> tuple[str, ...]:
+def services_of(dataplane: Resource[Dataplane]) -> tuple[str, ...]:
     """The names of a proxy in a certificate of `Mesh.mtls`: its services, sorted; without any, its workload."""
     return dataplane.spec.services or tuple({dataplane.labels.get(WORKLOAD, "")} - {""})
 
 
-def caller_name(dataplane: Resource) -> str:
+def caller_name(dataplane: Resource[Dataplane]) -> str:
     """The name of a proxy in logs, spans and graphs of calls: its first service, else its workload, else its own."""
     first = next((tags.get(SERVICE_TAG) for tags in dataplane.spec.tag_sets), "")
     return first or dataplane.labels.get(WORKLOAD) or dataplane.display_name
@@ -119,6 +120,6 @@ def caller_name(dataplane: Resource) -> str:
 
 def zone_of_proxy(proxy: Resource) -> str:
     """The zone in which a Dataplane, ZoneIngress or ZoneEgress runs; "" if it names none, which means the local one."""
-    if proxy.kind != "Dataplane":
+    if not DATAPLANE.owns(proxy):
         return str(proxy.spec.zone or proxy.zone)
     return next((str(tags[ZONE_TAG]) for tags in proxy.spec.tag_sets if tags.get(ZONE_TAG)), proxy.zone)

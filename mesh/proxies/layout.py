@@ -7,7 +7,10 @@ from itertools import islice
 from typing import Any
 
 from mesh import naming
-from mesh.kinds.mesh import restricts_outbound
+from mesh.kinds.base import required
+from mesh.kinds.mesh import MESH, restricts_outbound
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.dataplane_networking import Inbound, Listener
 from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.identity import identity_for, is_in_use, valid_id
@@ -20,12 +23,12 @@ DESTINATION_KINDS = ("MeshService", "MeshExternalService", "MeshMultiZoneService
 
 
 def layout_document(
-    reader: Reader, dataplane: Resource, zone: str, restrict_outbound: bool | None = None
+    reader: Reader, dataplane: Resource[Dataplane], zone: str, restrict_outbound: bool | None = None
 ) -> Json:
     """The body of `…/dataplanes/<name>/_layout`. zone: the local one. restrict_outbound: the setting of that name."""
-    mesh = reader.get("Mesh", "", dataplane.mesh)
+    mesh = MESH.get(reader, "", dataplane.mesh)
     restricted = restricts_outbound(restrict_outbound, is_3_0=mesh is not None and mesh.spec.is_3_0)
-    networking = dataplane.spec.networking
+    networking = required(dataplane.spec.networking)
     document: Json = {
         "kri": naming.kri_of(dataplane),
         "labels": dict(dataplane.labels),
@@ -37,7 +40,7 @@ def layout_document(
     return document | ({"spiffeId": identifier} if identifier else {})
 
 
-def _inbound(dataplane: Resource, inbound: Any) -> Json:
+def _inbound(dataplane: Resource, inbound: Inbound) -> Json:
     return {
         "kri": naming.kri_of(dataplane, inbound.section),
         "port": inbound.port,
@@ -46,14 +49,14 @@ def _inbound(dataplane: Resource, inbound: Any) -> Json:
     }
 
 
-def _listener(reader: Reader, dataplane: Resource, listener: Any) -> Json:
+def _listener(reader: Reader, dataplane: Resource, listener: Listener) -> Json:
     section = listener.section
     serves = _ingress_destinations if listener.type == "ZoneIngress" else _egress_destinations
     return {
         "kri": naming.kri_of(dataplane, section),
         "port": listener.port,
         "type": listener.type,
-        "proxyResourceName": naming.zone_proxy_listener(listener.type, section),
+        "proxyResourceName": naming.zone_proxy_listener(required(listener.type), section),
         "clusters": _destinations(serves(reader, dataplane.mesh)),
     }
 
@@ -95,20 +98,22 @@ def protocol_of(port: Any) -> str:
     return str(getattr(port, "app_protocol", None) or getattr(port, "protocol", None) or "tcp")
 
 
-def reachable(reader: Reader, dataplane: Resource, *, restricted: bool) -> Iterator[tuple[Resource, Any]]:
+def reachable(
+    reader: Reader, dataplane: Resource[Dataplane], *, restricted: bool
+) -> Iterator[tuple[Resource, Any]]:
     """The ports of destinations that a proxy can reach: those of its outbounds, and with redirection those in its
     `reachableBackends`, else all of the mesh. restricted: none instead of all.
 
     A proxy without outbounds is taken for a redirected one, which only its runner may know.
     """
-    networking = dataplane.spec.networking
+    networking = required(dataplane.spec.networking)
     refs = [outbound.backend_ref for outbound in networking.outbound if outbound.backend_ref is not None]
     for ref in refs:
         yield from islice(_ports_of(reader, dataplane, ref), 1)
     proxying = networking.transparent_proxying
     if proxying is not None and proxying.reachable_backends is not None:
-        for ref in proxying.reachable_backends.refs:
-            yield from _ports_of(reader, dataplane, ref)
+        for reached in proxying.reachable_backends.refs:
+            yield from _ports_of(reader, dataplane, reached)
     elif not restricted and (not refs if proxying is None else not proxying.reachable_services):
         for kind in DESTINATION_KINDS:
             for service in reader.list(kind, dataplane.mesh):

@@ -19,7 +19,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from mesh.kinds.base import required
 from mesh.kinds.mesh import CertificateAuthorityBackend, Mesh
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.reader import Reader
 from mesh.records import MTLS_STEP
@@ -67,7 +69,7 @@ def next_step(position: int, mesh: Mesh) -> int | None:
     return min(between) if wanted > position else max(between)
 
 
-def first_record(reader: Reader, previous: Resource, mesh: Resource) -> Resource | None:
+def first_record(reader: Reader, previous: Resource, mesh: Resource[Mesh]) -> Resource | None:
     """The record to write in the same transaction as a changed Mesh; None if no running proxy has to switch mTLS.
 
     If there is a record already, its step changes direction instead.
@@ -75,10 +77,10 @@ def first_record(reader: Reader, previous: Resource, mesh: Resource) -> Resource
     step = next_step(target(previous.spec), mesh.spec)
     if step is None or MTLS_STEP.stored(reader, mesh.name) is not None:
         return None
-    proxies = filter(needs_identity, reader.list("Dataplane", mesh.name))
+    proxies = filter(needs_identity, DATAPLANE.list(reader, mesh.name))
     if all(intended_identity(reader, each) for each in proxies):
         return None
-    labels = {BACKEND: (previous.spec.enabled_ca or mesh.spec.enabled_ca).name}
+    labels = {BACKEND: required(previous.spec.enabled_ca or mesh.spec.enabled_ca).name}
     return replace(MTLS_STEP.resource(step, mesh.name), labels=labels)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
@@ -25,7 +26,7 @@ def _candidates(reader: Reader, service: Resource) -> tuple[ResourceKey, ...]:
     return min((reader.lookup(*index, *pair) for pair in (pairs or {}).items()), key=len, default=())
 
 
-def is_selected(service: Resource, dataplane: Resource) -> bool:
+def is_selected(service: Resource, dataplane: Resource[Dataplane]) -> bool:
     """Whether a MeshService selects a Dataplane: by its name, its labels, or the tags of one inbound."""
     selector = service.spec.selector
     if selector.dataplane_ref is not None and selector.dataplane_ref.name:
@@ -42,5 +43,5 @@ def is_selected(service: Resource, dataplane: Resource) -> bool:
 def dataplanes_of_gateway(reader: Reader, gateway: Resource) -> list[Resource]:
     """The Dataplanes that serve a MeshGateway, sorted by name."""
     own = item_of(gateway).meta
-    found = (each for each in reader.list("Dataplane", gateway.mesh) if each.spec.is_builtin_gateway)
+    found = (each for each in DATAPLANE.list(reader, gateway.mesh) if each.spec.is_builtin_gateway)
     return [each for each in found if proxy_of(reader, item_of(each)).gateway_meta == own]

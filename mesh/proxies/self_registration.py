@@ -16,6 +16,7 @@ from msgspec.structs import replace as changed
 
 from mesh.admission.labels import PROXY_TYPE, ZONE_EGRESS_LISTENER, ZONE_INGRESS_LISTENER
 from mesh.documents.codec import to_document
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import ENV, MESH, ORIGIN, PROTOCOL_TAG, ZONE, Resource
 
 Pair = tuple[str, str]
@@ -82,7 +83,7 @@ TAGS: Mapping[str, Rule] = MappingProxyType({ZONE: Rule.CONTROL_PLANE, PROTOCOL_
 
 def outline(proxy: Resource) -> dict[str, Any]:
     """The document of a proxy without its destinations, of which it may have thousands."""
-    if proxy.kind != "Dataplane" or proxy.spec.networking is None:
+    if not DATAPLANE.owns(proxy) or proxy.spec.networking is None:
         return to_document(proxy)
     networking = changed(proxy.spec.networking, outbound=(), transparent_proxying=None)
     return to_document(replace(proxy, spec=changed(proxy.spec, networking=networking)))

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from mesh.formats.durations import parse_s
-from mesh.kinds.proxies.dataplane_networking import Health, Inbound, ServiceProbe
+from mesh.kinds.proxies.dataplane_networking import Health, Inbound, Networking, ServiceProbe
 from mesh.naming import local_cluster_name
 
 
@@ -28,12 +28,12 @@ class ServiceCheck(NamedTuple):
     unhealthy_threshold: int | None
 
 
-def service_checks(networking: Any) -> dict[str, ServiceCheck]:
+def service_checks(networking: Networking) -> dict[str, ServiceCheck]:
     """The checks of a Dataplane's probed inbounds, by name."""
     return {each.name: each for each in _by_inbound(networking) if each is not None}
 
 
-def with_results(networking: Any, services: Mapping[str, bool], envoy: bool | None) -> Any:
+def with_results(networking: Networking, services: Mapping[str, bool], envoy: bool | None) -> Any:
     """The networking with the states that follow from the results of checks.
 
     services: whether the application answers, by the name of its check; a missing one changes nothing.
@@ -46,7 +46,7 @@ def with_results(networking: Any, services: Mapping[str, bool], envoy: bool | No
     return networking if inbounds == networking.inbound else replace(networking, inbound=inbounds)
 
 
-def _by_inbound(networking: Any) -> list[ServiceCheck | None]:
+def _by_inbound(networking: Networking) -> list[ServiceCheck | None]:
     """The check of each inbound; None if it has no probe.
 
     Kuma's name is that of the cluster, which two inbounds with applications at different addresses may share.

@@ -14,8 +14,8 @@ known against a proxy. Other zones do not get insights, so they read the label S
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
+from mesh.kinds.proxies.dataplane_networking import Inbound
 from mesh.resource import SERVING, Resource
 
 LABELLED_KINDS = ("ZoneIngress", "MeshZoneAddress")
@@ -51,7 +51,7 @@ def said_goodbye(insight: Resource | None) -> bool:
     return any(each.state in ("draining", "goodbye") for each in newest)
 
 
-def takes_traffic(inbound: Any, closed: ClosedPorts) -> bool:
+def takes_traffic(inbound: Inbound, closed: ClosedPorts) -> bool:
     """Whether an inbound of a Dataplane is an endpoint."""
     return inbound.is_ready and inbound.port not in closed
 

@@ -17,6 +17,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.proxies.serving import NONE_CLOSED, closed_ports_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
@@ -93,7 +95,7 @@ def silent_proxies(reader: Reader, mesh: str, zone: str) -> list[SilentProxy]:
 
 def _groups(proxy: Resource) -> set[str]:
     """The names under which callers know a proxy: its services, or what else it is to them."""
-    if proxy.kind != "Dataplane":
+    if not DATAPLANE.owns(proxy):
         return {proxy.kind}
     networking = proxy.spec.networking
     roles = {listener.type or "" for listener in networking.listeners} if networking is not None else set()
@@ -151,7 +153,7 @@ def _last(
 
 def _offers(proxy: Resource, group: str, *, only_ready: bool) -> Iterator[set[Pair]]:
     """For each endpoint of a proxy in a group, all by which it can be selected: labels, tags, and ("", port)."""
-    networking = proxy.spec.networking if proxy.kind == "Dataplane" else None
+    networking = proxy.spec.networking if DATAPLANE.owns(proxy) else None
     if networking is None or any(listener.type == group for listener in networking.listeners):
         yield set()
         return
@@ -167,7 +169,7 @@ def _offers(proxy: Resource, group: str, *, only_ready: bool) -> Iterator[set[Pa
 def _is_selected(reader: Reader, mesh: str, group: str, pair: Pair) -> bool:
     """Whether a service, route or outbound selects endpoints by this label, tag or port."""
     if not pair[0]:
-        service = reader.get("MeshService", mesh, group)
+        service = MESH_SERVICE.get(reader, mesh, group)
         ports = service.spec.ports if service is not None else ()
         return any(str(port.target_port or port.port) == pair[1] for port in ports)
     selecting = reader.lookup("by_selected", mesh, *pair)

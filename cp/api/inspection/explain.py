@@ -31,6 +31,9 @@ from cp.problems import Problem, bad_parameter, not_found
 from cp.runtime.view.history import History
 from mesh.documents.codec import rfc3339
 from mesh.health.set_aside import effective
+from mesh.kinds.mesh import MESH
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -125,9 +128,9 @@ class Queue:
 
 def _question(request: web.Request, context: Context, view: View) -> _Question:
     mesh, name = request.match_info["mesh"], request.match_info["name"]
-    if view.get("Mesh", "", mesh) is None:
+    if MESH.get(view, "", mesh) is None:
         raise not_found("Failed to retrieve Mesh")
-    dataplane = view.get("Dataplane", mesh, name)
+    dataplane = DATAPLANE.get(view, mesh, name)
     if dataplane is None:
         raise not_found("Failed to retrieve Dataplane")
     shadow = shadow_of(request)
@@ -136,7 +139,7 @@ def _question(request: web.Request, context: Context, view: View) -> _Question:
         for needs_resource in ("type", "path"):
             if query.get(needs_resource):
                 raise bad_parameter("resource", f"must be given with {needs_resource}")
-    insight = view.get("DataplaneInsight", mesh, name)
+    insight = DATAPLANE_INSIGHT.get(view, mesh, name)
     node = NodeInfo(f"{mesh}.{name}", metadata=(insight.spec.metadata if insight else None) or {})
     config = context.config
     client = client_of(

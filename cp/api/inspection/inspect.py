@@ -26,6 +26,7 @@ from cp.problems import Problem, bad_request, not_found, not_valid, too_many_rul
 from cp.runtime.costly_requests import within_budget
 from mesh.formats.go_templates import TemplateError
 from mesh.hostnames import SELECTORS, hostnames
+from mesh.kinds.mesh import MESH
 from mesh.kinds.removed import removed_kind
 from mesh.naming import Kri, parse_kri
 from mesh.policy.inspection import attachments, documents
@@ -315,7 +316,7 @@ async def _view(request: web.Request, context: Context) -> View:
 async def _exclusive(request: web.Request, context: Context, endpoint: str) -> tuple[View, Resource]:
     """The Dataplane of the path. Raises Problem unless its mesh has the MeshServices mode Exclusive."""
     view = await view_for(request, context)
-    mesh = view.get("Mesh", "", request.match_info["mesh"])
+    mesh = MESH.get(view, "", request.match_info["mesh"])
     if mesh is None:
         raise not_found("Failed to build MeshContext")
     if mesh.spec.mesh_services_mode != "Exclusive":

@@ -21,6 +21,9 @@ from cp.pki.certificates.placeholders import Placeholders
 from cp.problems import Problem, bad_parameter, not_found
 from cp.runtime.settings.schema import Config
 from mesh.health.set_aside import effective
+from mesh.kinds.mesh import MESH
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import ResourceKey
 from mesh.view import View
 from xds.config_source import NodeInfo
@@ -78,11 +81,11 @@ def _includes(request: web.Request) -> set[str]:
 
 def _node(view: View, context: Context, mesh: str, name: str) -> NodeInfo:
     """What the proxy reported about itself: on its stream if it is connected here, else from its insight."""
-    if view.get("Mesh", "", mesh) is None:
+    if MESH.get(view, "", mesh) is None:
         raise not_found("Failed to retrieve Mesh")
-    if view.get("Dataplane", mesh, name) is None:
+    if DATAPLANE.get(view, mesh, name) is None:
         raise not_found("Failed to retrieve Dataplane")
-    insight = view.get("DataplaneInsight", mesh, name)
+    insight = DATAPLANE_INSIGHT.get(view, mesh, name)
     if insight is None:
         raise not_found("Failed to fetch dataplane insight")
     for connection in context.connections:

@@ -31,6 +31,9 @@ from cp.runtime.settings.data_source_files import Unreadable
 from cp.runtime.settings.schema import Config
 from mesh.documents.codec import rfc3339
 from mesh.health.troubles import Trouble, trouble
+from mesh.kinds.mesh import MESH
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.proxies.credential import credential_in
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.reader import Reader
@@ -170,12 +173,12 @@ def of_file(replica: str, path: Path, pem: bytes) -> Expiration:
 
 
 def _of_cas(reader: Reader, read_file: ReadFile) -> Iterator[Expiration]:
-    for owner in (*reader.list("Mesh"), *reader.list("MeshIdentity")):
+    for owner in (*MESH.list(reader), *MESH_IDENTITY.list(reader)):
         with contextlib.suppress(NoAuthority, Unreadable, ValueError):
             if backend := backend_of_issuer(reader, f"{owner.mesh}/{owner.name}".lstrip("/"), read_file):
                 mesh, end_s = owner.mesh or owner.name, _end_s(backend.pair.certificate)
                 yield Expiration("ca", owner.kind, mesh, owner.name, end_s, source=backend.name)
-    if admin := reader.get("GlobalSecret", "", ADMIN_CA):
+    if admin := GLOBAL_SECRET.get(reader, "", ADMIN_CA):
         with contextlib.suppress(ValueError):
             yield Expiration("ca", *admin.key, _end_s(admin.spec.value()), source=ADMIN_CA)
 

@@ -45,6 +45,7 @@ from mesh.health.troubles import (
     unserved_inbounds,
     untrusted_zones,
 )
+from mesh.kinds.mesh import Mesh
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -208,7 +209,7 @@ def _changed_proxies(history: History, since: int, until: int) -> list[ResourceK
     return sorted(found)
 
 
-def _mesh(view: View, mesh: Resource) -> Json:
+def _mesh(view: View, mesh: Resource[Mesh]) -> Json:
     counts = {kind.name: view.count(kind.name, mesh.name) for kind in KINDS.values() if kind.path}
     return {
         "name": mesh.name,

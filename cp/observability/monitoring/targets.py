@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from mesh.kinds.observability.meshmetric import KIND
-from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.policy.matching.proxy import gateway_for, item_of, proxy_in
 from mesh.policy.matching.targetref import match_policies
 from mesh.resource import WORKLOAD, Resource
@@ -75,7 +75,7 @@ def endpoints_of(ctx: Context, mesh: str, names: tuple[str, ...]) -> tuple[Endpo
 @derivation
 def targets_of(ctx: Context, mesh: str, name: str) -> tuple[Target, ...]:
     """Where the metrics of one Dataplane are scraped."""
-    resource = ctx.get("Dataplane", mesh, name)
+    resource = DATAPLANE.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return ()
     networking = resource.spec.networking

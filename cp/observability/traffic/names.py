@@ -11,6 +11,8 @@ from typing import Any
 
 from cp.observability.traffic.edges import INBOUND, TAGGED, Source, Target
 from mesh import naming
+from mesh.kinds.base import required
+from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.proxies.identity import caller_name
 from mesh.resource import Resource
 from mesh.view import View
@@ -26,7 +28,7 @@ _HASH = re.compile(r"-[0-9a-f]{16}$")
 _KINDS = {naming.short_name(kind): kind for kind in DESTINATION_KINDS}
 
 
-def source_of(dataplane: Resource) -> Source | None:
+def source_of(dataplane: Resource[Dataplane]) -> Source | None:
     """The service as which a proxy calls; None for a zone proxy, which only passes the calls of others on."""
     networking = dataplane.spec.networking
     if networking is None or (networking.listeners and not networking.inbound):
@@ -35,9 +37,9 @@ def source_of(dataplane: Resource) -> Source | None:
     return Source(dataplane.mesh, name, "Service" if networking.gateway is None else "Gateway")
 
 
-def inbound_of(dataplane: Resource, source: Source, cluster: str, zone: str) -> Target | None:
+def inbound_of(dataplane: Resource[Dataplane], source: Source, cluster: str, zone: str) -> Target | None:
     """The inbound to whose application a cluster leads; None for other clusters."""
-    for inbound in dataplane.spec.networking.inbound:
+    for inbound in required(dataplane.spec.networking).inbound:
         port = inbound.service_port or inbound.port
         if cluster in (naming.local_cluster_name(port), naming.contextual("inbound", inbound.section)):
             name, protocol = inbound.service or source.name, _protocol(inbound.app_protocol)

@@ -14,6 +14,7 @@ from cp.observability.traffic.edges import TAGGED, Source, Target
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
 from mesh.documents.json_form import plain
+from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.naming import fnv1a64, service_id
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, SERVICE_TAG, WORKLOAD, ZONE_TAG, Resource
 from mesh.view import View
@@ -72,7 +73,7 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
     return Suggestion(items, notes)
 
 
-def _limited(dataplane: Resource, targets: list[Target], view: View) -> Json:
+def _limited(dataplane: Resource[Dataplane], targets: list[Target], view: View) -> Json:
     spec = plain(dataplane.spec)
     proxying = spec["networking"].setdefault("transparentProxying", {})
     proxying["reachableBackends"] = {"refs": [_ref(each, view) for each in targets if each.kind != TAGGED]}

@@ -17,8 +17,16 @@ from cp.pki.certificates.source_files import NotReadYet
 from cp.pki.certificates.x509 import NoAuthority, Pair
 from cp.runtime.settings.data_source_files import PROVIDED, Unreadable
 from mesh.formats.durations import parse_long_ms, parse_s
-from mesh.kinds.mesh import EXTERNAL_TYPES, AuthorityConf, CaCert, CertificateAuthorityBackend, external_roots
+from mesh.kinds.mesh import (
+    EXTERNAL_TYPES,
+    MESH,
+    AuthorityConf,
+    CaCert,
+    CertificateAuthorityBackend,
+    external_roots,
+)
 from mesh.kinds.mesh_backends import read_conf
+from mesh.kinds.security.secrets import SECRET
 from mesh.limits import NEW_RSA_BITS_MAX
 from mesh.proxies.mtls_rollout import departing_backend
 from mesh.reader import Reader
@@ -65,7 +73,7 @@ def key_secret(mesh: str, backend: str) -> str:
 
 def enabled(reader: Reader, mesh: str) -> CertificateAuthorityBackend | None:
     """The backend that a mesh has enabled; None without mTLS."""
-    resource = reader.get("Mesh", "", mesh)
+    resource = MESH.get(reader, "", mesh)
     backend: CertificateAuthorityBackend | None = resource.spec.enabled_ca if resource is not None else None
     return backend
 
@@ -124,7 +132,7 @@ def ca_settings(backend: CertificateAuthorityBackend) -> tuple[int, float]:
 
 def secret_value(reader: Reader, mesh: str, name: str) -> bytes:
     """The contents of a Secret. Raises NoAuthority."""
-    resource = reader.get("Secret", mesh, name)
+    resource = SECRET.get(reader, mesh, name)
     if resource is None:
         raise NoAuthority(f"Secret {name!r} does not exist in mesh {mesh!r}")
     value: bytes = resource.spec.value()

@@ -21,6 +21,7 @@ from cp.pki.certificates.source_files import NotReadYet, SourceFiles
 from cp.pki.certificates.x509 import KeyType, NoAuthority
 from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
+from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.kinds.security.transition import rotating_roots
 from mesh.reader import Reader
 from mesh.view import Changes, View
@@ -287,10 +288,9 @@ def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backe
 
 def key_type(reader: Reader, mesh: str) -> KeyType:
     """ECDSA, unless a MeshTLS of the mesh names only ciphers that require RSA."""
-    for policy in reader.list("MeshTLS", mesh):
-        spec = policy.spec
-        for rule in (*(spec.rules or ()), *(spec.from_ or ())):
-            ciphers = (rule.default and rule.default.tls_ciphers) or ()
+    for policy in MESH_TLS.list(reader, mesh):
+        for config in policy.spec.configs:
+            ciphers = config.tls_ciphers or ()
             if ciphers and not any("ECDSA" in cipher for cipher in ciphers):
                 return "rsa"
     return "ecdsa"

@@ -16,10 +16,13 @@ from mesh.admission.admit import complete
 from mesh.admission.labels import ControlPlane
 from mesh.formats.go_templates import TemplateError
 from mesh.formats.pem import certificates_in
+from mesh.kinds.base import required
 from mesh.kinds.common import Condition
 from mesh.kinds.security.meshidentity import (
     MANAGER,
+    MESH_TRUST,
     CaBundle,
+    MeshIdentity,
     MeshIdentityStatus,
     MeshTrust,
     MeshTrustStatus,
@@ -71,7 +74,7 @@ def changes_of(reader: Reader, mesh: str, zone: str, read_file: ReadFile, now_s:
 
 
 def _status_and_trust(
-    reader: Reader, identity: Resource, zone: str, read_file: ReadFile, now_s: float
+    reader: Reader, identity: Resource[MeshIdentity], zone: str, read_file: ReadFile, now_s: float
 ) -> tuple[MeshIdentityStatus, Resource | None]:
     """The status of an identity, and its MeshTrust. Raises NotReadYet."""
     fixed = identity.status.trust_domain if identity.status else None
@@ -85,7 +88,7 @@ def _status_and_trust(
         return MeshIdentityStatus((fault, _FAILED), fixed), None
     if not creates_trust(identity):
         return MeshIdentityStatus((_PROVIDER, _READY), domain), None
-    stored = reader.get("MeshTrust", identity.mesh, identity.name)
+    stored = MESH_TRUST.get(reader, identity.mesh, identity.name)
     if stored is not None and (stored.spec.trust_domain != domain or stored.origin == "global"):
         message = f'MeshTrust "{stored.display_name}" belongs to Global or to another trust domain; rename it'
         fault = Condition("MeshTrustCreated", "False", "MeshTrustCreationError", message)
@@ -99,9 +102,9 @@ def _status_and_trust(
     return MeshIdentityStatus((_PROVIDER, _TRUST, _READY), domain), _with_roots(trust, identity, roots)
 
 
-def _roots(reader: Reader, identity: Resource, read_file: ReadFile, now_s: float) -> bytes:
+def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile, now_s: float) -> bytes:
     """The certificates of a usable bundled authority; b"" for SPIRE. Raises NoAuthority."""
-    if identity.spec.provider.type == "Extension":
+    if required(identity.spec.provider).type == "Extension":
         raise NoAuthority("spec.provider.type: raftmesh has no extensions; use Bundled or Spire")
     if reason := unbridgeable(reader, identity.mesh):
         raise NoAuthority(reason)
@@ -133,7 +136,7 @@ def unbridgeable(reader: Reader, mesh: str) -> str:
     return ""
 
 
-def _with_roots(trust: Resource, identity: Resource, roots: bytes) -> Resource:
+def _with_roots(trust: Resource[MeshTrust], identity: Resource, roots: bytes) -> Resource:
     spec = trust.spec
     known = certificates_in(*(each.pem.value.encode() for each in spec.ca_bundles if each.pem))
     if not set(certificates_in(roots)) <= set(known):

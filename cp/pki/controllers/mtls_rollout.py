@@ -19,6 +19,7 @@ from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.write.lost_identities import some_of
 from kds.submission import put_of, unchanged
 from mesh.features import FIRST, cluster_version
+from mesh.kinds.mesh import MESH
 from mesh.proxies.mtls_rollout import next_step, recorded, token_of
 from mesh.proxies.serving import said_goodbye
 from mesh.records import MTLS_SKIPPED, MTLS_STEP
@@ -42,7 +43,7 @@ def step_writes(view: View, name: str) -> Writes | None:
     The guards hold that neither the record nor the Mesh has changed. Otherwise a user who switches back when the last
     step ends would switch all proxies at once.
     """
-    record, mesh = MTLS_STEP.stored(view, name), view.get("Mesh", "", name)
+    record, mesh = MTLS_STEP.stored(view, name), MESH.get(view, "", name)
     if record is None or awaited(view, name):
         return None
     guards = unchanged(view, record.key), unchanged(view, ResourceKey("Mesh", "", name))

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
+from mesh.kinds.mesh import MESH
 from mesh.kinds.security.transition import RECORD, Transition, transition_of
 from mesh.naming import admin_name
 from mesh.proxies.mtls_rollout import OFF, STRICT, target, token_of
@@ -59,7 +60,7 @@ def _changed_steps(context: Context, view: View, changes: Changes) -> Iterable[N
 
 async def note_applied_steps(context: Context, key: None, view: View, now: float) -> float | None:
     """Check all streams of this worker, and again for as long as a step is under way."""
-    meshes, connections, progress = view.list("Mesh"), context.get(Connections), context.get(Progress)
+    meshes, connections, progress = MESH.list(view), context.get(Connections), context.get(Progress)
     found = {mesh.name: transition for mesh in meshes if (transition := transition_of(view, mesh.name))}
     switches = {
         mesh.name: _Switch(token, target(mesh.spec))

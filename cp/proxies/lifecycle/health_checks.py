@@ -12,6 +12,7 @@ from cp.proxies.lifecycle.presence import insight_key, newest
 from cp.runtime.reconciliation.driver import ReconcilerDriver
 from cp.runtime.settings.schema import Hds
 from cp.runtime.view.live import LiveView
+from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.naming import admin_name, draining_name
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.service_checks import service_checks
@@ -111,7 +112,7 @@ class _Checked:
         self._owner.without_address.discard(self)
         return self._specifier if networking == self._made_of else self._specify(networking)
 
-    def _specify(self, networking: Any) -> bytes:
+    def _specify(self, networking: Networking | None) -> bytes:
         """Begin the checks of a Dataplane with this networking; None: of a zone proxy."""
         defaults, client, finds_drain = self._owner.defaults, self._client, not self._says_goodbye
         self._made_of = networking

@@ -26,6 +26,7 @@ from msgspec.structs import replace as changed
 from cp.proxies.lifecycle.presence import insight_key, newest, newest_replaced, ownership_kept
 from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from mesh.documents.codec import encode_value
+from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.proxies.service_checks import with_results
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -148,7 +149,7 @@ def _drain_change(proxy: _Proxy, insight: Resource | None) -> Writes | None:
     return Writes((write,), (guard,), "proxies drain")
 
 
-def _state_change(dataplane: Resource, networking: object, insight: Resource | None) -> Writes:
+def _state_change(dataplane: Resource[Dataplane], networking: object, insight: Resource | None) -> Writes:
     """The write of a Dataplane with other states. A Dataplane that belongs to its proxy still does so afterwards."""
     updated = replace(dataplane, spec=changed(dataplane.spec, networking=networking))
     write, guard = (

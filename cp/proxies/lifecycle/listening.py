@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from cp.proxies.lifecycle.node_identity import key_of
 from mesh import naming
 from mesh.kinds.observability.insights import DiscoverySubscription
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.resource import Resource
 from mesh.view import View
 from xds.protocol.effects import Acked, Effect, Nacked
@@ -62,7 +63,7 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
     if type_url == LISTENER:
         yield from (int(found[1]) for name in names if (found := _WITH_PORT.fullmatch(name)))
     networking = proxy.spec.networking
-    if proxy.kind != "Dataplane" or networking is None:
+    if not DATAPLANE.owns(proxy) or networking is None:
         return
     for listener in networking.listeners:
         if naming.zone_proxy_listener(listener.type or "", listener.section) in names:

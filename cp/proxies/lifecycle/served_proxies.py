@@ -52,6 +52,7 @@ from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Reconciler, Result, Writes
 from mesh.documents.codec import encode_value
 from mesh.kinds.observability.insights import DiscoverySubscription, DiscoverySubscriptionStatus, MtlsInsight
+from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.naming import kri_of
 from mesh.proxies.identity import identity_for, is_in_use
 from mesh.proxies.serving import said_goodbye
@@ -408,7 +409,7 @@ def _certificate(
         return MtlsInsight(issued_backend=kri_of(identity))  # only the agent knows the certificate
     if issued is None:
         return recorded  # it was not issued yet, or on another worker
-    trusted = [kri_of(each) for each in view.list("MeshTrust", key.mesh)]
+    trusted = [kri_of(each) for each in MESH_TRUST.list(view, key.mesh)]
     return certified(recorded, issued, [backend.name, *trusted] if backend is not None else trusted)
 
 

@@ -44,6 +44,8 @@ from dp.envoy.token_file import can_read_token, reading_token
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.scraping import prometheus_of
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from mesh.resource import Resource
@@ -305,7 +307,7 @@ class Bootstrap:
 
     def _applications(self, resource: Resource) -> Iterator[dict[str, Any]]:
         """The applications whose metrics the runner adds to those of Envoy, by `Mesh.metrics`."""
-        mesh = self._find("Mesh", "", resource.mesh) if resource.kind == "Dataplane" else None
+        mesh = self._find("Mesh", "", resource.mesh) if DATAPLANE.owns(resource) else None
         settings = prometheus_of(mesh and mesh.spec, resource.spec)
         for each in settings.aggregate if settings is not None else ():
             if each.enabled is not False:
@@ -383,7 +385,7 @@ def _validated(document: Mapping[str, Any], kind: str, mesh: str | None, name: s
     return resource
 
 
-def _redirected_networking(networking: Any) -> dict[str, Any]:
+def _redirected_networking(networking: Networking) -> dict[str, Any]:
     """The part of a Dataplane's networking that dp/transparent_proxy/resolution.py reads."""
     inbounds = [{"port": each.port, "servicePort": each.service_port} for each in networking.inbound]
     if (proxying := networking.transparent_proxying) is None:

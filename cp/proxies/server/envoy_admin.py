@@ -40,6 +40,7 @@ from cp.problems import Problem
 from cp.proxies.lifecycle import reported_admin
 from cp.proxies.lifecycle.node_identity import key_of
 from cp.proxies.lifecycle.reported_admin import is_loopback
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.proxies.host_addresses import ip_of, is_ip
 from mesh.proxies.local_addresses import is_local
 from mesh.proxies.types import INSIGHT_OF_KIND
@@ -214,7 +215,7 @@ class EnvoyAdmin:
             ) from error
 
     async def _context(self, view: View) -> ssl.SSLContext:
-        secret = view.get("GlobalSecret", "", ADMIN_CA)
+        secret = GLOBAL_SECRET.get(view, "", ADMIN_CA)
         if secret is None:
             raise Problem(
                 503,

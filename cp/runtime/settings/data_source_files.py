@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 
 from mesh.errors import FieldError
-from mesh.kinds.mesh import EXTERNAL_TYPES
+from mesh.kinds.mesh import EXTERNAL_TYPES, Mesh
 from mesh.resource import Resource
 
 SETTING = "general.dataSourceDir"
@@ -43,7 +43,7 @@ def file_faults(mesh: Resource, directory: str) -> Iterator[FieldError]:
             yield FieldError(field, str(error))
 
 
-def named_files(mesh: Resource) -> dict[str, str]:
+def named_files(mesh: Resource[Mesh]) -> dict[str, str]:
     """The files in the CAs of a Mesh, by the path of their field."""
     mtls, found = mesh.spec.mtls, {}
     for position, backend in enumerate(mtls.backends if mtls is not None else ()):

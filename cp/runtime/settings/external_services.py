@@ -15,13 +15,14 @@ from urllib.parse import urlsplit
 
 from cp.runtime.settings.schema import AuthoritySettings, Config, VaultServer, VaultTransit
 from mesh.errors import FieldError
-from mesh.kinds.mesh import EXTERNAL_TYPES, CertificateAuthorityBackend
+from mesh.kinds.base import required
+from mesh.kinds.mesh import EXTERNAL_TYPES, CertificateAuthorityBackend, Mesh
 from mesh.resource import Resource
 
 _ARN = re.compile(r"arn:[\w-]+:acm-pca:[a-z0-9-]+:\d+:certificate-authority/[\w-]+")
 
 
-def external_backends(mesh: Resource | None) -> list[CertificateAuthorityBackend]:
+def external_backends(mesh: Resource[Mesh] | None) -> list[CertificateAuthorityBackend]:
     """The backends of a Mesh that are external authorities, enabled or not."""
     mtls = mesh.spec.mtls if mesh is not None else None
     return [each for each in mtls.backends if each.type in EXTERNAL_TYPES] if mtls is not None else []
@@ -39,7 +40,7 @@ def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
     return ""
 
 
-def unusable_authorities(mesh: Resource, config: Config) -> Iterator[FieldError]:
+def unusable_authorities(mesh: Resource[Mesh], config: Config) -> Iterator[FieldError]:
     """Faults of a Mesh that names an authority which it cannot use. Global needs one only to fetch the roots."""
     for backend in external_backends(mesh):
         conf = backend.conf or {}
@@ -47,7 +48,7 @@ def unusable_authorities(mesh: Resource, config: Config) -> Iterator[FieldError]
             continue
         if reason := why_unusable(config, backend.type, conf["authority"], mesh.name):
             remedy = ", or give its roots in conf.cert" if config.mode == "global" else ""
-            position = mesh.spec.mtls.backends.index(backend)
+            position = required(mesh.spec.mtls).backends.index(backend)
             yield FieldError(f"mtls.backends[{position}].conf.authority", reason + remedy)
 
 

@@ -74,8 +74,8 @@ class Dataplane(Model):
         return tuple(sorted({tags[SERVICE_TAG] for tags in self.tag_sets if tags.get(SERVICE_TAG)}))
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    dataplane: Dataplane = resource.spec
+def validate(resource: Resource[Dataplane], reader: Reader) -> Errors:
+    dataplane = resource.spec
     networking = dataplane.networking
     if networking is None:
         yield FieldError("networking", "must be defined")

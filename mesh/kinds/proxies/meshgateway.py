@@ -80,8 +80,8 @@ _CERTIFICATES_MAX = 2
 _RESERVED_TAGS = (EXTERNAL_SERVICE_TAG, PROTOCOL_TAG, SERVICE_TAG, ZONE_TAG)
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    gateway: MeshGateway = resource.spec
+def validate(resource: Resource[MeshGateway], reader: Reader) -> Errors:
+    gateway = resource.spec
     listeners = gateway.conf.listeners if gateway.conf is not None else ()
     cross_mesh = any(listener.cross_mesh for listener in listeners)
     if not gateway.selectors:

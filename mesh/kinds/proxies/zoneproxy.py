@@ -115,8 +115,8 @@ class ZoneEgress(Model):
 _LOCAL = frozenset({"127.0.0.1", "0.0.0.0", "::", "::1"})
 
 
-def validate_ingress(resource: Resource, reader: Reader) -> Errors:
-    ingress: ZoneIngress = resource.spec
+def validate_ingress(resource: Resource[ZoneIngress], reader: Reader) -> Errors:
+    ingress = resource.spec
     networking = ingress.networking or IngressNetworking()
     yield from checks.port("networking.port", networking.port)
     yield from _advertised(networking)
@@ -159,8 +159,8 @@ def _admin(networking: IngressNetworking | EgressNetworking) -> Errors:
         yield FieldError("networking.admin.port", "must differ from port")
 
 
-def validate_egress(resource: Resource, reader: Reader) -> Errors:
-    egress: ZoneEgress = resource.spec
+def validate_egress(resource: Resource[ZoneEgress], reader: Reader) -> Errors:
+    egress = resource.spec
     networking = egress.networking or EgressNetworking()
     yield from checks.port("networking.port", networking.port)
     yield from _address(networking.address)

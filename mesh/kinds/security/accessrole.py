@@ -122,8 +122,8 @@ class AccessRoleBinding(Model):
 EMPTY = "cannot be empty"
 
 
-def validate_role(resource: Resource, reader: Reader) -> Errors:
-    role: AccessRole = resource.spec
+def validate_role(resource: Resource[AccessRole], reader: Reader) -> Errors:
+    role = resource.spec
     for number, rule in enumerate(role.rules):
         path = f"rules[{number}]"
         if not rule.access:
@@ -157,8 +157,8 @@ def _qualifier(qualifier: Qualifier, path: str) -> Errors:
             yield from _not_empty((tag.name,), f"{path}.dpToken.tags", suffix=".name", start=number)
 
 
-def validate_binding(resource: Resource, reader: Reader) -> Errors:
-    binding: AccessRoleBinding = resource.spec
+def validate_binding(resource: Resource[AccessRoleBinding], reader: Reader) -> Errors:
+    binding = resource.spec
     for number, subject in enumerate(binding.subjects):
         if not subject.name:
             yield FieldError(f"subjects[{number}].name", EMPTY)

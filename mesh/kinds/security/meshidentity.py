@@ -266,8 +266,8 @@ def is_trust_domain(text: str) -> bool:
     return _TRUST_DOMAIN.fullmatch(text) is not None
 
 
-def validate_identity(resource: Resource, reader: Reader) -> Errors:
-    identity: MeshIdentity = resource.spec
+def validate_identity(resource: Resource[MeshIdentity], reader: Reader) -> Errors:
+    identity = resource.spec
     if identity.spiffe_id is not None:
         yield from _spiffe_id("spec.spiffeID", identity.spiffe_id)
     if identity.provider is not None:
@@ -360,8 +360,8 @@ def _source(path: str, source: SecureDataSource | None) -> Errors:
         yield FieldError(f"{path}.{settings}.{name}", "file path must be absolute, without '..'")
 
 
-def validate_trust(resource: Resource, reader: Reader) -> Errors:
-    trust: MeshTrust = resource.spec
+def validate_trust(resource: Resource[MeshTrust], reader: Reader) -> Errors:
+    trust = resource.spec
     if not is_trust_domain(trust.trust_domain):
         reason = "must consist of lower case letters, digits, dots, dashes and underscores"
         yield FieldError("spec.trustDomain", reason)

@@ -65,6 +65,11 @@ class MeshTLS(Model):
     from_: tuple[From, ...] = msgspec.field(default=(), name="from")
     rules: tuple[Rule, ...] = ()
 
+    @property
+    def configs(self) -> list[PolicyConfig]:
+        """The `default` of each element of `rules`, then of `from`."""
+        return [each.default for each in self.rules] + [each.default for each in self.from_]
+
 
 _ORDER = ("TLS10", "TLS11", "TLS12", "TLS13")
 _TOP = ("Mesh", "MeshSubset", "Dataplane")

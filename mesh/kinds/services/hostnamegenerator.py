@@ -52,8 +52,8 @@ class _AnyLabel(dict[str, str]):
         return "label"
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    generator: HostnameGenerator = resource.spec
+def validate(resource: Resource[HostnameGenerator], reader: Reader) -> Errors:
+    generator = resource.spec
     yield from _template(generator.template)
     selector = generator.selector
     if generator.extension is not None and not generator.extension.type:

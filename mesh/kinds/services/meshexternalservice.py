@@ -140,8 +140,8 @@ class MeshExternalServiceStatus(Model):
 _VERSIONS = ("TLS10", "TLS11", "TLS12", "TLS13")
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    service: MeshExternalService = resource.spec
+def validate(resource: Resource[MeshExternalService], reader: Reader) -> Errors:
+    service = resource.spec
     if len(resource.display_name) > SERVICE_NAME_CHARS_MAX:
         yield FieldError("name", f"must not be longer than {SERVICE_NAME_CHARS_MAX} characters")
     if service.tls is not None and service.tls.verification is not None:

@@ -133,8 +133,8 @@ class MeshMultiZoneServiceStatus(Model):
 _PROTOCOL = f"appProtocol must be one of: {', '.join(checks.PROTOCOLS)}"
 
 
-def validate(resource: Resource, reader: Reader) -> Errors:
-    service: MeshService = resource.spec
+def validate(resource: Resource[MeshService], reader: Reader) -> Errors:
+    service = resource.spec
     if len(resource.display_name) > SERVICE_NAME_CHARS_MAX:
         yield FieldError("name", f"must not be longer than {SERVICE_NAME_CHARS_MAX} characters")
     selector = service.selector
@@ -146,8 +146,8 @@ def validate(resource: Resource, reader: Reader) -> Errors:
         yield from checks.port(f"spec.ports[{position}].port", port.port)
 
 
-def validate_multi_zone(resource: Resource, reader: Reader) -> Errors:
-    service: MeshMultiZoneService = resource.spec
+def validate_multi_zone(resource: Resource[MeshMultiZoneService], reader: Reader) -> Errors:
+    service = resource.spec
     if not service.selector.mesh_service.match_labels:
         yield FieldError("spec.selector.meshService.matchLabels", "cannot be empty")
     if not service.ports:

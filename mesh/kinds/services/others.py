@@ -74,13 +74,13 @@ def validate_workload(resource: Resource, reader: Reader) -> Errors:
         yield FieldError("name", f"must not be longer than {NAME_CHARS_MAX} characters")
 
 
-def validate_zone_address(resource: Resource, reader: Reader) -> Errors:
-    place: MeshZoneAddress = resource.spec
+def validate_zone_address(resource: Resource[MeshZoneAddress], reader: Reader) -> Errors:
+    place = resource.spec
     yield from checks.address("spec.address", place.address)
 
 
-def validate_backend(resource: Resource, reader: Reader) -> Errors:
-    backend: MeshOpenTelemetryBackend = resource.spec
+def validate_backend(resource: Resource[MeshOpenTelemetryBackend], reader: Reader) -> Errors:
+    backend = resource.spec
     endpoint = backend.endpoint
     if endpoint is None:
         return

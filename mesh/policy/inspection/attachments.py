@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mesh.documents.codec import to_document
+from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.policy.inspection.documents import rules_document, selected_dataplanes
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.policy.matching.targetref import matched
@@ -26,7 +27,7 @@ Json = dict[str, Any]
 _SUMMARY = ("type", "mesh", "name", "creationTime", "modificationTime", "labels", "kri")
 
 
-def attached_policies(reader: Reader, dataplane: Resource) -> Json:
+def attached_policies(reader: Reader, dataplane: Resource[Dataplane]) -> Json:
     """The policies that select a proxy, or what a builtin gateway listens to."""
     if dataplane.spec.is_builtin_gateway:
         return _gateway(reader, dataplane)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from mesh.kinds.mesh import MESH
 from mesh.naming import parse_kri
 from mesh.policy.matching.proxy import Endpoint, Proxy, gateway_proxy, item_of, proxy_of
 from mesh.policy.matching.targetref import MatchedPolicies, consider, find_route, match_proxy
@@ -81,7 +82,7 @@ def _document(reader: Reader, resource: Meta, proxy: Proxy, *, shadow: bool) -> 
 
 def meshservices_exclusive(reader: Reader, mesh: str) -> bool:
     """Whether the mesh only uses MeshServices, so that it has no rules by tags."""
-    stored = reader.get("Mesh", "", mesh)
+    stored = MESH.get(reader, "", mesh)
     return stored is not None and stored.spec.mesh_services_mode == "Exclusive"
 
 

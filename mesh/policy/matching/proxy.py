@@ -15,6 +15,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from mesh.documents.plain_values import plain
+from mesh.kinds.base import required
+from mesh.kinds.proxies.dataplane import Dataplane
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.policy.limits import ITEMS_KEPT
 from mesh.policy.metadata import Meta, Origin, Role
 from mesh.policy.producers import NotConfined, confined
@@ -96,9 +99,9 @@ def _meta(resource: Resource) -> Meta:
     return Meta(resource.kind, resource.mesh, resource.name, resource.labels)
 
 
-def proxy_in(reader: Reader, dataplane: Resource) -> Proxy:
+def proxy_in(reader: Reader, dataplane: Resource[Dataplane]) -> Proxy:
     """As `proxy_of`, without converting the outbounds, and without keeping the conversion in the cache."""
-    networking = replace(dataplane.spec.networking, outbound=(), transparent_proxying=None)
+    networking = replace(required(dataplane.spec.networking), outbound=(), transparent_proxying=None)
     return proxy_of(reader, Item(_meta(dataplane), {"networking": plain(networking)}))
 
 
@@ -145,7 +148,7 @@ def gateway_proxy(meta: Meta, gateway: Item | None, address: str, tags: Mapping[
 def gateway_for(reader: Reader, proxy: Meta, tags: Mapping[str, str]) -> Item | None:
     """The MeshGateway that selects these tags most precisely; among equals the first by name."""
     best: tuple[int, Item] | None = None
-    for stored in sorted(reader.list("MeshGateway", proxy.mesh), key=lambda stored: stored.name):
+    for stored in sorted(MESH_GATEWAY.list(reader, proxy.mesh), key=lambda stored: stored.name):
         gateway = item_of(stored)
         if not same_zone(gateway.meta, proxy):
             continue

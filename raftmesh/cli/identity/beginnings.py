@@ -15,7 +15,9 @@ from cp.pki.certificates.x509 import Pair, key_id, new_authority
 from cp.write.provided_authorities import PROVIDED, pair_faults
 from mesh.formats.pem import certificates_in
 from mesh.kinds.mesh import EXTERNAL_TYPES
+from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.kinds.security.meshidentity import authority_secrets, bundled_of, generated_names
+from mesh.kinds.security.secrets import SECRET
 from mesh.kinds.security.transition import Side, Transition
 from mesh.proxies.coverage import intended_identity, needs_identity
 from mesh.resource import DISPLAY_NAME, WORKLOAD, Resource
@@ -216,7 +218,7 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
 
 def has_cross_mesh_gateway(state: MeshState) -> bool:
     """Whether a gateway of any mesh accepts proxies of other meshes."""
-    confs = (each.spec.conf for each in state.view.list("MeshGateway"))
+    confs = (each.spec.conf for each in MESH_GATEWAY.list(state.view))
     return any(listener.cross_mesh for conf in confs if conf for listener in conf.listeners)
 
 
@@ -232,7 +234,7 @@ def _secrets(names: tuple[str, str], pair: Pair) -> dict[str, str]:
 
 
 def _stored_secrets(state: MeshState, names: tuple[str, str]) -> dict[str, str]:
-    return {name: found.spec.data for name in names if (found := state.view.get("Secret", state.mesh, name))}
+    return {name: found.spec.data for name in names if (found := SECRET.get(state.view, state.mesh, name))}
 
 
 def _successor(name: str, is_taken: Callable[[str], bool]) -> str:

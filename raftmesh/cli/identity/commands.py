@@ -16,6 +16,8 @@ import click
 from cp.write.lost_identities import some_of
 from mesh.documents.codec import decode
 from mesh.kinds.mesh import EXTERNAL_TYPES
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.security.secrets import SECRET
 from mesh.kinds.security.transition import RECORD, Side, Transition, transition_of
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import allows_plain_text, gap_of
@@ -244,10 +246,10 @@ def _first_step(
 
 def _check_place(driver: Driver, state: MeshState, transition: Transition) -> None:
     """A zone only sees its own proxies, so it may only replace an identity that no other zone knows."""
-    old = [state.view.get("MeshIdentity", state.mesh, each["name"]) for each in transition.old.identities]
+    old = [MESH_IDENTITY.get(state.view, state.mesh, each["name"]) for each in transition.old.identities]
     domains = {each.status.trust_domain for each in old if each is not None and each.status is not None}
     trusts = [each for each in state.all("MeshTrust") if each.spec.trust_domain in domains]
-    concerned = [state.view.get("Secret", state.mesh, RECORD), *old, *trusts]
+    concerned = [SECRET.get(state.view, state.mesh, RECORD), *old, *trusts]
     is_shared = any(each is not None and each.origin == "global" for each in concerned)
     if (is_shared or transition.old.backend or transition.new.backend) and driver.is_federated():
         raise CommandError(

@@ -9,7 +9,9 @@ from cp.proxies.lifecycle.presence import is_open, newest
 from cp.restore.witnesses import DIFFERS
 from cp.services.proxies import one_behind
 from cp.write.lost_identities import some_of
-from mesh.kinds.security.meshidentity import origin_name, origin_of
+from mesh.kinds.base import required
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, origin_name, origin_of
 from mesh.kinds.security.transition import Transition
 from mesh.naming import domain_prefix, kri_of
 from mesh.proxies.coverage import intended_identity, needs_identity
@@ -75,7 +77,7 @@ def _lateness(state: MeshState, transition: Transition, insight: Resource) -> st
         if status is not None and status.rejections:
             return "rejects its configuration; see `raftmesh inspect dataplane NAME --type status`"
         return "not applied yet"
-    proxy = state.view.get("Dataplane", state.mesh, insight.name) if insight.mesh == state.mesh else None
+    proxy = DATAPLANE.get(state.view, state.mesh, insight.name) if insight.mesh == state.mesh else None
     if transition.step == "issue" and proxy is not None and needs_identity(proxy):
         identity = intended_identity(state.view, proxy, on_global=state.on_global)
         issuer = insight.spec.mtls.issued_backend if insight.spec.mtls else ""
@@ -89,7 +91,7 @@ def _authorities(state: MeshState, transition: Transition) -> Iterator[str]:
         yield "the authority of the Mesh is not created yet"
     zones = {state.zone} if state.zone else {each.zone for each in state.all("Dataplane")}
     for name in (each["name"] for each in transition.new.identities):
-        identity = state.view.get("MeshIdentity", state.mesh, name)
+        identity = MESH_IDENTITY.get(state.view, state.mesh, name)
         if identity is None:
             yield f'MeshIdentity "{name}" was deleted; use --abort'
             continue
@@ -113,8 +115,8 @@ def _services(state: MeshState, transition: Transition) -> Iterator[str]:
         if selector is None or not listed:
             continue
         for name in candidates(state.view, state.mesh, selector):
-            proxy = state.view.get("Dataplane", state.mesh, name)
-            if proxy is None or proxy.zone != service.zone or proxy.spec.networking.gateway:
+            proxy = DATAPLANE.get(state.view, state.mesh, name)
+            if proxy is None or proxy.zone != service.zone or required(proxy.spec.networking).gateway:
                 continue
             own = _spiffe_id(after, proxy)
             is_listed = any(each.value == own if own else each.type == "ServiceTag" for each in listed)

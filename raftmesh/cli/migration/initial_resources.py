@@ -13,6 +13,7 @@ import msgspec
 from cp.auth.tokens import of_dataplanes
 from mesh.admission.defaults import default_mesh, default_policies, hostname_generators
 from mesh.documents.codec import decode
+from mesh.kinds.mesh import MESH
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from raftmesh.cli.migration.kuma import Inventory
@@ -41,7 +42,7 @@ def _is_stored(target: Client, resource: Resource) -> bool:
 
 def _spec(resource: Resource) -> Any:
     """The spec, without what a control plane adds when it creates a mesh."""
-    if resource.kind == "Mesh":
+    if MESH.owns(resource):
         return msgspec.structs.replace(resource.spec, compatibility=None)
     return resource.spec
 

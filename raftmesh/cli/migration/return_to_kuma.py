@@ -17,6 +17,7 @@ import msgspec
 from mesh.documents.codec import decode, to_document
 from mesh.errors import BadRequest, Invalid
 from mesh.formats.durations import canonical
+from mesh.kinds.mesh import MESH as MESH_KIND
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, ENV, K8S_NAMESPACE, MESH, ORIGIN, Resource, ResourceKey
 from raftmesh.cli.errors import CommandError
@@ -191,7 +192,7 @@ def _decoded(document: Mapping[str, Any]) -> Resource | None:
 
 def _document(resource: Resource, computed: frozenset[str]) -> dict[str, Any]:
     """What Kuma stores, without what a control plane computes. computed: such labels."""
-    if resource.kind == "Mesh":
+    if MESH_KIND.owns(resource):
         spec = msgspec.structs.replace(resource.spec, compatibility=None)  # only raftmesh has this field
         resource = replace(resource, spec=spec)
     labels = {name: value for name, value in resource.labels.items() if name not in computed}

@@ -36,7 +36,8 @@ def _apply(document: Any, operation: Mapping[str, Any]) -> Any:
         raise ValueError(f"unknown operation {op!r}")
     if op in ("move", "copy"):  # in steps, because the parents of the target are those after the removal
         source = _standard(document, operation["from"], create=False)
-        value = copy.deepcopy(JsonPointer(source).resolve(document))
+        parent, last = JsonPointer(source).to_last(document)  # the errors of `resolve` quote the document
+        value = copy.deepcopy(parent if last is None else parent[last])
         if op == "move":
             document = apply_patch(document, [{"op": "remove", "path": source}], in_place=True)
         op = "add"

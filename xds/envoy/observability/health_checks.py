@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mesh import naming
+from mesh.kinds.proxies.dataplane_networking import Networking
 from mesh.proxies.service_checks import ServiceCheck, service_checks
 from xds.envoy.draft import Draft, socket_address
 from xds.envoy.messages.cluster import source_address
@@ -32,7 +33,7 @@ class CheckDefaults:
 
 
 def health_check_specifier(
-    networking: Any, client: Client, defaults: CheckDefaults, *, finds_drain: bool = False
+    networking: Networking | None, client: Client, defaults: CheckDefaults, *, finds_drain: bool = False
 ) -> Any:
     """The HealthCheckSpecifier for the networking of a Dataplane; None for that of a zone proxy.
 

@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.proxies.scraping import prometheus_of
 from xds.engine import Context, derivation
 from xds.envoy.observability.metrics import (
@@ -41,7 +43,7 @@ class Scrape(NamedTuple):
 @derivation
 def scrape_of(ctx: Context, mesh: str, name: str) -> Scrape | None:
     """The settings for a Dataplane; None if its mesh does not enable them."""
-    found, dataplane = ctx.get("Mesh", "", mesh), ctx.get("Dataplane", mesh, name)
+    found, dataplane = MESH.get(ctx, "", mesh), DATAPLANE.get(ctx, mesh, name)
     conf = prometheus_of(found and found.spec, dataplane and dataplane.spec)
     if conf is None:
         return None

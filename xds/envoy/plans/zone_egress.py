@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from mesh import naming
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS
 from mesh.policy.matching.proxy import Proxy
 from mesh.policy.metadata import Meta
 from mesh.proxies.identity import zone_of_proxy
@@ -49,14 +51,14 @@ Exits = tuple[tuple[Chain, ...], tuple[Item, ...]]
 @derivation
 def egress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan | None:
     """The plan of a ZoneEgress; None if it does not exist. mesh: always "", because it serves all meshes."""
-    resource = ctx.get("ZoneEgress", mesh, name)
+    resource = ZONE_EGRESS.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return None
     zone = zone_of_proxy(resource) or client.zone
     chains: list[Chain] = []
     items: list[Item] = []
     identities: list[Identity] = []
-    for found in ctx.list("Mesh", ""):
+    for found in MESH.list(ctx, ""):
         security = security_of(ctx, found.name, None, client.unified)
         if security is None:
             continue
@@ -135,7 +137,7 @@ def entrance_assignment(ctx: Context, cluster: str, mesh: str, zone: str) -> Enc
 @derivation
 def external_exits(ctx: Context, mesh: str, zone: str, client: Client, security: tls.Security) -> Exits:
     """The filter chains and clusters for the external services of a mesh."""
-    resource = ctx.get("Mesh", "", mesh)
+    resource = MESH.get(ctx, "", mesh)
     routing = resource.spec.routing if resource is not None else None
     closed = routing is not None and routing.default_forbid_mesh_external_service_access
     found = list(_external(ctx, mesh, zone, client, security, DENY_ALL if closed else ALLOW_ALL))

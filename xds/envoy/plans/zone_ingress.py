@@ -11,6 +11,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from mesh import naming
+from mesh.kinds.mesh import MESH
+from mesh.kinds.proxies.zoneproxy import ZONE_INGRESS
 from mesh.policy.matching.proxy import item_of
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
@@ -34,13 +36,13 @@ from xds.types import LISTENER
 @derivation
 def ingress_plan(ctx: Context, mesh: str, name: str, client: Client) -> ProxyPlan | None:
     """The plan of a ZoneIngress; None if it does not exist. mesh: always "", because it serves all meshes."""
-    resource = ctx.get("ZoneIngress", mesh, name)
+    resource = ZONE_INGRESS.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return None
     zone = zone_of_proxy(resource) or client.zone
     chains: list[Chain] = []
     items: list[Item] = []
-    for found in ctx.list("Mesh", ""):
+    for found in MESH.list(ctx, ""):
         of_mesh, clusters = mesh_chains(ctx, found.name, zone, client.unified)
         chains.extend(of_mesh)
         items.extend(clusters)

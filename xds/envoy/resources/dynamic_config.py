@@ -168,7 +168,7 @@ def _backends(found: Iterable[Any], work_dir: str, piped: Container[str]) -> Ite
         yield {"type": backend.type, "name": name, "openTelemetry": push}
 
 
-def _selector(selector: Any) -> dict[str, str]:
+def _selector(selector: meshmetric.Selector) -> dict[str, str]:
     is_invalid = selector.type == "Regex" and regexes.fault(selector.match)
     return {"type": selector.type, "match": regexes.NOTHING if is_invalid else selector.match}
 

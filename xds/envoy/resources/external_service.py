@@ -10,10 +10,17 @@ import base64
 import binascii
 import ipaddress
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
-from mesh.kinds.services.meshexternalservice import DataSource
+from mesh.kinds.base import required
+from mesh.kinds.services.meshexternalservice import (
+    MESH_EXTERNAL_SERVICE,
+    DataSource,
+    SubjectAltName,
+    Tls,
+    Verification,
+)
 from mesh.naming import service_id
 from mesh.resource import ORIGIN, ZONE_TAG
 from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
@@ -115,7 +122,7 @@ def external_endpoints(
 @derivation
 def external_cluster(ctx: Context, external: External) -> Encoded | None:
     """The cluster through which an egress connects to an external service."""
-    resource = ctx.get("MeshExternalService", external.mesh, external.service)
+    resource = MESH_EXTERNAL_SERVICE.get(ctx, external.mesh, external.service)
     facts = destination(ctx, "MeshExternalService", external.mesh, external.service)
     if resource is None or facts is None:
         return None
@@ -164,7 +171,7 @@ def client_secret_name(mesh: str, service: str) -> str:
 @derivation
 def presents_certificate(ctx: Context, mesh: str, service: str) -> bool:
     """Whether the connections to an external service have a client certificate."""
-    resource = ctx.get("MeshExternalService", mesh, service)
+    resource = MESH_EXTERNAL_SERVICE.get(ctx, mesh, service)
     tls = resource.spec.tls if resource is not None else None
     return tls is not None and bool(tls.enabled) and _has_client_key(tls.verification)
 
@@ -172,21 +179,24 @@ def presents_certificate(ctx: Context, mesh: str, service: str) -> bool:
 @derivation
 def client_secret(ctx: Context, mesh: str, service: str) -> Encoded | None:
     """The client certificate and key for an external service; None if it has none, or a Secret is missing."""
-    resource = ctx.get("MeshExternalService", mesh, service)
+    resource = MESH_EXTERNAL_SERVICE.get(ctx, mesh, service)
     if resource is None or not presents_certificate(ctx, mesh, service):
         return None
-    found = resource.spec.tls.verification
+    found = required(required(resource.spec.tls).verification)
     if _missing_secret(ctx, mesh, found) is not None:
         return None
-    chain, key = _content(ctx, mesh, found.client_cert), _content(ctx, mesh, found.client_key)
+    chain, key = (
+        _content(ctx, mesh, required(found.client_cert)),
+        _content(ctx, mesh, required(found.client_key)),
+    )
     return certificate_secret(client_secret_name(mesh, service), without_private_keys(chain), key)
 
 
-def _has_client_key(verification: Any) -> bool:
+def _has_client_key(verification: Verification | None) -> bool:
     return verification is not None and None not in (verification.client_cert, verification.client_key)
 
 
-def _missing_secret(ctx: Context, mesh: str, verification: Any) -> str | None:
+def _missing_secret(ctx: Context, mesh: str, verification: Verification | None) -> str | None:
     """The first Secret without content to which the TLS settings of a service refer. Envoy would refuse them."""
     if verification is None:
         return None
@@ -228,7 +238,7 @@ def _priorities(endpoints: Any, labels: Pairs) -> Iterator[Draft]:
 # --- TLS of the outside world --------------------------------------------------------------------
 
 
-def _socket(ctx: Context, external: External, tls: Any, first_address: str) -> Draft:
+def _socket(ctx: Context, external: External, tls: Tls, first_address: str) -> Draft:
     context: Draft = {}
     if tls.version is not None:
         context["tls_params"] = {
@@ -247,7 +257,9 @@ def _socket(ctx: Context, external: External, tls: Any, first_address: str) -> D
     return named(SOCKET, TLS + "UpstreamTlsContext", fields)
 
 
-def _verification(ctx: Context, context: Draft, external: External, found: Any, server_name: str) -> None:
+def _verification(
+    ctx: Context, context: Draft, external: External, found: Verification | None, server_name: str
+) -> None:
     if _has_client_key(found):
         context["tls_certificate_sds_secret_configs"] = [
             sds(client_secret_name(external.mesh, external.service))
@@ -264,7 +276,7 @@ def _verification(ctx: Context, context: Draft, external: External, found: Any, 
         context["validation_context"]["match_typed_subject_alt_names"] = _names(names, server_name)
 
 
-def _names(names: Any, server_name: str) -> list[Draft]:
+def _names(names: Iterable[SubjectAltName], server_name: str) -> list[Draft]:
     """The accepted names of the server: those of the policy, else the requested server name."""
     matchers = [{("prefix" if san.type == "Prefix" else "exact"): san.value} for san in names]
     matchers = matchers or [{"exact": server_name}]

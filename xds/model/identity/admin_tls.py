@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.resource import ResourceKey
 from xds.engine import Context, derivation
 from xds.model.inputs.secret_material import split_pem
@@ -51,7 +52,7 @@ def admin_name(proxy: ResourceKey) -> str:
 @derivation
 def admin_tls(ctx: Context, proxy: ResourceKey) -> AdminTls | None:
     """The TLS material of a proxy's admin listener; None while there is no usable CA."""
-    secret = ctx.get("GlobalSecret", "", ADMIN_CA)
+    secret = GLOBAL_SECRET.get(ctx, "", ADMIN_CA)
     if secret is None:
         return None
     certificates, keys = split_pem(secret.spec.value())

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from mesh.kinds.observability.insights import DATAPLANE_INSIGHT
 from mesh.naming import parse_service_tag
 from mesh.resource import SERVICE_TAG
 from xds.engine import Context, derivation
@@ -48,7 +49,7 @@ def certified_behind(ctx: Context, mesh: str, selector: Selector, zone: str) -> 
 @derivation
 def has_certificate(ctx: Context, mesh: str, name: str, zone: str) -> bool:
     """Whether a proxy has a certificate of its mesh, or a SPIFFE identity."""
-    insight = ctx.get("DataplaneInsight", mesh, name)
+    insight = DATAPLANE_INSIGHT.get(ctx, mesh, name)
     if insight is not None and insight.spec.mtls is not None and insight.spec.mtls.issued_backend:
         return True
     spiffe = spiffe_of(ctx, mesh, name, zone)

@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 from mesh import naming
 from mesh.formats.pem import certificates_in
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.kinds.security.transition import transition_of
 from mesh.proxies.coverage import allows_plain_text
 from mesh.proxies.identity import announced_ids, identity_for, is_in_use, selecting, valid_id
@@ -36,7 +38,7 @@ class Spiffe(NamedTuple):
 def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
     """The identity of a Dataplane; None if `Mesh.mtls` decides. That also does until the identity is ready, if it is
     enabled: otherwise the proxy waits for its certificate, and does not use plain text meanwhile."""
-    dataplane = ctx.get("Dataplane", mesh, name)
+    dataplane = DATAPLANE.get(ctx, mesh, name)
     if dataplane is None:
         return None
     identity = identity_for(ctx, dataplane)
@@ -67,7 +69,7 @@ def trusts(ctx: Context, mesh: str) -> tuple[tuple[str, bytes], ...]:
     What is no certificate is left out: Envoy would refuse the whole bundle.
     """
     found: dict[str, list[bytes]] = {}
-    for resource in ctx.list("MeshTrust", mesh):
+    for resource in MESH_TRUST.list(ctx, mesh):
         pems = [bundle.pem.value.encode() for bundle in resource.spec.ca_bundles if bundle.pem is not None]
         found.setdefault(resource.spec.trust_domain, []).extend(pems)
     if found and (roots := mesh_roots(ctx, mesh)):

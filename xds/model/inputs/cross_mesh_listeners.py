@@ -12,14 +12,18 @@ import binascii
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from mesh.kinds.mesh import EXTERNAL_TYPES, external_roots
+from mesh.kinds.base import required
+from mesh.kinds.mesh import EXTERNAL_TYPES, MESH, external_roots
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.meshgateway import MeshGateway
+from mesh.kinds.security.secrets import SECRET
 from mesh.kinds.security.transition import rotating_roots
 from mesh.policy.matching.proxy import gateway_for, item_of
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.silence import is_silent
 from mesh.reader import Reader
-from mesh.resource import SERVICE_TAG
+from mesh.resource import SERVICE_TAG, Resource
 from xds.encode import endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
 from xds.model.inputs.dataplanes import closed_ports
@@ -49,7 +53,7 @@ class CrossMeshListener(NamedTuple):
 def cross_mesh_listeners(ctx: Context, mesh: str) -> tuple[CrossMeshListener, ...]:
     """The cross-mesh listeners of all other meshes that have mTLS; one for each host name and port."""
     found: dict[tuple[str, int], CrossMeshListener] = {}
-    for resource in ctx.list("Mesh", ""):
+    for resource in MESH.list(ctx, ""):
         if resource.name != mesh and resource.spec.enabled_ca is not None:
             for listener in _listeners_of(ctx, resource.name):
                 found.setdefault((listener.hostname, listener.port), listener)
@@ -61,7 +65,7 @@ def _listeners_of(ctx: Context, mesh: str) -> tuple[CrossMeshListener, ...]:
     return tuple(sorted(found for gateway in ctx.list("MeshGateway", mesh) for found in _listeners(gateway)))
 
 
-def _listeners(gateway: Any) -> Iterator[CrossMeshListener]:
+def _listeners(gateway: Resource[MeshGateway]) -> Iterator[CrossMeshListener]:
     """The cross-mesh listeners of one MeshGateway, except those with a wildcard host name: it has no address."""
     selectors = gateway.spec.selectors
     service = (selectors[0].match or {}).get(SERVICE_TAG, "") if selectors else ""
@@ -78,11 +82,11 @@ def cross_mesh_endpoints(ctx: Context, listener: CrossMeshListener, zone: str) -
     """The gateway proxies in a zone that serve a cross-mesh listener."""
     found = []
     for key in ctx.lookup("dataplane_by_service", listener.mesh, listener.service):
-        resource = ctx.get("Dataplane", listener.mesh, key.name)
+        resource = DATAPLANE.get(ctx, listener.mesh, key.name)
         if resource is None or not resource.spec.is_builtin_gateway:
             continue
-        networking = resource.spec.networking
-        tags = networking.gateway.tags or {}
+        networking = required(resource.spec.networking)
+        tags = required(networking.gateway).tags or {}
         served = gateway_for(ctx, item_of(resource).meta, tags)
         tagged_zone = zone_of_proxy(resource)
         if served is None or served.meta.display_name != listener.gateway or tagged_zone not in ("", zone):
@@ -107,7 +111,7 @@ def mesh_roots(ctx: Context, mesh: str) -> bytes:
 
 def enabled_roots(ctx: Reader, mesh: str) -> bytes:
     """The authority of a mesh (PEM); b"" while it is not known. Those in files of a control plane are not."""
-    resource = ctx.get("Mesh", "", mesh)
+    resource = MESH.get(ctx, "", mesh)
     backend = resource.spec.enabled_ca if resource is not None else None
     if backend is None:
         return b""
@@ -120,7 +124,7 @@ def enabled_roots(ctx: Reader, mesh: str) -> bytes:
 
 
 def _secret(ctx: Reader, mesh: str, name: str) -> bytes:
-    resource = ctx.get("Secret", mesh, name)
+    resource = SECRET.get(ctx, mesh, name)
     return b"" if resource is None else bytes(resource.spec.value())
 
 
@@ -138,4 +142,4 @@ def _source(ctx: Reader, mesh: str, given: Mapping[str, Any]) -> bytes:
 @derivation
 def secured_meshes(ctx: Context) -> tuple[str, ...]:
     """The meshes that have certificates."""
-    return tuple(sorted(mesh.name for mesh in ctx.list("Mesh", "") if mesh.spec.enabled_ca is not None))
+    return tuple(sorted(mesh.name for mesh in MESH.list(ctx, "") if mesh.spec.enabled_ca is not None))

@@ -6,6 +6,14 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
+from mesh.kinds.proxies.dataplane_networking import (
+    Inbound,
+    Listener,
+    Networking,
+    Outbound,
+    TransparentProxying,
+)
 from mesh.naming import kri_of
 from mesh.proxies.host_addresses import at_ips
 from mesh.proxies.identity import caller_name, zone_of_proxy
@@ -150,7 +158,7 @@ class DataplaneFacts:
 @derivation
 def dataplane_facts(ctx: Context, mesh: str, name: str) -> DataplaneFacts | None:
     """The facts of a Dataplane; None if it does not exist, or its host name has no address yet."""
-    resource = ctx.get("Dataplane", mesh, name)
+    resource = DATAPLANE.get(ctx, mesh, name)
     networking = at_ips(ctx, resource.spec.networking) if resource is not None else None
     if resource is None or networking is None:
         return None
@@ -193,7 +201,7 @@ def _probes(found: Any) -> Probes | None:
     return Probes(found.port, paths)
 
 
-def _inbound(inbound: Any, networking: Any) -> InboundFacts:
+def _inbound(inbound: Inbound, networking: Networking) -> InboundFacts:
     tags = inbound.tags or {}
     return InboundFacts(
         address=inbound.address or networking.address,
@@ -209,7 +217,7 @@ def _inbound(inbound: Any, networking: Any) -> InboundFacts:
     )
 
 
-def _listener(listener: Any, address: str) -> ListenerFacts:
+def _listener(listener: Listener, address: str) -> ListenerFacts:
     return ListenerFacts(
         kind=listener.type or "",
         address=listener.address or address,
@@ -219,7 +227,7 @@ def _listener(listener: Any, address: str) -> ListenerFacts:
     )
 
 
-def _outbound(outbound: Any) -> OutboundFacts:
+def _outbound(outbound: Outbound) -> OutboundFacts:
     address = outbound.address or "127.0.0.1"
     ref = outbound.backend_ref
     if ref is None:
@@ -229,7 +237,7 @@ def _outbound(outbound: Any) -> OutboundFacts:
     )
 
 
-def is_redirected(networking: Any, reported: Redirect | None) -> bool:
+def is_redirected(networking: Networking, reported: Redirect | None) -> bool:
     """Whether a proxy has listeners for redirected traffic, by its Dataplane's networking and its runner's report."""
     found = _reported(_transparent(networking.transparent_proxying), reported)
     return found is not None and bool(found.outbound_port)
@@ -246,7 +254,7 @@ def _reported(declared: TransparentProxy | None, reported: Redirect | None) -> T
     )
 
 
-def _transparent(proxying: Any) -> TransparentProxy | None:
+def _transparent(proxying: TransparentProxying | None) -> TransparentProxy | None:
     if proxying is None:
         return None
     refs = proxying.reachable_backends

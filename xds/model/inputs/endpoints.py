@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from mesh.indexes import inbound_addresses
+from mesh.kinds.services.meshservice import MESH_MULTI_ZONE_SERVICE, MESH_SERVICE
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.identity import services_of
 from mesh.proxies.silence import is_silent
@@ -179,7 +180,7 @@ def _targeting(selector: Selector, port: DestinationPort) -> Selector:
 @derivation
 def service_selector(ctx: Context, mesh: str, name: str) -> Selector | None:
     """The selector of a MeshService; None if it selects nothing."""
-    resource = ctx.get("MeshService", mesh, name)
+    resource = MESH_SERVICE.get(ctx, mesh, name)
     if resource is None:
         return None
     selector = resource.spec.selector
@@ -195,7 +196,7 @@ def service_selector(ctx: Context, mesh: str, name: str) -> Selector | None:
 @derivation
 def multi_zone_members(ctx: Context, mesh: str, name: str) -> tuple[str, ...]:
     """The stored names of the MeshServices in a MeshMultiZoneService."""
-    resource = ctx.get("MeshMultiZoneService", mesh, name)
+    resource = MESH_MULTI_ZONE_SERVICE.get(ctx, mesh, name)
     if resource is None:
         return ()
     wanted = pairs(resource.spec.selector.mesh_service.match_labels)

@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from mesh.kinds.mesh import restricts_outbound
+from mesh.kinds.mesh import MESH, restricts_outbound
+from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
+from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.naming import Kri, identifier_of, short_name
 from mesh.proxies import mtls_rollout
 from mesh.proxies.silence import silence_labels
@@ -74,7 +76,7 @@ class MeshFacts:
 @derivation
 def mesh_facts(ctx: Context, name: str) -> MeshFacts | None:
     """The facts of a Mesh; None if it does not exist."""
-    resource = ctx.get("Mesh", "", name)
+    resource = MESH.get(ctx, "", name)
     if resource is None:
         return None
     mesh = resource.spec
@@ -177,12 +179,12 @@ def destination(ctx: Context, kind: str, mesh: str, name: str) -> Destination | 
 
 def _ports(resource: Resource) -> Iterable[DestinationPort]:
     spec = resource.spec
-    if resource.kind == "MeshExternalService":
+    if MESH_EXTERNAL_SERVICE.owns(resource):
         match = spec.match
         yield DestinationPort(match.port, str(match.port), protocol_of(match.protocol), match.port)
         return
     for port in spec.ports:
-        target = port.target if resource.kind == "MeshService" else port.port
+        target = port.target if MESH_SERVICE.owns(resource) else port.port
         yield DestinationPort(port.port, port.section, protocol_of(port.app_protocol), target)
 
 

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from mesh.kinds.services.others import MeshOpenTelemetryBackend
 from mesh.policy.values import Item
 from mesh.registry import POLICY_KINDS
 from xds.engine import Context, derivation
@@ -67,7 +68,7 @@ def endpoint_of(ctx: Context, mesh: str, labels: Labels) -> str:
     return ""
 
 
-def address_of(backend: Any) -> str:
+def address_of(backend: MeshOpenTelemetryBackend) -> str:
     """The address of a backend, as in `endpoint_of`; "" if it has none."""
     endpoint = backend.endpoint
     if endpoint is None or not endpoint.address:

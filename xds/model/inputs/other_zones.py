@@ -15,6 +15,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
 from mesh.admission.labels import ZONE_EGRESS_LISTENER
+from mesh.kinds.base import required
+from mesh.kinds.proxies.zoneproxy import ZONE_EGRESS, ZONE_INGRESS, ZONE_SERVICES
+from mesh.kinds.services.meshservice import MESH_SERVICE
+from mesh.kinds.services.others import MESH_ZONE_ADDRESS
+from mesh.kinds.zone import ZONE
 from mesh.proxies.host_addresses import ip_of
 from mesh.proxies.identity import zone_of_proxy
 from mesh.proxies.local_addresses import is_local
@@ -46,7 +51,7 @@ APART_ENDPOINTS_MAX = 10_000
 @derivation
 def zone_enabled(ctx: Context, zone: str) -> bool:
     """Whether traffic of other zones may be sent to this one."""
-    resource = ctx.get("Zone", "", zone)
+    resource = ZONE.get(ctx, "", zone)
     return resource is None or resource.spec.enabled is not False
 
 
@@ -67,7 +72,7 @@ def zone_ingresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int],
         return ()
     found = [
         ((address, resource.spec.port), is_serving(resource))
-        for resource in ctx.list("MeshZoneAddress", mesh)
+        for resource in MESH_ZONE_ADDRESS.list(ctx, mesh)
         if resource.zone == zone and (address := _advertised_ip(ctx, resource.spec.address))
     ]
     if not found:
@@ -95,10 +100,10 @@ def ingresses(
     """
     found = []
     updated_ms: dict[tuple[str, int], int] = {}
-    for resource in ctx.list("ZoneIngress", ""):
+    for resource in ZONE_INGRESS.list(ctx, ""):
         if zone_of_proxy(resource) != zone or not resource.spec.is_advertised:
             continue
-        networking = resource.spec.networking
+        networking = required(resource.spec.networking)
         services = tuple(
             (service.mesh, tuple(sorted((service.tags or {}).items())), service.instances)
             for service in resource.spec.available_services
@@ -125,7 +130,7 @@ def _silent_ingresses(ctx: Context, zone: str) -> frozenset[tuple[str, int]]:
 def silent_egresses(ctx: Context, mesh: str, zone: str) -> frozenset[tuple[str, int]]:
     """The (address, port) pairs of the egresses of a mesh, and of its zone, behind which all are silent."""
     found = []
-    for resource in ctx.list("ZoneEgress", ""):
+    for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
         if zone_of_proxy(resource) in ("", zone) and networking is not None:
             address = ip_of(ctx, networking.address) or networking.address
@@ -198,7 +203,7 @@ def egress_addresses(ctx: Context, mesh: str, zone: str) -> tuple[tuple[str, int
 def zone_egresses(ctx: Context, zone: str) -> tuple[tuple[str, int], ...]:
     """(address, port) of the ZoneEgresses of a zone, which all its meshes use for external services."""
     found = []
-    for resource in ctx.list("ZoneEgress", ""):
+    for resource in ZONE_EGRESS.list(ctx, ""):
         networking = resource.spec.networking
         if zone_of_proxy(resource) in ("", zone) and networking is not None:
             # One whose address is not known yet still counts: traffic must not pass it by.
@@ -341,7 +346,7 @@ def _remote_members(
 @derivation
 def _is_available(ctx: Context, mesh: str, name: str) -> bool:
     """Whether a MeshService has healthy proxies, as its own zone says."""
-    resource = ctx.get("MeshService", mesh, name)
+    resource = MESH_SERVICE.get(ctx, mesh, name)
     return resource is not None and resource.spec.state == "Available"
 
 
@@ -452,7 +457,7 @@ def _offers(ctx: Context, mesh: str, own: str) -> dict[str, list[_Offer]]:
 
 @derivation
 def _offers_in(ctx: Context, mesh: str, name: str) -> tuple[tuple[str, tuple[Pairs, int]], ...]:
-    part = ctx.get("ZoneServices", mesh, name)
+    part = ZONE_SERVICES.get(ctx, mesh, name)
     offers = part.spec.available_services if part is not None else ()
     return tuple(
         (each.service, (tuple(sorted((each.tags or {}).items())), each.instances)) for each in offers

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.destination import resolve
 from mesh.policy.matching.proxy import Proxy, item_of, proxy_in
 from mesh.policy.matching.targetref import find_route, match_policies, ordered_policies
@@ -115,7 +116,7 @@ def selectors_of(ctx: Context, kind: str, mesh: str) -> tuple[Selector, ...]:
 def matched_policies(ctx: Context, mesh: str, name: str, shadow: bool) -> Matched | None:
     """The policies that select a Dataplane and each of its listeners, for gateways and zone proxies. It runs again
     for each new policy of the mesh, which `policy_sets.proxy_sets` does not."""
-    resource = ctx.get("Dataplane", mesh, name)
+    resource = DATAPLANE.get(ctx, mesh, name)
     # Listeners are looked up by IP address, also if the Dataplane has a host name.
     networking = at_ips(ctx, resource.spec.networking) if resource is not None else None
     if resource is None or networking is None:

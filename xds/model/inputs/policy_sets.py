@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from mesh.indexes import ANY_PROXY, target_term
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.proxy import Proxy, proxy_in
 from mesh.policy.matching.targetref import consider
 from mesh.policy.metadata import Meta
@@ -68,7 +69,7 @@ def exactly(mesh: str, policies: ByKind) -> PolicySet:
 @derivation
 def proxy_sets(ctx: Context, mesh: str, name: str, shadow: bool) -> ProxySets | None:
     """The policies that select a Dataplane; None if it does not exist."""
-    resource = ctx.get("Dataplane", mesh, name)
+    resource = DATAPLANE.get(ctx, mesh, name)
     if resource is None:
         return None
     proxy = proxy_in(ctx, resource)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from mesh.kinds.security.secrets import SECRET
 from mesh.signing_secrets import signs
 from xds.engine import Context, derivation
 
@@ -35,7 +36,7 @@ def split_pem(pem: bytes) -> PemBlocks:
 def secret_value(ctx: Context, mesh: str, name: str) -> bytes:
     """The content of a Secret for a proxy; b"" if it does not exist, or contains a key that only the control plane
     may use."""
-    resource = ctx.get("Secret", mesh, name)
+    resource = SECRET.get(ctx, mesh, name)
     return b"" if resource is None or signs(ctx, mesh, name) else bytes(resource.spec.value())
 
 

@@ -7,6 +7,7 @@ propagates if a service is added or removed.
 from __future__ import annotations
 
 from mesh.indexes import SERVICE_SHARDS
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from xds.engine import Context, derivation
 
 
@@ -28,7 +29,7 @@ def _of_shard(ctx: Context, mesh: str, shard: str, gateways: bool) -> tuple[str,
 def _of_dataplane(ctx: Context, mesh: str, name: str, gateways: bool) -> tuple[str, ...]:
     """The services of one Dataplane. A derivation of its own, so that other changes of the Dataplane do not
     propagate."""
-    resource = ctx.get("Dataplane", mesh, name)
+    resource = DATAPLANE.get(ctx, mesh, name)
     if resource is None or resource.spec.networking is None:
         return ()
     if resource.spec.networking.gateway is not None and not gateways:

@@ -224,6 +224,14 @@ def test_operations_that_do_not_fit_are_named(operation: dict[str, Any]) -> None
         apply({"a": [1]}, [operation])
 
 
+@pytest.mark.parametrize("op", ["remove", "replace", "move", "copy"])
+@pytest.mark.parametrize("path", ["/x", "/x/y"])
+def test_an_error_does_not_quote_the_document(op: str, path: str) -> None:
+    with pytest.raises(PatchError) as raised:
+        apply({"key": "confidential"}, [{"op": op, "path": path, "from": path}])
+    assert "confidential" not in str(raised.value)
+
+
 def test_messages_merge_as_protobuf_merges() -> None:
     assert merged({"a": [1], "b": {"c": 1, "d": 2}}, {"a": [2], "b": {"c": 3}}) == {
         "a": [1, 2],

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.policy.matching.proxy import gateway_for, item_of
 from xds.engine import Context, derivation
 from xds.envoy.resources.gateway.certificates import Certificate, certificates_of
@@ -37,7 +38,7 @@ class Gateway(NamedTuple):
 @derivation
 def served_gateway(ctx: Context, mesh: str, name: str) -> Gateway | None:
     """The MeshGateway that a Dataplane serves; None without one."""
-    resource = ctx.get("Dataplane", mesh, name)
+    resource = DATAPLANE.get(ctx, mesh, name)
     if resource is None or not resource.spec.is_builtin_gateway:
         return None
     item = item_of(resource)
