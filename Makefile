@@ -214,6 +214,7 @@ check: setup ## check format, lint, types and imports
 	$(BIN)/ruff check .
 	DENO_NO_UPDATE_CHECK=1 $(BIN)/deno fmt --check
 	DENO_NO_UPDATE_CHECK=1 $(BIN)/deno lint
+	DENO_NO_UPDATE_CHECK=1 $(BIN)/deno check --quiet cp/ui
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 

@@ -82,7 +82,7 @@ WATCHES_MAX = 2_000
 
 # --- summaries ----------------------------------------------------------------------------
 # What a response lists, because people read it; totals include all.
-TROUBLES_MAX = 1_000
+DIAGNOSTICS_MAX = 1_000
 COMMIT_EVENTS_MAX = 10
 DIFF_RESOURCES_MAX = 200
 INVENTORY_MAX = 10_000

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from cp.write.lost_identities import advice
 from mesh.health import permissions, protocols, service_ports
-from mesh.health.troubles import CODES
+from mesh.health.diagnostic import CODES
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
 from mesh.proxies.external_access import is_unreachable
 from mesh.resource import Resource, ResourceKey

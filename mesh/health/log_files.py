@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mesh.formats.log_formats import log_dirs_of, may_write_log
+from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.topology import Topology
-from mesh.health.troubles import Trouble, trouble
 from mesh.kinds.policy_checks import defaults_of
 from mesh.policy.matching.proxy import item_of, proxy_in
 from mesh.policy.matching.targetref import consider
@@ -38,7 +38,7 @@ def log_file_warnings(resource: Resource, default_dirs: Sequence[str]) -> Iterat
 
 def unwritten_logs(
     reader: Reader, topology: Topology, zone: str, default_dirs: Sequence[str]
-) -> Iterator[Trouble]:
+) -> Iterator[Diagnostic]:
     """The policies with a file that a connected proxy of this zone does not write."""
     for policy in (each for kind in _KINDS for each in reader.list(kind)):
         paths = [path for path in log_files(policy) if not may_write_log(path, ())]
@@ -50,5 +50,5 @@ def unwritten_logs(
             refused = [path for path in paths if not may_write_log(path, log_dirs_of(metadata, default_dirs))]
             if refused and consider(reader, item_of(policy), proxy_in(reader, dataplane)).selected:
                 message = f"is not applied in full: proxies such as {key.name} may not write {refused[0]}"
-                yield trouble("log-not-written", (*policy.key, policy.zone), message)
+                yield diagnostic("log-not-written", (*policy.key, policy.zone), message)
                 break

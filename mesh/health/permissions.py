@@ -27,7 +27,7 @@ KINDS = frozenset({PERMISSION, "MeshTLS", "MeshIdentity", "Mesh"})
 
 
 class Mismatch(NamedTuple):
-    """code: of troubles.CODES. message: a predicate of the policy."""
+    """code: of diagnostics.CODES. message: a predicate of the policy."""
 
     policy: Resource
     code: str

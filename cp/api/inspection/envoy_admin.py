@@ -2,10 +2,13 @@
 
 The response is Envoy's own: `/config_dump`, `/stats` and `/clusters`. Any replica reaches any proxy of its zone
 (cp/proxies/server/envoy_admin.py), and any replica of Global those of all zones (cp/zones/inspection.py).
+`…/_diagnostics` reads the same statistics, and returns what they say about failures (mesh/health/counters.py).
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from dataclasses import dataclass
 
 from aiohttp import web
@@ -17,12 +20,17 @@ from cp.api.routing import route
 from cp.api.schemas import FLAG, READ, one_of, query
 from cp.auth.access import Look
 from cp.auth.rights import Right
-from cp.problems import bad_parameter, not_found
+from cp.net.fetch import read_at_most
+from cp.problems import Problem, bad_parameter, not_found
 from cp.proxies.server.envoy_admin import RESPONSE_BYTES_MAX, CredentialFilter, EnvoyAdmin, target_of
 from cp.zones.inspection import inspect
-from mesh.resource import ResourceKey
+from mesh.health import counters
+from mesh.health.diagnostic import Diagnostics
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
 
 CHUNK_BYTES = 1 << 16
+DIAGNOSED_BYTES_MAX = 64 << 20  # the statistics of some 4,000 clusters
 _TYPES = ("application/json", "text/plain")
 
 
@@ -47,7 +55,7 @@ ASPECTS = {
     ),
     "clusters": Aspect("/clusters", "VIEW_CLUSTERS", {"format": ("format", ("text", "json"))}),
 }
-PROXY_PATHS = {
+_PROXY_PATHS = {
     "/meshes/{mesh}/dataplanes/{name}": "Dataplane",
     "/zoneingresses/{name}": "ZoneIngress",
     "/zoneegresses/{name}": "ZoneEgress",
@@ -56,7 +64,7 @@ _UNCHANGED = {"200": {"description": "Envoy's response, unchanged"}}
 
 
 @route(
-    *(f"GET {path}/xds" for path in PROXY_PATHS),
+    *(f"GET {path}/xds" for path in _PROXY_PATHS),
     right=Right.VIEW_CONFIG_DUMP,
     tag="inspection",
     responses=_UNCHANGED,
@@ -68,7 +76,7 @@ async def get_config_dump(request: web.Request, context: Context) -> web.StreamR
 
 
 @route(
-    *(f"GET {path}/stats" for path in PROXY_PATHS),
+    *(f"GET {path}/stats" for path in _PROXY_PATHS),
     right=Right.VIEW_STATS,
     tag="inspection",
     responses=_UNCHANGED,
@@ -84,7 +92,7 @@ async def get_stats(request: web.Request, context: Context) -> web.StreamRespons
 
 
 @route(
-    *(f"GET {path}/clusters" for path in PROXY_PATHS),
+    *(f"GET {path}/clusters" for path in _PROXY_PATHS),
     right=Right.VIEW_CLUSTERS,
     tag="inspection",
     responses=_UNCHANGED,
@@ -95,25 +103,83 @@ async def get_clusters(request: web.Request, context: Context) -> web.StreamResp
     return await _forward(request, context, "clusters")
 
 
-def proxy_key(request: web.Request) -> ResourceKey:
-    """Return the key of the proxy in the path of a request to a route below one of PROXY_PATHS."""
+@route(
+    *(f"GET {path}/_diagnostics" for path in _PROXY_PATHS),
+    right=Right.VIEW_STATS,
+    tag="inspection",
+    parameters=(
+        *READ,
+        query("usedonly", FLAG, "false: also find clusters that never had an endpoint (default: true)"),
+    ),
+)
+async def diagnose_proxy(request: web.Request, context: Context) -> Diagnostics:
+    """From the proxy's Envoy: its present problems, and the failures that it has counted."""
+    view, proxy = await _find_proxy(request, context, ASPECTS["stats"])
+    options = {name: value for name, value in _query(request, ASPECTS["stats"]).items() if name == "usedonly"}
+    statistics = await asyncio.to_thread(
+        counters.parse_statistics, await _read(context, view, proxy, "stats", options)
+    )
+    subject = *proxy.key, proxy.zone
+    failures = await asyncio.to_thread(lambda: list(counters.diagnose_counters(subject, statistics, {})))
+    if any(each.direction == "inbound" and each.cluster for each in failures):
+        with contextlib.suppress(Problem):  # the addresses of the applications need a right of their own
+            context.access.authorize_inspection(user_of(request, context), "VIEW_CLUSTERS", proxy.key)
+            clusters = await _read(context, view, proxy, "clusters", {})
+            addresses = await asyncio.to_thread(counters.application_addresses, clusters)
+            failures = await asyncio.to_thread(
+                lambda: list(counters.diagnose_counters(subject, statistics, addresses))
+            )
+    items = await asyncio.to_thread(lambda: [*counters.diagnose_gauges(subject, statistics), *failures])
+    return Diagnostics(len(items), items)
+
+
+async def _read(
+    context: Context, view: View, proxy: Resource, aspect_name: str, options: dict[str, str]
+) -> str:
+    """The complete response of a proxy's Envoy, also through its zone. Raises Problem."""
+    title = "Could not diagnose the proxy"
+    if context.config.mode == "global":
+        body = await inspect(context.config, context.store, view, proxy, aspect_name, options)
+    else:
+        admin, path = context.state(EnvoyAdmin), ASPECTS[aspect_name].path
+        async with admin.get(view, target_of(view, proxy), path, options) as upstream:
+            if upstream.status != 200:
+                raise Problem(502, title, f"its Envoy responds with status {upstream.status}")
+            body = await read_at_most(upstream, DIAGNOSED_BYTES_MAX + 1)
+    if len(body) > DIAGNOSED_BYTES_MAX:
+        raise Problem(
+            502, title, f"its {aspect_name} exceed {DIAGNOSED_BYTES_MAX} bytes; limit its reachableBackends"
+        )
+    return body.decode(errors="replace")
+
+
+def _proxy_key(request: web.Request) -> ResourceKey:
+    """The key of the proxy in the path of a request to a route below one of _PROXY_PATHS."""
     resource = request.match_info.route.resource
     assert resource is not None
-    kind = next(kind for path, kind in PROXY_PATHS.items() if f"{path}/" in resource.canonical)
+    kind = next(kind for path, kind in _PROXY_PATHS.items() if f"{path}/" in resource.canonical)
     return ResourceKey(kind, request.match_info.get("mesh", ""), request.match_info["name"])
 
 
-async def _forward(request: web.Request, context: Context, aspect_name: str) -> web.StreamResponse:
-    """Ask the proxy's Envoy, and stream its response without credentials."""
-    aspect, key = ASPECTS[aspect_name], proxy_key(request)
+async def _find_proxy(request: web.Request, context: Context, aspect: Aspect) -> tuple[View, Resource]:
+    """The proxy in the path, if the user may see this aspect of it. Raises Problem."""
+    key = _proxy_key(request)
     context.access.authorize_inspection(user_of(request, context), aspect.right, key)
-    query = _query(request, aspect)
+    _query(request, aspect)  # an invalid parameter is reported before a missing proxy
     view = await view_for(request, context)
     if key.mesh and view.get("Mesh", "", key.mesh) is None:
         raise not_found("Failed to retrieve Mesh")
     proxy = view.get(*key)
     if proxy is None:
         raise not_found(f"Could not retrieve {key.kind}")
+    return view, proxy
+
+
+async def _forward(request: web.Request, context: Context, aspect_name: str) -> web.StreamResponse:
+    """Ask the proxy's Envoy, and stream its response without credentials."""
+    aspect = ASPECTS[aspect_name]
+    view, proxy = await _find_proxy(request, context, aspect)
+    query = _query(request, aspect)
     if context.config.mode == "global":
         if query.get("format") == "prometheus":
             raise bad_parameter("format", "'prometheus' is only available in the proxy's zone")

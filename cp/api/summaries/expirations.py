@@ -1,7 +1,7 @@
 """`GET /expirations`: the one list of certificates and tokens that expire, and of when an operator must act (ADR 61).
 
 `doctor`, the web page and the metrics all show parts of it. The certificates of proxies are not listed: they are
-renewed until their CA expires, and mesh/health/troubles.py reports one that is not.
+renewed until their CA expires, and mesh/health/diagnosis.py reports one that is not.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from cp.api.requests.consistency import view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, NUMBER, READ, SELECTION, TEXT, TIME, array, obj, one_of
 from cp.auth.rights import Right
-from cp.limits import TROUBLES_MAX
+from cp.limits import DIAGNOSTICS_MAX
 from cp.pki.certificates.authorities import ReadFile
 from cp.pki.certificates.issuer import backend_of_issuer
 from cp.pki.certificates.server_tls import existing_files
@@ -30,7 +30,7 @@ from cp.pki.certificates.x509 import NoAuthority
 from cp.runtime.settings.data_source_files import Unreadable
 from cp.runtime.settings.schema import Config
 from mesh.documents.codec import rfc3339
-from mesh.health.troubles import Trouble, trouble
+from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.kinds.security.secrets import GLOBAL_SECRET
@@ -101,7 +101,7 @@ async def list_expirations(request: web.Request, context: Context) -> Json:
         {field: getattr(each, field) for field in ("credential", "type", "mesh", "name", "source", "renews")}
         | {"expires": rfc3339(int(each.expires_s * 1000)), "announced": each.is_announced(now_s)}
         | {"message": each.describe(now_s)}
-        for each in found[:TROUBLES_MAX]
+        for each in found[:DIAGNOSTICS_MAX]
     ]
     return {"total": len(found), "items": items}
 
@@ -127,23 +127,23 @@ def of_resources(context: Context, reader: Reader) -> Iterator[Expiration]:
             )
 
 
-def expiration_troubles(found: Iterable[Expiration], now_s: float) -> Iterator[Trouble]:
-    """The troubles of the CAs and tokens that are announced."""
+def diagnose_expirations(found: Iterable[Expiration], now_s: float) -> Iterator[Diagnostic]:
+    """The diagnostics of the CAs and tokens that are announced."""
     for each in found:
         if not each.is_announced(now_s):
             continue
         subject = each.type, each.mesh, each.name, each.name if each.type == "Zone" else ""
         state, is_over = each.describe(now_s), each.expires_s <= now_s
         if each.type == "GlobalSecret":
-            yield trouble("admin-ca-expiring", subject, f"has a CA that {state}")
+            yield diagnostic("admin-ca-expiring", subject, f"has a CA that {state}")
         elif each.credential == "ca":
-            yield trouble(
+            yield diagnostic(
                 "authority-expired" if is_over else "authority-expiring", subject, f"has a CA that {state}"
             )
         else:
             why = "was not renewed" if each.renews else "does not renew itself"
             code = "token-expired" if is_over else "token-expiring"
-            yield trouble(code, subject, f"has a token that {why}, and {state}")
+            yield diagnostic(code, subject, f"has a token that {why}, and {state}")
 
 
 # --- certificates ---------------------------------------------------------------------------

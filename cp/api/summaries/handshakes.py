@@ -17,9 +17,10 @@ from typing import NamedTuple
 from cp.net.fetch import read_at_most
 from cp.problems import Problem
 from cp.proxies.server.envoy_admin import EnvoyAdmin, target_of
+from mesh.health.counters import FAILED_HANDSHAKES
+from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.proxies import ProxySummary
 from mesh.health.topology import Topology
-from mesh.health.troubles import Trouble, trouble
 from mesh.resource import ResourceKey
 from mesh.view import View
 
@@ -29,8 +30,7 @@ READS_PER_S = 10  # on average, of one worker
 PAUSES, PAUSE_S = 3, 2.0
 READ_TIMEOUT_S = 3.0
 RESPONSE_BYTES_MAX = 64 << 10
-# In turn: the client sent plain text, no certificate, or one of another authority.
-_COUNTERS = r"^listener\.(\S+)\.ssl\.(?:connection_error|fail_verify_no_cert|fail_verify_error)"
+
 
 Failures = Mapping[str, int]
 """Listener -> its failed handshakes."""
@@ -39,14 +39,14 @@ Failures = Mapping[str, int]
 class Sample(NamedTuple):
     """troubles: by proxy. read: the proxies that answered, out of all `proxies` that could turn clients away."""
 
-    troubles: Mapping[ResourceKey, Trouble] = {}
+    diagnostics: Mapping[ResourceKey, Diagnostic] = {}
     read: Collection[ResourceKey] = ()
     proxies: Collection[ResourceKey] = ()
 
     def of_mesh(self, mesh: str) -> Sample:
         """The part that concerns one mesh."""
         return Sample(
-            {key: each for key, each in self.troubles.items() if key.mesh == mesh},
+            {key: each for key, each in self.diagnostics.items() if key.mesh == mesh},
             [key for key in self.read if key.mesh == mesh],
             [key for key in self.proxies if key.mesh == mesh],
         )
@@ -72,12 +72,14 @@ class HandshakeCheck:
     async def _take(self, view: View, topology: Topology) -> None:
         self._reads = 0
         candidates = by_turns(topology.proxies.items())
-        keys, self._position = chosen(candidates, self._sample.troubles, self._position)
+        keys, self._position = chosen(candidates, self._sample.diagnostics, self._position)
         rises = await asyncio.gather(
             *(lasting_rise(partial(self._read, view, topology, key)) for key in keys)
         )
         found = {
-            key: _trouble(topology.proxies[key], rise) for key, rise in zip(keys, rises, strict=True) if rise
+            key: _diagnostic(topology.proxies[key], rise)
+            for key, rise in zip(keys, rises, strict=True)
+            if rise
         }
         read = [key for key, rise in zip(keys, rises, strict=True) if rise is not None]
         self._sample = Sample(found, read, candidates)
@@ -90,7 +92,7 @@ class HandshakeCheck:
             self._reads += 1
             async with (
                 asyncio.timeout(READ_TIMEOUT_S),
-                self._admin.get(view, target, "/stats", {"filter": f"{_COUNTERS}$"}) as response,
+                self._admin.get(view, target, "/stats", {"filter": f"{FAILED_HANDSHAKES}$"}) as response,
             ):
                 body = await read_at_most(response, RESPONSE_BYTES_MAX)
         except (Problem, TimeoutError):
@@ -129,7 +131,7 @@ def chosen(
 def failures_in(statistics: str, admin_port: int) -> Failures:
     """The failures in a response of Envoy's `/stats`, except those of the admin listener."""
     found: Counter[str] = Counter()
-    for listener, count in re.findall(_COUNTERS + r": (\d{1,20})$", statistics, re.MULTILINE):
+    for listener, count in re.findall(FAILED_HANDSHAKES + r": (\d{1,20})$", statistics, re.MULTILINE):
         if not listener.endswith(f"_{admin_port}"):
             found[listener[:200]] += int(count)
     return +found
@@ -150,10 +152,10 @@ async def lasting_rise(read: Callable[[], Awaitable[Failures | None]]) -> Failur
     return {listener: count - first[listener] for listener, count in rising.items()}
 
 
-def _trouble(proxy: ProxySummary, rise: Failures) -> Trouble:
+def _diagnostic(proxy: ProxySummary, rise: Failures) -> Diagnostic:
     listener = max(rise, key=rise.__getitem__)
     message = (
         f"turns away clients without a certificate of the mesh: {rise[listener]} TLS handshakes at {listener} "
         f"failed in {PAUSES * PAUSE_S:g} s"
     )
-    return trouble("clients-turned-away", (proxy.type, proxy.mesh, proxy.name, proxy.zone), message)
+    return diagnostic("clients-turned-away", (proxy.type, proxy.mesh, proxy.name, proxy.zone), message)

@@ -20,31 +20,28 @@ from cp.api.context import Context
 from cp.api.requests.consistency import read_number, view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, READ, TEXT, TIME, array, obj, one_of, query
-from cp.api.summaries.expirations import expiration_troubles, of_resources
+from cp.api.summaries.expirations import diagnose_expirations, of_resources
 from cp.api.summaries.handshakes import HandshakeCheck, Sample
 from cp.auth.rights import Right
-from cp.limits import TROUBLES_MAX
+from cp.limits import DIAGNOSTICS_MAX
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.history import History
 from cp.write.denied_traffic import denies_everything
 from kds.link_status import count_of
 from mesh.documents.codec import rfc3339
-from mesh.health.log_files import unwritten_logs
-from mesh.health.topology import Topology, topology_of
-from mesh.health.troubles import (
-    CODES,
-    Trouble,
-    by_urgency,
+from mesh.health.diagnosis import (
+    diagnose_topology,
     failed_resources,
     held_removals,
     missing_identities,
-    trouble,
-    troubles_of,
     unenforced_policies,
     unreachable_external_services,
     unserved_inbounds,
     untrusted_zones,
 )
+from mesh.health.diagnostic import CODES, Diagnostic, Diagnostics, SampledDiagnostics, by_urgency, diagnostic
+from mesh.health.log_files import unwritten_logs
+from mesh.health.topology import Topology, topology_of
 from mesh.kinds.mesh import Mesh
 from mesh.proxies.types import INSIGHT_OF_KIND
 from mesh.registry import KINDS
@@ -53,11 +50,11 @@ from mesh.view import View
 
 _PROXY_KINDS = {each: kind for kind, insight in INSIGHT_OF_KIND.items() for each in (kind, insight)}
 _NAMED = {"type": TEXT, "mesh": TEXT, "name": TEXT}
-_TROUBLE = obj(
+_DIAGNOSTIC = obj(
     {"severity": one_of("error", "warning"), "code": one_of(*CODES), **_NAMED}
     | {"zone": TEXT, "message": TEXT, "detail": TEXT, "remedy": TEXT}
 )
-_TROUBLES = obj({"total": NUMBER, "items": array(_TROUBLE)})
+_DIAGNOSTICS = obj({"total": NUMBER, "items": array(_DIAGNOSTIC)})
 _ROWS = array(obj({**_NAMED, "zone": TEXT, "role": TEXT, "status": TEXT}))
 _MESH = query("mesh", TEXT, "only this mesh")
 
@@ -78,32 +75,32 @@ class _LatestTopology:
             return self._topology
 
 
-@route("GET /troubles", right=Right.READ, tag="summaries", response=_TROUBLES, parameters=[_MESH, *READ])
-async def list_diagnostics(request: web.Request, context: Context) -> Json:
+@route("GET /troubles", right=Right.READ, tag="summaries", response=_DIAGNOSTICS, parameters=[_MESH, *READ])
+async def list_diagnostics(request: web.Request, context: Context) -> Diagnostics:
     """What is broken, the most urgent first."""
     view = await view_for(request, context)
-    found = _troubles(context, view, await _topology_of(context, view), _time_ms(request, context, view))
+    found = _diagnose(context, view, await topology_for(context, view), _time_ms(request, context, view))
     if mesh := request.query.get("mesh"):
         found = [each for each in found if each.mesh in (mesh, "")]
-    return _listed(found)
+    return limited(found)
 
 
 @route(
     "GET /troubles/handshakes",
     right=Right.READ,
     tag="summaries",
-    response=obj({"total": NUMBER, "items": array(_TROUBLE), "read": NUMBER, "proxies": NUMBER}),
+    response=obj({"total": NUMBER, "items": array(_DIAGNOSTIC), "read": NUMBER, "proxies": NUMBER}),
     parameters=[_MESH],
 )
-async def list_handshake_failures(request: web.Request, context: Context) -> Json:
+async def list_handshake_failures(request: web.Request, context: Context) -> SampledDiagnostics:
     """The proxies of a sample that keep turning away clients without a certificate."""
     view, sample = context.live.view, Sample()
     if _own_zone(context):
-        sample = await context.state(HandshakeCheck).sample(view, await _topology_of(context, view))
+        sample = await context.state(HandshakeCheck).sample(view, await topology_for(context, view))
     if mesh := request.query.get("mesh"):
         sample = sample.of_mesh(mesh)
-    counts = {"read": len(sample.read), "proxies": len(sample.proxies)}
-    return _listed(list(sample.troubles.values())) | counts
+    listed = limited(list(sample.diagnostics.values()))
+    return SampledDiagnostics(listed.total, listed.items, len(sample.read), len(sample.proxies))
 
 
 @route(
@@ -116,7 +113,7 @@ async def list_handshake_failures(request: web.Request, context: Context) -> Jso
             "time": TIME,
             "zone": TEXT,
             "since": {"type": ["integer", "null"]},
-            "troubles": _TROUBLES,
+            "troubles": _DIAGNOSTICS,
         }
         | {"meshes": array(ANYTHING), "links": array(ANYTHING), "services": _ROWS, "proxies": _ROWS}
         | {"removed": array(array(TEXT))}
@@ -127,7 +124,7 @@ async def get_topology(request: web.Request, context: Context) -> Json:
     """All meshes, services and proxies with their state."""
     since = read_number("since", request.query["since"]) if "since" in request.query else None
     view = await view_for(request, context)
-    topology, time_ms = await _topology_of(context, view), _time_ms(request, context, view)
+    topology, time_ms = await topology_for(context, view), _time_ms(request, context, view)
     history, proxies = context.live.history, topology.proxies
     if since is None or not history.base_index <= since <= view.index:
         since, keys = None, list(proxies)
@@ -143,11 +140,13 @@ async def get_topology(request: web.Request, context: Context) -> Json:
         "services": topology.services,
         "proxies": [proxies[key] for key in keys if key in proxies],
         "removed": [list(key) for key in keys if key not in proxies],
+        "troubles": limited(_diagnose(context, view, topology, time_ms)),
     }
-    return {**to_builtins(body), "troubles": _listed(_troubles(context, view, topology, time_ms))}
+    return dict(to_builtins(body))
 
 
-async def _topology_of(context: Context, view: View) -> Topology:
+async def topology_for(context: Context, view: View) -> Topology:
+    """Return the topology of a view, which the requests to one worker share."""
     return await context.state(_LatestTopology).get(view, _own_zone(context))
 
 
@@ -163,7 +162,7 @@ def _time_ms(request: web.Request, context: Context, view: View) -> int:
     return past or time.time_ns() // 1_000_000
 
 
-def _troubles(context: Context, view: View, topology: Topology, time_ms: int) -> list[Trouble]:
+def _diagnose(context: Context, view: View, topology: Topology, time_ms: int) -> list[Diagnostic]:
     now_s, config, zone = time_ms / 1000, context.config, _own_zone(context)
     holds = bool(zone) and config.xds_server.silent_proxies.hold_removals
     # Certificates are renewed without a quorum too, but that cannot be recorded.
@@ -171,13 +170,13 @@ def _troubles(context: Context, view: View, topology: Topology, time_ms: int) ->
     return by_urgency(
         [
             *failed_resources(view),
-            *(each for each in troubles_of(topology, now_s) if each.code not in unrecorded),
+            *(each for each in diagnose_topology(topology, now_s) if each.code not in unrecorded),
             *(held_removals(view, topology, zone) if holds else ()),
             *missing_identities(view, topology, on_global=config.mode == "global"),
             *unenforced_policies(view),
             *untrusted_zones(view, zone),
             *(unwritten_logs(view, topology, zone, config.defaults.access_log_dirs) if zone else ()),
-            *expiration_troubles(of_resources(context, view), now_s),
+            *diagnose_expirations(of_resources(context, view), now_s),
             *unreachable_external_services(view),
             *unserved_inbounds(view),
             *_of_cluster(config, view),
@@ -185,22 +184,23 @@ def _troubles(context: Context, view: View, topology: Topology, time_ms: int) ->
     )
 
 
-def _listed(troubles: list[Trouble]) -> Json:
-    return {"total": len(troubles), "items": to_builtins(troubles[:TROUBLES_MAX])}
+def limited(diagnostics: list[Diagnostic]) -> Diagnostics:
+    """Return as many diagnostics as a response has room for, and their total."""
+    return Diagnostics(len(diagnostics), diagnostics[:DIAGNOSTICS_MAX])
 
 
-def _of_cluster(config: Config, view: View) -> Iterator[Trouble]:
-    """The troubles of whole meshes, and of the links to zones."""
+def _of_cluster(config: Config, view: View) -> Iterator[Diagnostic]:
+    """The diagnostics of whole meshes, and of the links to zones."""
     for mesh in view.list("Mesh"):
         if denies_everything(mesh.name, view):
             message = "has mTLS and no MeshTrafficPermission: all requests are denied"
-            yield trouble("traffic-denied", ("Mesh", mesh.name, mesh.name, ""), message)
+            yield diagnostic("traffic-denied", ("Mesh", mesh.name, mesh.name, ""), message)
     for link in known_links(config, view):
         subject = "Zone", "", link.zone, link.zone
         if not link.connected:
-            yield trouble("zone-disconnected", subject, "is not connected to Global", link.last_error)
+            yield diagnostic("zone-disconnected", subject, "is not connected to Global", link.last_error)
         elif count := link.withheld + link.refused + count_of((*link.held, *link.held_by_peer)):
-            yield trouble("zone-not-synchronised", subject, f"differs from Global in {count} resources")
+            yield diagnostic("zone-not-synchronised", subject, f"differs from Global in {count} resources")
 
 
 def _changed_proxies(history: History, since: int, until: int) -> list[ResourceKey]:

@@ -49,6 +49,7 @@ export function pathOf(...segments) {
 /** Send a request; `options` are those of fetch. Returns the Response. Throws ApiError. */
 export async function request(path, params = {}, options = {}) {
   const headers = { ...options.headers, ...(session.token && { Authorization: `Bearer ${session.token}` }) };
+  /** @type {RequestInit} */
   const all = { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS), ...options, headers };
   const response = await fetch(apiUrl + path + queryString(params), all).catch(() => {
     throw new ApiError(0, { title: "The control plane does not answer" });

@@ -10,7 +10,9 @@ const described = new WeakMap(); // node -> {key, attributes} of the last patch
 
 class Description {
   constructor(tag, attributes, children) {
-    Object.assign(this, { tag, attributes, children });
+    this.tag = tag;
+    this.attributes = attributes;
+    this.children = children;
   }
 }
 

@@ -10,12 +10,12 @@ import { completions } from "./completion.js";
 import { outline } from "./outline.js";
 
 const OPTIONS_SHOWN = 8;
-const area = () => document.getElementById("yaml");
+const area = () => /** @type {HTMLTextAreaElement} */ (document.getElementById("yaml"));
 
 /** text, onChange(text): the content. faults: `{line, reason}`, lines from 0. known: see `completions`. */
 export function editor({ text, onChange, faults, known }) {
   const state = local("editor", { cursor: null, selected: 0 }); // cursor: null while no completion is offered
-  const offered = (now) => (state.cursor === null ? { items: [] } : completions(now, state.cursor, known));
+  const offered = (now) => (state.cursor === null ? { typed: "", items: [] } : completions(now, state.cursor, known));
   const offer = offered(text);
   const close = () => (state.cursor = null);
   const field = h("textarea", {

@@ -35,7 +35,7 @@ const root = document.documentElement;
 root.style.colorScheme = localStorage.getItem(THEME) ?? "";
 
 addEventListener("keydown", (event) => {
-  if (event.key !== "/" || event.target.matches("input, textarea, select")) return;
+  if (event.key !== "/" || /** @type {Element} */ (event.target).matches("input, textarea, select")) return;
   event.preventDefault();
   document.getElementById("search")?.focus();
 });

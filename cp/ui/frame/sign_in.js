@@ -51,7 +51,7 @@ async function logIn(state) {
   state.device = await call("/login/device", {}, { method: "POST" });
   redraw();
   const body = JSON.stringify({ deviceCode: state.device.deviceCode });
-  let [answer, seconds] = [{}, state.device.intervalSeconds];
+  let [answer, seconds] = [{ token: "", slowDown: false }, state.device.intervalSeconds];
   while (!answer.token) {
     await new Promise((resolve) => setTimeout(resolve, Math.max(seconds, 1) * 1000));
     answer = await call("/login/token", {}, { method: "POST", body, headers: { "Content-Type": "application/json" } });

@@ -68,7 +68,7 @@ export function proxyTable(proxies, options) {
 
 /** Calls, the failing ones first. Otherwise the order is by name, so that rows do not jump with their rates. */
 export function callTable(id, calls, none) {
-  const rows = calls.toSorted((a, b) => (b.errorRate > 0) - (a.errorRate > 0) || compareText(a.id, b.id));
+  const rows = calls.toSorted((a, b) => Math.sign(b.errorRate) - Math.sign(a.errorRate) || compareText(a.id, b.id));
   const zones = new Set(calls.flatMap(({ from, to }) => [from.zone, to.zone]).filter(Boolean));
   const columns = {
     Call: { value: (call) => call.id, cell: callLink },

@@ -1,6 +1,6 @@
-/** Envoy's own counters, for the one proxy that the user looks at. Load reports count failures; these tell why. */
+/** Envoy's own counters, for the one proxy that the user looks at. The API says what they mean (ADR 91). */
 import { call } from "../core/api.js";
-import { cached, every, may } from "../core/data.js";
+import { cached, every, may, poll } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { short } from "../core/format.js";
 import { route } from "../core/route.js";
@@ -12,31 +12,6 @@ const POLL_S = 3;
 const INTERNAL = /^(ads_cluster|access_log_sink|_?kuma_|system_)/;
 const INBOUND = /^(localhost_|self_inbound|inbound_)/;
 
-/** What the counters of a cluster mean. */
-const OF_CLUSTERS = {
-  upstream_cx_none_healthy: "no endpoint was healthy",
-  upstream_cx_connect_fail: "connecting failed",
-  upstream_rq_timeout: "a request timed out (MeshTimeout)",
-  upstream_rq_per_try_timeout: "an attempt timed out (MeshRetry)",
-  upstream_rq_pending_overflow: "too many requests (MeshCircuitBreaker)",
-  upstream_cx_overflow: "too many connections (MeshCircuitBreaker)",
-  upstream_rq_rx_reset: "a request was reset by the other side",
-  "ssl.connection_error": "the TLS handshake failed",
-  "ssl.fail_verify_error": "the certificate was not trusted",
-  "ssl.fail_verify_san": "the certificate had another identity",
-  upstream_rq_403: "the response had status 403",
-  upstream_rq_429: "the response had status 429",
-  upstream_rq_5xx: "the response had a status of 5xx",
-};
-/** The same for the filters of listeners, by the end of the counter's name. */
-const OF_FILTERS = {
-  "rbac.denied": "a caller was denied (MeshTrafficPermission)",
-  "fault.aborts_injected": "an error was injected on purpose (MeshFaultInjection)",
-  ".rate_limited": "a caller was over the limit (MeshRateLimit)",
-  "ssl.connection_error": "the TLS handshake of a caller failed; it may have no proxy (mTLS)",
-  "ssl.fail_verify_no_cert": "a caller had no certificate (mTLS)",
-};
-
 /** Why the admin interface of a proxy cannot be shown, or nothing if it can. */
 export function unavailable(proxy, right) {
   if (route.params.at) return empty("Envoy only tells its present state. Return to the present to see it.");
@@ -45,37 +20,20 @@ export function unavailable(proxy, right) {
   return !may(right) && empty(`This needs the right ${right}.`);
 }
 
-/** `draw({now, first})` with two Maps of counters: the latest reading, and the first since the view was opened. */
-function withCounters(proxy, draw) {
-  const path = `${proxyPath(proxy)}/stats`;
+/** `draw({now, first})` with two lists of diagnostics: the latest, and the first since the view was opened. */
+function withDiagnostics(proxy, draw) {
+  const path = `${proxyPath(proxy)}/_diagnostics`;
   const load = async (former) => {
-    const text = await call(path, { usedonly: true });
-    const now = new Map([...text.matchAll(/^(.+): (\d+)$/gm)].map(([, name, value]) => [name, Number(value)]));
-    return { now, first: former?.first ?? now };
+    const { items } = await call(path);
+    return { now: items, first: former?.first ?? items };
   };
-  return unavailable(proxy, "VIEW_STATS") || loaded(cached(`counters ${path}`, every(POLL_S), load), draw);
+  return unavailable(proxy, "VIEW_STATS") || loaded(cached(path, every(POLL_S), load), draw);
 }
 
 function clustersOf(counters) {
   const pattern = /^cluster\.(.+)\.(membership_total|upstream_cx_total|upstream_cx_none_healthy)$/;
   const names = new Set([...counters.keys()].map((name) => name.match(pattern)?.[1]));
   return [...names].filter((name) => name && !INTERNAL.test(name));
-}
-
-/** `{counter, meaning}` of each kind of failure that a cluster has had. */
-function failuresOf(counters, cluster, prefix = "") {
-  return Object.entries(OF_CLUSTERS)
-    .map(([name, meaning]) => ({ counter: `cluster.${cluster}.${name}`, meaning: prefix + meaning }))
-    .filter(({ counter }) => counters.get(counter));
-}
-
-function inboundFailures(counters) {
-  const ofFilters = Object.entries(OF_FILTERS).flatMap(([end, meaning]) =>
-    [...counters].filter(([name, value]) => value && name.endsWith(end) && !name.startsWith("cluster."))
-      .map(([counter]) => ({ counter, meaning }))
-  );
-  const applications = clustersOf(counters).filter((name) => INBOUND.test(name));
-  return [...ofFilters, ...applications.flatMap((name) => failuresOf(counters, name, "towards the application, "))];
 }
 
 /** Whether a cluster leads to a service, in any of the schemes of names: by tag, as a subset, or as a resource. */
@@ -87,33 +45,43 @@ export function leadsTo(cluster, service) {
 
 /** The failures that a proxy has counted: of its calls to a service or, without one, of the calls that it got. */
 export function failureReasons(proxy, service) {
+  const isWanted = ({ counter, cluster, direction }) =>
+    counter && (service ? cluster && leadsTo(cluster, service) : direction === "inbound");
   const list = ({ now, first }) => {
-    const clusters = service && clustersOf(now).filter((name) => leadsTo(name, service));
-    const found = clusters ? clusters.flatMap((name) => failuresOf(now, name)) : inboundFailures(now);
-    const item = ({ counter, meaning }) => {
-      const isRising = now.get(counter) > (first.get(counter) ?? 0);
-      const times = h("strong", `${short(now.get(counter))} × `);
-      return h("p", { title: counter }, times, meaning, " ", isRising && badge("error", "rising"));
+    const found = now.filter(isWanted);
+    const item = ({ counter, count, cluster, detail }) => {
+      const isRising = count > (first.find((each) => each.counter === counter)?.count ?? 0);
+      const reason = !service && cluster ? `towards the application, ${detail}` : detail;
+      return h(
+        "p",
+        { title: counter },
+        h("strong", `${short(count)} × `),
+        reason,
+        " ",
+        isRising && badge("error", "rising"),
+      );
     };
     return found.length ? found.map(item) : empty("No failure since its Envoy started.");
   };
-  return h("div", h("h3", service ? "Sent by " : "Received by ", resourceLink(proxy)), withCounters(proxy, list));
+  return h("div", h("h3", service ? "Sent by " : "Received by ", resourceLink(proxy)), withDiagnostics(proxy, list));
 }
 
 /** All inbounds and outbounds of a proxy with their totals, the failing ones first. None is hidden. */
 export function clusterTable(proxy) {
-  return withCounters(proxy, ({ now }) => {
-    const rows = clustersOf(now).map((name) => ({ name, failures: failuresOf(now, name) }));
+  const draw = (diagnostics, text) => {
+    const now = new Map([...text.matchAll(/^(.+): (\d+)$/gm)].map(([, name, value]) => [name, Number(value)]));
+    const failures = Map.groupBy(diagnostics.filter((each) => each.counter), (each) => each.cluster);
+    const rows = clustersOf(now).map((name) => ({ name, failures: failures.get(name) ?? [] }));
     const of = (row, counter) => now.get(`cluster.${row.name}.${counter}`) ?? 0;
     const column = (counter) => ({
       value: (row) => of(row, counter),
       cell: (row) => short(of(row, counter)),
       isNumber: true,
     });
-    const failure = ({ counter, meaning }) => h("p.error.toned", `${short(now.get(counter))} × ${meaning}`);
-    const open = [...now].filter(([name, value]) => value && /\.circuit_breakers\..*_open$/.test(name));
+    const failure = ({ count, detail }) => h("p.error.toned", `${short(count)} × ${detail}`);
+    const open = diagnostics.filter(({ code, counter }) => code === "circuit breaker" && !counter);
     return [
-      open.map(([name]) => notice("error", "A circuit breaker is open: ", h("code", name))),
+      open.map(({ detail }) => notice("error", "A circuit breaker is open: ", h("code", detail))),
       table("clusters", rows.sort((a, b) => b.failures.length - a.failures.length), {
         Cluster: (row) => row.name,
         Direction: (row) => (INBOUND.test(row.name) ? "inbound" : "outbound"),
@@ -129,5 +97,9 @@ export function clusterTable(proxy) {
         },
       }),
     ];
+  };
+  return withDiagnostics(proxy, ({ now }) => {
+    const statistics = poll(`${proxyPath(proxy)}/stats`, { usedonly: true }, POLL_S);
+    return loaded(statistics, (text) => draw(now, text));
   });
 }

@@ -7,6 +7,9 @@ import { badge, empty, joined, loaded, muted, resourceLink } from "../parts/basi
 import { byline } from "../parts/changes.js";
 import { table } from "../parts/table.js";
 
+/** @type {(section: any) => boolean} */
+const keepAll = () => true;
+
 /** A line that opens. `explain()` is only called, and so only loads its data, while it is open. */
 export function explained(key, { path, value, origin }, explain) {
   const state = local(`explained ${key}`);
@@ -20,7 +23,7 @@ export function explained(key, { path, value, origin }, explain) {
 }
 
 /** The values at a proxy. options: `params` of the API, `keep(section)`, and `none`, the text if there are none. */
-export function policyValues(proxy, { params, keep = () => true, none = "No policy applies." } = {}) {
+export function policyValues(proxy, { params = {}, keep = keepAll, none = "No policy applies." } = {}) {
   return loaded(read(`${proxyPath(proxy)}/_values`, params), ({ sections }) => {
     const kept = sections.filter(keep);
     return kept.length ? kept.map((each, n) => section(proxy.mesh, each, n)) : empty(none);

@@ -1,7 +1,7 @@
 /** The map as SVG. Services, calls and zones are links, so the keyboard and screen readers reach them all. */
 import { h } from "../core/dom.js";
 import { count, percent, perSecond, short } from "../core/format.js";
-import { callTroubles } from "../model/call_troubles.js";
+import { callDiagnostics } from "../model/call_diagnostics.js";
 import { severityOf } from "../model/mesh.js";
 import { healthOf } from "../model/traffic.js";
 import { callHref, empty, hrefOf, icon, muted, notice } from "../parts/basics.js";
@@ -20,7 +20,7 @@ const CAPTIONS = {
   "certificate-expired": "certificate expired",
   "certificate-expiring": "certificate ends soon",
   "calls-failing": "calls to it fail",
-  "calls-turned-away": "turns calls away",
+  "calls-turned-away": "denies requests",
   "no-proxies": "no proxies",
 };
 
@@ -31,7 +31,7 @@ export function meshMap(mesh, traffic, options) {
     return empty(mesh.services.length ? "No service matches." : "No services yet. Start a proxy with raftmesh dp run.");
   }
   const { width, height, lanes, places, curves } = layout(nodes, calls, Math.min(innerWidth, WIDTH));
-  const failing = Map.groupBy(callTroubles(mesh, traffic), ({ to }) => to.id);
+  const failing = Map.groupBy(callDiagnostics(mesh, traffic), ({ to }) => to.id);
   const byPlace = (a, b) => places.get(a.id).x - places.get(b.id).x || places.get(a.id).y - places.get(b.id).y;
   const picture = h(
     "svg.map",

@@ -33,7 +33,9 @@ export function layout(nodes, calls, widthMin = 0) {
   const lanes = [];
   let y = 0;
   for (
-    const [zone, own] of [...Map.groupBy(slots, (slot) => slot.zone)].sort(([a], [b]) => !a - !b || (a < b ? -1 : 1))
+    const [zone, own] of [...Map.groupBy(slots, (slot) => slot.zone)].sort(([a], [b]) =>
+      Number(!a) - Number(!b) || (a < b ? -1 : 1)
+    )
   ) {
     const height = MARGIN.top + fillLane(own, y + MARGIN.top + NODE.height / 2, columns, stepX) * STEP.y;
     lanes.push({ zone, y, height });

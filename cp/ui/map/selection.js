@@ -10,7 +10,7 @@ const URGENCY = { error: 2, warning: 1, ok: 0 };
  * `{nodes, calls, total, callsTotal}`: at most `limit` services and zone proxies, and the calls among them.
  * seen: the calls with traffic. focus(node): whether to draw it, with its neighbours; without it, all are drawn.
  */
-export function choose(mesh, seen, { focus = () => true, limit }) {
+export function choose(mesh, seen, { focus = (_node) => true, limit }) {
   const pair = ({ from, to }) => `${from.id} ${to.name}`;
   const used = new Set(seen.map(pair));
   const all = [...seen, ...declaredCalls(mesh).filter((call) => !used.has(pair(call)))];

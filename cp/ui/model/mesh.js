@@ -59,6 +59,7 @@ async function loadTopology(former, at) {
 function select(topology, wanted) {
   const names = topology.meshes.map((each) => each.name);
   const name = wanted ?? (names.includes("default") ? "default" : (names[0] ?? "default"));
+  /** @type {Map<string, any[]>} */
   const troubles = Map.groupBy(topology.troubles.items, keyOf);
   const troublesOf = (subject) => troubles.get(keyOf(subject)) ?? [];
   const proxyNamed = (proxy, type = "Dataplane") =>
@@ -79,7 +80,7 @@ function select(topology, wanted) {
 /** The proxies of a service in all zones, the connected ones first. */
 export function proxiesOf(mesh, name) {
   const members = mesh.services.filter((each) => each.name === name).flatMap((each) => each.members);
-  return members.sort((a, b) => (a.status === "offline") - (b.status === "offline"));
+  return members.sort((a, b) => Number(a.status === "offline") - Number(b.status === "offline"));
 }
 
 /** The worst severity among troubles: "error", "warning", or "ok" if there are none. */

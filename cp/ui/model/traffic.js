@@ -13,7 +13,7 @@ const NAMES_MAX = 4; // each takes a request
 const ERROR_SHARE = 0.05; // fewer errors are a warning
 
 /**
- * `{calls, elsewhere, inbounds, covers, data, notes, isKnown}` at the page's moment. params: of the API.
+ * `{calls, elsewhere, inbounds, diagnostics, covers, data, notes, isKnown}` at the page's moment. params: of the API.
  * data: its response, if any. elsewhere: the calls of other meshes, with the parameter `mesh: null`.
  * inbounds: what applications received. covers(service): whether all its traffic is included.
  * notes: why calls may be missing. isKnown: whether the API has answered.
@@ -26,7 +26,7 @@ export function trafficOf(mesh, params = {}) {
   const { data, error } = cached(
     `traffic${queryString(asked)}`,
     version,
-    () => call("/traffic", { ...asked, ...moment }),
+    () => call("/traffic", { ...asked, ...moment, diagnostics: true }),
   );
   const notes = error ? [`Traffic is not available. ${error.message}`] : (data?.warnings ?? []);
   const place = (edge) => ([edge.mesh, edge.destination.mesh].includes(mesh.name) ? "own" : "others");
@@ -36,6 +36,7 @@ export function trafficOf(mesh, params = {}) {
     calls: callsOf(mesh, own),
     elsewhere: callsOf(mesh, others),
     inbounds,
+    diagnostics: data?.diagnostics?.items ?? [],
     covers: () => true,
     data,
     notes,
@@ -54,7 +55,15 @@ export function trafficAround(mesh, name) {
   const all = names.map((each) => trafficOf(mesh, { service: each, series: true }));
   const calls = new Map(all.flatMap((each) => each.calls).map((each) => [each.id, each]));
   const inbounds = all.flatMap(({ data }, n) => data?.inbounds.filter((each) => each.service === names[n]) ?? []);
-  return { ...all[0], calls: [...calls.values()], inbounds, covers: (each) => each.name === name, service };
+  const diagnostics = all.flatMap((each) => each.diagnostics);
+  return {
+    ...all[0],
+    calls: [...calls.values()],
+    inbounds,
+    diagnostics,
+    covers: (each) => each.name === name,
+    service,
+  };
 }
 
 /** Join edges of the API into calls. A service that the topology does not have (any more) is made up. */
@@ -78,13 +87,18 @@ export function declaredCalls(mesh) {
   return callsOf(mesh, edges);
 }
 
+/** The name in the topology of one end of an edge. */
+export function serviceName({ name, namespace }) {
+  return namespace ? `${name}.${namespace}` : name;
+}
+
 function finder(mesh) {
   const known = new Map();
   const add = (name, service) => known.set(`${name}@${service.zone}`, service).set(name, service);
   for (const service of mesh.services) for (const caller of service.callers) add(caller, service);
   for (const service of mesh.services) add(service.name, service);
   return (end) => {
-    const name = end.namespace ? `${end.name}.${end.namespace}` : end.name;
+    const name = serviceName(end);
     const isForeign = end.mesh && end.mesh !== mesh.name;
     const id = `${isForeign ? `${end.mesh}/` : ""}${name}@${end.zone ?? ""}`;
     const named = isForeign ? null : known.get(name);

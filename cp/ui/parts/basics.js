@@ -114,13 +114,13 @@ export function menu(label, options, value, choose) {
 }
 
 /** The address of the view that shows a resource, or what has the type "Service" or "Replica". */
-export function hrefOf({ type, mesh, name }) {
+export function hrefOf({ type, mesh = undefined, name }) {
   if (type === "Replica") return href("cluster");
   if (type === "Service" || type === "Zone") return href(type.toLowerCase(), { mesh, name });
   return href(isProxyKind(type) ? "proxy" : "resource", { type, mesh, name });
 }
 
 export const resourceLink = (resource) => link(hrefOf(resource), resource.name);
-export const serviceLink = ({ mesh, name }) => resourceLink({ type: "Service", mesh, name });
+export const serviceLink = ({ mesh = undefined, name }) => resourceLink({ type: "Service", mesh, name });
 export const callHref = ({ from, to }) => href("call", { mesh: from.mesh, from: from.name, to: to.name });
 export const callLink = (call) => link(callHref(call), `${call.from.name} → ${call.to.name}`);

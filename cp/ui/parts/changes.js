@@ -43,7 +43,7 @@ export function byline({ actor, time, reason }) {
 }
 
 /** Items of `GET /history/commits`. actions(commit): buttons besides Undo. */
-export function commitList(commits, actions = () => null) {
+export function commitList(commits, actions = (_commit) => null) {
   const item = (commit) => {
     const undo = may("WRITE") && commit.undoable &&
       linkButton(href("change", { undo: commit.index, at: null }), "Undo");

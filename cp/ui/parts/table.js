@@ -14,7 +14,12 @@ const UNFILTERED_ROWS_MAX = 8;
  * text or number; what is shown instead; what it is sorted by instead. Columns without `value` hold buttons.
  * options: `none`, the text without rows; `hint`, for a filter that is always shown; `words(row)`, more to filter by.
  */
-export function table(id, rows, columns, { none = "None.", hint, words = () => [] } = {}) {
+export function table(
+  id,
+  rows,
+  columns,
+  { none = /** @type {any} */ ("None."), hint = "", words = (_row) => [] } = {},
+) {
   if (!rows.length) return empty(none);
   const all = Object.entries(columns)
     .filter(([, column]) => column)
@@ -29,7 +34,7 @@ export function table(id, rows, columns, { none = "None.", hint, words = () => [
   const body = h("tbody", shown.map((row) => h("tr", { key: row.id ?? row.name }, all.map((each) => cell(each, row)))));
   return [
     (hint || filter || rows.length > UNFILTERED_ROWS_MAX) &&
-    h("div.toolbar", filterField(id, hint ?? "Filter"), muted(count(found.length, "row")), pager(state, pages)),
+    h("div.toolbar", filterField(id, hint || "Filter"), muted(count(found.length, "row")), pager(state, pages)),
     found.length ? h("div.scrolls", h("table", head, body)) : empty("Nothing matches the filter."),
   ];
 }
@@ -53,7 +58,8 @@ function sorted(rows, columns, order) {
   if (!column) return rows;
   const [key, sign] = [column.order ?? column.value, order.startsWith("-") ? -1 : 1];
   const isMissing = (value) => (value ?? "") === "";
-  const compare = (a, b) => isMissing(a) - isMissing(b) || sign * (typeof a === "number" ? a - b : compareText(a, b));
+  const compare = (a, b) =>
+    Number(isMissing(a)) - Number(isMissing(b)) || sign * (typeof a === "number" ? a - b : compareText(a, b));
   return rows.toSorted((a, b) => compare(key(a), key(b)));
 }
 

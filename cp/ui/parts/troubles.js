@@ -1,4 +1,4 @@
-/** A list of troubles (mesh/health/troubles.py). Many of one kind are folded, so that they cannot hide the others. */
+/** A list of diagnostics (mesh/health/diagnostic.py). Many of one kind are folded, so that they hide no others. */
 import { local } from "../core/data.js";
 import { h } from "../core/dom.js";
 import { ago, button, callLink, icon, muted, resourceLink } from "./basics.js";
@@ -8,7 +8,7 @@ const NOUNS = { Dataplane: "Proxy" };
 
 /** The list, errors first; nothing if there are no troubles. mesh: the name that goes without saying. */
 export function troubleList(troubles, mesh) {
-  const ordered = troubles.toSorted((a, b) => (b.severity === "error") - (a.severity === "error"));
+  const ordered = troubles.toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));
   const groups = [...Map.groupBy(ordered, (each) => each.code)].map(([code, items]) => group(code, items, mesh));
   return groups.length > 0 && h("ul.troubles", { "aria-label": "Problems" }, groups);
 }

@@ -10,7 +10,7 @@ import { trafficCard } from "../inspection/chart.js";
 import { endpointTable } from "../inspection/endpoints.js";
 import { failureReasons } from "../inspection/statistics.js";
 import { permissions, policyValues } from "../inspection/values.js";
-import { callTroubles } from "../model/call_troubles.js";
+import { callDiagnostics } from "../model/call_diagnostics.js";
 import { proxiesOf } from "../model/mesh.js";
 import { healthOf, total, trafficAround } from "../model/traffic.js";
 import { badge, card, columns, empty, heading, menu, muted, serviceLink } from "../parts/basics.js";
@@ -40,7 +40,7 @@ export function view(mesh) {
   const values = sender && traffic.isKnown && policyValues(sender, { params: destinationOf(mesh, to, edges[0]) });
   return [
     heading(title, "Each attempt counts, also one that a retry made good.", senderMenu, receiverMenu),
-    troubleList([...callTroubles(mesh, traffic).filter((each) => !each.call), ...troubles], mesh.name),
+    troubleList([...callDiagnostics(mesh, traffic).filter((each) => !each.call), ...troubles], mesh.name),
     columns(trafficCard(mesh, traffic, edges), changes(mesh, sums)),
     columns(
       card("Why calls fail", sender || receiver ? reasons : empty("No proxy to ask.")),

@@ -27,7 +27,7 @@ export function view(mesh) {
   return [top, card("Plan", loaded(result, content), button(() => state.round++, "Plan again"))];
 }
 
-function intent(mesh, { undo, to, type, name }) {
+function intent(mesh, /** @type {Record<string, string>} */ { undo, to, type, name }) {
   const rollback = (params) => () => call("/history/rollback", { ...params, consistency: "linearizable" });
   if (undo) {
     return {

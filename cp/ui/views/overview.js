@@ -5,7 +5,7 @@ import { count, percent, perSecond } from "../core/format.js";
 import { live } from "../core/live.js";
 import { href } from "../core/route.js";
 import { meshMap } from "../map/drawing.js";
-import { callTroubles, judged } from "../model/call_troubles.js";
+import { callDiagnostics, withCallStatus } from "../model/call_diagnostics.js";
 import { severityOf } from "../model/mesh.js";
 import { total, trafficOf } from "../model/traffic.js";
 import {
@@ -41,7 +41,7 @@ const isConnected = (proxy) => proxy.status !== "offline";
 
 export function view(mesh) {
   const traffic = trafficOf(mesh, { mesh: null });
-  const others = [...(mesh.isPast ? [] : clusterTroubles()), ...callTroubles(mesh, traffic)];
+  const others = [...(mesh.isPast ? [] : clusterTroubles()), ...callDiagnostics(mesh, traffic)];
   const troubles = [...others, ...mesh.troubles.items];
   const settings = mesh.meshes.find((each) => each.name === mesh.name);
   return [
@@ -84,7 +84,10 @@ function verdict(mesh, traffic, severity, number) {
       muted(`in ${count(mesh.meshes.length, "mesh", "meshes")} and the control plane`),
     ),
     figures({
-      "Services online": share(judged(monitored, callTroubles(mesh, traffic)), (each) => each.status === "online"),
+      "Services online": share(
+        withCallStatus(monitored, callDiagnostics(mesh, traffic)),
+        (each) => each.status === "online",
+      ),
       "Proxies connected": share(mesh.proxies, isConnected),
       ...(rejecting && { "Rejecting config": h("span.error.toned", rejecting) }),
       ...(traffic.data?.proxies && { Requests: perSecond(rate), Errors: percent(errorRate, rate) }),

@@ -83,7 +83,7 @@ function withOverview(proxy, draw) {
   );
 }
 
-function status(mesh, proxy, { networking = {}, availableServices = [] }, insight) {
+function status(mesh, proxy, /** @type {any} */ { networking = {}, availableServices = [] }, insight) {
   const services = mesh.services.filter((each) => each.members.includes(proxy));
   const general = facts({
     Services: services.length > 0 && joined(services.map(serviceLink)),

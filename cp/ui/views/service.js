@@ -7,7 +7,7 @@ import { trafficCard } from "../inspection/chart.js";
 import { callTable, proxyTable, worstFirst } from "../inspection/lists.js";
 import { permissions, policyValues } from "../inspection/values.js";
 import { meshMap } from "../map/drawing.js";
-import { callTroubles, judged } from "../model/call_troubles.js";
+import { callDiagnostics, withCallStatus } from "../model/call_diagnostics.js";
 import { kinds, resourcePath } from "../model/kinds.js";
 import { proxiesOf } from "../model/mesh.js";
 import { callsOf, trafficAround } from "../model/traffic.js";
@@ -35,8 +35,8 @@ export function view(mesh) {
   const { name } = route.params;
   const proxies = proxiesOf(mesh, name);
   const traffic = trafficAround(mesh, name);
-  const ofCalls = callTroubles(mesh, traffic);
-  const parts = worstFirst(judged(mesh.services.filter((each) => each.name === name), ofCalls));
+  const ofCalls = callDiagnostics(mesh, traffic);
+  const parts = worstFirst(withCallStatus(mesh.services.filter((each) => each.name === name), ofCalls));
   const [incoming, outgoing] = ["to", "from"].map((end) => traffic.calls.filter((call) => call[end].name === name));
   const edges = incoming.length ? incoming.flatMap((call) => call.edges) : traffic.inbounds;
   const zones = parts.flatMap((each) => each.zone || []).join(", ");
@@ -109,7 +109,7 @@ function removal(mesh, name, traffic, outgoing) {
 
 /** The resource that declares the service in one zone. */
 function declaration({ type, mesh, resource: name }) {
-  const content = ({ spec, status = {} }) =>
+  const content = (/** @type {any} */ { spec, status = {} }) =>
     facts({
       Resource: resourceLink({ type, mesh, name }),
       "Host names": chips((status.addresses ?? []).map((each) => each.hostname)),

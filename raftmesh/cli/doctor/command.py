@@ -136,7 +136,7 @@ def _of_cluster(connection: Connection, part: str | None, mesh: str, config: Pat
     if answered and not may_be_stopped:
         found += replicas.compare(list(answered.values()))
     if answered and part is None:
-        newest = max(answered, key=lambda each: answered[each].status["appliedIndex"])
+        newest = max(answered, key=lambda each: answered[each].status.applied_index)
         try:
             found += proxies.of_meshes(newest, mesh)
             found += patterns.of_policies(newest, mesh)
@@ -158,12 +158,13 @@ def _of_file(path: Path) -> tuple[str, list[Finding]]:
     """The URL of the API in a settings file ("" if it is invalid), and its checks. As for `raftmesh cp run`, the
     environment takes precedence. Imports are late, because they load most of the server."""
     from cp.api.administration.checks import checks_of_settings
-    from cp.runtime.settings.loader import ConfigError, load
+    from cp.runtime.settings.loader import load
+    from mesh.formats.settings import SettingsError
     from mesh.view import View
 
     try:
         loaded = load(path, os.environ)
-    except ConfigError as error:
+    except SettingsError as error:
         return "", [Finding(str(path), "settings", "error", each) for each in error.problems]
     found = [Finding(str(path), "settings", "warning", each) for each in loaded.warnings]
     found += (

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, TypeVar
 
+import msgspec
+
+from raftmesh.cli.errors import CommandError
 from raftmesh.cli.output import printable, styled, write_raw
 from raftmesh.cli.tables import table
 
+T = TypeVar("T")
 Status = Literal["ok", "warning", "error"]
 _ORDER: tuple[Status, ...] = ("ok", "warning", "error")
 _COLOURS = {"ok": "green", "warning": "yellow", "error": "red"}
@@ -62,3 +66,13 @@ def print_fitted(findings: Sequence[Finding], columns: int, *, folds_ok: bool) -
 
 def _totals(findings: Sequence[Finding]) -> str:
     return f"{count(findings, 'error')} errors, {count(findings, 'warning')} warnings\n"
+
+
+def decode_response(body: object, struct: type[T]) -> T:
+    """Return the body of a response as the struct from which the server encoded it. Raises CommandError."""
+    try:
+        return msgspec.convert(body, struct)
+    except msgspec.ValidationError as error:
+        raise CommandError(
+            f"unexpected response: {error}; use a command of the control plane's release"
+        ) from None

@@ -1,8 +1,7 @@
-"""Checks of all meshes, and of one proxy."""
+"""Checks of all meshes, and of one proxy: the rows for the diagnostics of the control plane (ADR 91)."""
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -10,12 +9,13 @@ from typing import Any
 from urllib.parse import quote
 
 from mesh.documents.codec import decode
+from mesh.health.counters import increases
+from mesh.health.diagnostic import Diagnostic, Diagnostics, SampledDiagnostics
 from mesh.proxies.layout import destinations_of, ports_of
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
-from raftmesh.cli.doctor import statistics
-from raftmesh.cli.doctor.findings import Finding
+from raftmesh.cli.doctor.findings import Finding, Status, decode_response
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client, path_of
 
@@ -23,6 +23,7 @@ Json = Mapping[str, Any]
 # Each replica reports these itself.
 _OF_REPLICAS = ("traffic-denied", "zone-disconnected")
 FAILING_CALLS_MAX = 20
+_TOO_OLD = "the release of the replica is too old for this check; upgrade it"
 
 
 def of_meshes(client: Client, mesh: str) -> list[Finding]:
@@ -30,40 +31,47 @@ def of_meshes(client: Client, mesh: str) -> list[Finding]:
     params = {"mesh": mesh} if mesh else {}
     if mesh:
         client.call("GET", f"/meshes/{quote(mesh, safe='')}")
-    troubles = client.call("GET", "/troubles", params=params).body
-    found = [_trouble(each) for each in troubles["items"] if each["code"] not in _OF_REPLICAS]
-    if more := troubles["total"] - len(troubles["items"]):
-        found.append(
+    diagnostics = decode_response(client.call("GET", "/troubles", params=params).body, Diagnostics)
+    rows = [_row(each) for each in diagnostics.items if each.code not in _OF_REPLICAS]
+    if more := diagnostics.total - len(diagnostics.items):
+        rows.append(
             Finding("meshes", "proxies", "warning", f"{more} more are not shown; mend the others first")
         )
-    edges = client.call("GET", "/traffic", params=params, missing_ok=True).body.get("edges", ())
-    failing = sorted((each for each in edges if each["errorRate"]), key=lambda each: -each["errorRate"])
-    found += map(_failing_calls, failing[:FAILING_CALLS_MAX])
-    sample = client.call("GET", "/troubles/handshakes", params=params, missing_ok=True).body
-    found += map(_trouble, sample.get("items", ()))
-    found = found or [Finding(mesh or "meshes", "proxies", "ok", "no proxy or service is in trouble")]
-    if sample.get("read", 0) < sample.get("proxies", 0):
-        message = f"{sample['read']} of {sample['proxies']} proxies told whether they turn away clients"
-        found.append(
-            Finding("meshes", "mTLS", "ok", f"{message}; a sample, of those that replicas can reach")
-        )
-    return found
+    rows += _failing_calls(client, params)
+    response = client.call("GET", "/troubles/handshakes", params=params, missing_ok=True)
+    sample = SampledDiagnostics(0, [], 0, 0)
+    if response.status != 404:
+        sample = decode_response(response.body, SampledDiagnostics)
+    rows += map(_row, sample.items)
+    rows = rows or [Finding(mesh or "meshes", "proxies", "ok", "no proxy or service is in trouble")]
+    if sample.read < sample.proxies:
+        message = f"{sample.read} of {sample.proxies} proxies told whether they turn away clients"
+        rows.append(Finding("meshes", "mTLS", "ok", f"{message}; a sample, of those that replicas can reach"))
+    return rows
 
 
-def _trouble(trouble: Json) -> Finding:
-    where = "/".join(filter(None, (trouble["mesh"], trouble["name"])))
-    detail = f": {trouble['detail']}" if trouble["detail"] else ""
-    message = f"{trouble['type']} {trouble['name']} {trouble['message']}{detail}; {trouble['remedy']}"
-    return Finding(where, trouble["code"], trouble["severity"], message)
+def _row(diagnostic: Diagnostic) -> Finding:
+    where = "/".join(filter(None, (diagnostic.mesh, diagnostic.name)))
+    detail = f": {diagnostic.detail}" if diagnostic.detail else ""
+    message = f"{diagnostic.type} {diagnostic.name} {diagnostic.message}{detail}; {diagnostic.remedy}"
+    return Finding(where, diagnostic.code, _status(diagnostic), message)
 
 
-def _failing_calls(edge: Json) -> Finding:
-    caller, destination = edge["source"]["name"], edge["destination"]["name"]
-    message = (
-        f"{edge['errorRate']:.2g} calls per second from {caller} to {destination} failed in the last minute"
-    )
-    remedy = f"run `raftmesh doctor dataplane` for a proxy of {caller}"
-    return Finding(f"{edge['mesh']}/{caller}", "calls", "warning", f"{message}; {remedy}")
+def _status(diagnostic: Diagnostic) -> Status:
+    return "ok" if diagnostic.severity == "info" else diagnostic.severity
+
+
+def _failing_calls(client: Client, params: dict[str, str]) -> Iterator[Finding]:
+    traffic = client.call("GET", "/traffic", params=params | {"diagnostics": "true"}, missing_ok=True).body
+    if "diagnostics" not in traffic:
+        if traffic.get("edges"):
+            yield Finding("meshes", "calls", "warning", _TOO_OLD)
+        return
+    failing = [each for each in decode_response(traffic["diagnostics"], Diagnostics).items if each.caller]
+    for each in failing[:FAILING_CALLS_MAX]:
+        message = f"{each.error_rate:.2g} calls per second from {each.caller} to {each.name} failed in the last minute"
+        remedy = f"run `raftmesh doctor dataplane` for a proxy of {each.caller}"
+        yield Finding(f"{each.caller_mesh}/{each.caller}", "calls", "warning", f"{message}; {remedy}")
 
 
 def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -> list[Finding]:
@@ -80,9 +88,9 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
     topology = client.call("GET", "/topology").body
     own = (kind, mesh, name)
     found = [
-        _trouble(each)
-        for each in topology["troubles"]["items"]
-        if _key(each) in (own, ("Mesh", mesh, mesh)) and each["code"] != "proxy-offline"
+        _row(each)
+        for each in decode_response(topology["troubles"], Diagnostics).items
+        if (each.type, each.mesh, each.name) in (own, ("Mesh", mesh, mesh)) and each.code != "proxy-offline"
     ]
     found += _outbounds(client, where, decode(resource.body)) if kind == "Dataplane" else ()
     if not any(each.name.startswith("token-expir") for each in found):
@@ -102,7 +110,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
 
 
 def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[Finding]:
-    """The time left of a proxy's token, if it is not announced as a trouble."""
+    """The time left of a proxy's token, if it is not announced by a diagnostic."""
     params = dict(zip(("type", "mesh", "name"), proxy, strict=True))
     for each in client.call("GET", "/expirations", params=params, missing_ok=True).body.get("items", ()):
         is_over = datetime.fromisoformat(each["expires"]).timestamp() <= time.time()
@@ -126,32 +134,46 @@ def _outbounds(client: Client, where: str, proxy: Resource) -> Iterator[Finding]
         ports = sorted({port.port for service in services for port in ports_of(service)})
         if ports and (not ref.port or ref.port in ports):
             continue
-        fault = f"there is no {what}; start that service, or"
+        problem = f"there is no {what}; start that service, or"
         if services:
-            fault = f"{what} has no port {ref.port}, only {', '.join(map(str, ports)) or 'none'};"
+            problem = f"{what} has no port {ref.port}, only {', '.join(map(str, ports)) or 'none'};"
         yield Finding(
-            where, "outbound", "error", f"port {outbound.port} leads nowhere: {fault} correct the backendRef"
+            where,
+            "outbound",
+            "error",
+            f"port {outbound.port} leads nowhere: {problem} correct the backendRef",
         )
 
 
 def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[Finding]:
-    def read() -> statistics.Statistics:
-        return statistics.parse(str(client.call("GET", f"{path}/stats", params={"usedonly": "false"}).body))
+    def read() -> list[Diagnostic]:
+        body = client.call("GET", f"{path}/_diagnostics", params={"usedonly": "false"}).body
+        return [each for each in decode_response(body, Diagnostics).items if each.severity != "info"]
 
     try:
         before = read() if during_s else None
         time.sleep(during_s)
         now = read()
     except CommandError as error:
+        if error.status == 404 and "unknown path" in str(error):
+            return [Finding(where, "requests", "warning", _TOO_OLD)]
         remedy = (
             "" if error.status in (401, 403) else "; let the replicas reach the --admin-port of its runner"
         )
         return [Finding(where, "requests", "error", f"cannot read Envoy's statistics: {error}{remedy}")]
-    addresses: Mapping[str, str] = {}
-    with contextlib.suppress(CommandError):  # it needs a right of its own
-        addresses = statistics.applications(str(client.call("GET", f"{path}/clusters").body))
-    failures = list(statistics.failures(where, now, before, addresses))
+    failures, since = [each for each in now if each.counter], " since Envoy started"
+    if before is not None:
+        failures, since = list(increases(before, failures)), ""
+    rows = [
+        Finding(where, each.code, _status(each), f"{each.message}; {each.remedy}")
+        for each in now
+        if not each.counter
+    ]
+    rows += (
+        Finding(where, each.code, _status(each), f"{each.count} {each.message}{since}; {each.remedy}")
+        for each in failures
+    )
     if not failures:
         period = f"in {during_s:g} s" if during_s else "since it started"
-        failures = [Finding(where, "requests", "ok", f"Envoy counted no failure {period}")]
-    return [*statistics.state(where, now), *failures]
+        rows.append(Finding(where, "requests", "ok", f"Envoy counted no failure {period}"))
+    return rows

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmesh.cli.doctor.findings import Finding
+from cp.net.api_types import ClusterMember, ClusterStatus, ReplicaChecks
+from raftmesh.cli.doctor.findings import Finding, decode_response
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client
 
@@ -21,34 +22,34 @@ class Replica(NamedTuple):
 
     id: str
     version: str
-    status: Mapping[str, Any]
+    status: ClusterStatus
     settings: Mapping[str, Any] | None
     findings: Sequence[Finding] = ()
 
 
 def examine(client: Client) -> Replica:
     """Ask the one replica of a client. Raises CommandError."""
-    status = client.call("GET", "/cluster").body
+    status = decode_response(client.call("GET", "/cluster").body, ClusterStatus)
     before_s = time.time()
     try:
-        answer = client.call("GET", "/cluster/checks").body
+        response = decode_response(client.call("GET", "/cluster/checks").body, ReplicaChecks)
     except CommandError as error:
         if error.status != 404:
             raise
         return _without_checks(client, status)
-    where = str(answer["id"])
-    found = [Finding(where, each["name"], each["status"], each["message"]) for each in answer["checks"]]
-    found.append(clock_check(answer, before_s, time.time()))
-    if status["hasQuorum"]:
+    where = response.id
+    found = [Finding(where, each.name, each.status, each.message) for each in response.checks]
+    found.append(clock_check(response, before_s, time.time()))
+    if status.has_quorum:
         found.append(_log_check(client, where))
-    return Replica(where, answer.get("version", "unknown"), status, answer.get("settings", {}), found)
+    return Replica(where, response.version, status, response.settings, found)
 
 
-def _without_checks(client: Client, status: Mapping[str, Any]) -> Replica:
+def _without_checks(client: Client, status: ClusterStatus) -> Replica:
     """What can be found out about a replica whose release has no checks of its own."""
-    where = str(status["id"])
+    where = status.id
     found = [Finding(where, "replicas", "warning", "its release is too old for most checks; upgrade it")]
-    if status["hasQuorum"]:
+    if status.has_quorum:
         found.append(_log_check(client, where))
     else:
         found.append(Finding(where, "replicas", "error", "there is no quorum; start more voters"))
@@ -65,9 +66,9 @@ def _log_check(client: Client, where: str) -> Finding:
     return Finding(where, "log", "ok", "has applied all committed writes")
 
 
-def clock_check(answer: Mapping[str, Any], before_s: float, after_s: float) -> Finding:
+def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> Finding:
     """Whether the replica's clock agrees with this machine's. before_s, after_s: when it was asked, and answered."""
-    where, then_s = answer["id"], datetime.fromisoformat(answer["time"]).timestamp()
+    where, then_s = response.id, datetime.fromisoformat(response.time).timestamp()
     difference_s = max(before_s - then_s, then_s - after_s, 0.0)
     if difference_s <= CLOCK_DIFFERENCE_MAX_S:
         return Finding(where, "clock", "ok", "agrees with this machine's")
@@ -79,7 +80,7 @@ def clock_check(answer: Mapping[str, Any], before_s: float, after_s: float) -> F
 
 def compare(replicas: Sequence[Replica]) -> Iterator[Finding]:
     """What no replica can find alone. Needs at least one. Pure."""
-    if clusters := _differences([(each.id, each.status["clusterId"]) for each in replicas]):
+    if clusters := _differences([(each.id, each.status.cluster_id) for each in replicas]):
         remedy = "correct the addresses of the context; after a restore, stop the replicas of the old cluster"
         yield Finding(CLUSTER, "members", "error", f"these are different clusters: {clusters}; {remedy}")
         return
@@ -94,8 +95,8 @@ def compare(replicas: Sequence[Replica]) -> Iterator[Finding]:
         if values := _differences([(name, settings.get(path, "the default")) for name, settings in told]):
             remedy = "give all replicas the same value, and restart those that change"
             yield Finding(CLUSTER, "settings", "warning", f"{path} differs: {values}; {remedy}")
-    newest = max(replicas, key=lambda each: each.status["appliedIndex"])
-    yield from _members(newest.status["members"], {each.status["id"] for each in replicas})
+    newest = max(replicas, key=lambda each: each.status.applied_index)
+    yield from _members(newest.status.members, {each.status.id for each in replicas})
 
 
 def _differences(values: Sequence[tuple[str, object]]) -> str:
@@ -105,9 +106,9 @@ def _differences(values: Sequence[tuple[str, object]]) -> str:
     return ", ".join(f"{replica} has {value}" for replica, value in values)
 
 
-def _members(members: Sequence[Mapping[str, Any]], asked: set[str]) -> Iterator[Finding]:
-    voters = sum(each["role"] not in ("observer", "removed") for each in members)
-    pending = [each["id"] for each in members if each["wanted"] in ("voter", "removed")]
+def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[Finding]:
+    voters = sum(each.role not in ("observer", "removed") for each in members)
+    pending = [each.id for each in members if each.wanted in ("voter", "removed")]
     if pending:
         remedy = "start the new replica, or give it up with `raftmesh cluster remove`"
         yield Finding(CLUSTER, "members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}")
@@ -116,6 +117,6 @@ def _members(members: Sequence[Mapping[str, Any]], asked: set[str]) -> Iterator[
         yield Finding(
             CLUSTER, "members", "warning", f"{message}; add one with `raftmesh cluster token --voter`"
         )
-    if others := [each["id"] for each in members if each["connected"] and each["id"] not in asked]:
+    if others := [each.id for each in members if each.connected and each.id not in asked]:
         remedy = "name their APIs in the context, or with --cp-address"
         yield Finding(CLUSTER, "members", "warning", f"not checked: {', '.join(others)}; {remedy}")

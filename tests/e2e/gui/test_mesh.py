@@ -277,7 +277,7 @@ async def test_refused_calls_are_a_problem_although_envoy_reports_no_error(user:
     async with Traffic(f"http://127.0.0.1:{inbound['port']}/", workers=1, pause_s=0.05):
         await user.open("call?from=edge&to=catalog")
         await shop.apply(DENIAL, "ana", "lock down")
-        await user.sees(user.problems, "catalog turns calls away")
+        await user.sees(user.problems, "catalog is denying requests")
         await user.sees("Why calls fail", r"denied \(MeshTrafficPermission\) rising")
         await user.sees("Who may call catalog", "spiffe://default/edgedeny")
 

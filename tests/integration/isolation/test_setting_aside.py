@@ -22,9 +22,9 @@ from cp.runtime.metrics import Metrics
 from cp.runtime.view.live import LiveView
 from cp.services import controller as generators
 from mesh.documents.codec import to_json, unknown_fields
+from mesh.health.diagnosis import failed_resources
 from mesh.health.failures import failures, recorded
 from mesh.health.set_aside import EffectiveView, effective, substitutes
-from mesh.health.troubles import failed_resources
 from mesh.limits import ORDINARY_PORTS, WORK_MAX
 from mesh.records.values import Failure
 from mesh.resource import Resource, ResourceKey

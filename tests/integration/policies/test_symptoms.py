@@ -12,15 +12,17 @@ from typing import Any
 
 import pytest
 
-from raftmesh.cli.doctor.statistics import Statistics, failures, parse, state
+from mesh.health.counters import Statistics, diagnose_counters, diagnose_gauges, increases, parse_statistics
 from tests.support.policies.harness import Services
 
 pytestmark = [pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
+PROXY = ("Dataplane", "default", "any", "")
 
 
 async def statistics(mesh: Services) -> dict[str, Statistics]:
     return {
-        name: parse((await each.admin.request("GET", "/stats"))[1]) for name, each in mesh.proxies.items()
+        name: parse_statistics((await each.admin.request("GET", "/stats"))[1])
+        for name, each in mesh.proxies.items()
     }
 
 
@@ -29,7 +31,10 @@ async def symptoms(mesh: Services) -> set[str]:
     before = await statistics(mesh)
     await asyncio.gather(*(mesh.request(mesh.ports.v1) for _ in range(4)))
     after = await statistics(mesh)
-    return {each.name for name in after for each in failures(name, after[name], before[name], {})}
+    readings = (
+        [list(diagnose_counters(PROXY, each[name], {})) for each in (before, after)] for name in after
+    )
+    return {each.code for pair in readings for each in increases(*pair) if each.severity == "error"}
 
 
 async def shows(mesh: Services, *wanted: str) -> None:
@@ -48,7 +53,7 @@ ONE_REQUEST = {"requestRate": {"num": 1, "interval": "100s"}}
 
 async def test_a_healthy_mesh_has_none(mesh: Services) -> None:
     assert await symptoms(mesh) == set()
-    assert [each for name, now in (await statistics(mesh)).items() for each in state(name, now)] == []
+    assert [each for now in (await statistics(mesh)).values() for each in diagnose_gauges(PROXY, now)] == []
 
 
 async def test_a_rate_limit(mesh: Services) -> None:

@@ -16,7 +16,7 @@ import yaml
 
 from dp.envoy.admin import Admin
 from dp.http.client import Address
-from raftmesh.cli.doctor import statistics
+from mesh.health.counters import diagnose_counters, parse_statistics
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
@@ -179,5 +179,9 @@ async def test_health_and_load_share_a_connection_and_leave_a_failed_replica(
         await until("another replica has recorded the failure", is_recorded)
     finally:
         await failed.process.kill()
-    counters = statistics.parse((await admin.request("GET", "/stats"))[1])
-    assert not [each for each in statistics.failures("", counters, None, {}) if "system_" in each.message]
+    counters = parse_statistics((await admin.request("GET", "/stats"))[1])
+    assert not [
+        each
+        for each in diagnose_counters(("", "", "", ""), counters, {})
+        if "system_" in each.message and each.severity != "info"
+    ]

@@ -252,3 +252,10 @@ def test_grpc_keepalives_have_the_timeout_that_takes_effect() -> None:
     """Otherwise a dead peer is noticed a minute late (findings/grpcio-keepalive-timeout-has-no-effect.sh)."""
     texts = [text for path in modules() if '("grpc.keepalive_timeout_ms"' in (text := path.read_text())]
     assert texts and all('("grpc.http2.ping_timeout_ms"' in text for text in texts)
+
+
+def test_envoys_counters_of_failures_are_interpreted_in_one_place() -> None:
+    """The page and `doctor` once had a table each, and disagreed (ADR 91)."""
+    counter = r"upstream_cx_connect_fail|rbac\\?\.denied|fail_verify_no_cert"
+    scripts = {path.name for path in (ROOT / "cp/ui").rglob("*.js") if re.search(counter, path.read_text())}
+    assert _modules_with(counter, "mesh", "cp", "raftmesh") | scripts == {"mesh/health/counters.py"}

@@ -20,7 +20,7 @@ from cp.write.operations import PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from mesh.documents.codec import decode_value, to_json
-from mesh.health.troubles import unenforced_policies
+from mesh.health.diagnosis import unenforced_policies
 from mesh.policy.inspection import attachments, documents
 from mesh.view import View
 from mesh.work import Meter, Overrun, metered

@@ -10,6 +10,7 @@ import pytest
 
 from chaos.stored_resources import transaction_of
 from cp.api.administration.checks import certificate_check, replica_checks
+from cp.net.api_types import ReplicaChecks
 from raftmesh.cli.doctor.replicas import clock_check
 from raftstore.net.certificates import create_ca
 from raftstore.port import Member, Status
@@ -102,7 +103,7 @@ def test_replicas_that_are_not_reached_and_a_full_disk() -> None:
 
 
 def test_clocks_that_differ() -> None:
-    answer = {"id": "cp-1", "time": "2026-01-01T00:00:10Z"}
+    answer = ReplicaChecks(id="cp-1", time="2026-01-01T00:00:10Z", checks=[])
     then = datetime.datetime(2026, 1, 1, 0, 0, 10, tzinfo=datetime.UTC).timestamp()
     assert clock_check(answer, then - 5, then + 5).status == "ok"
     for before, after in ((then + 60, then + 61), (then - 61, then - 60)):

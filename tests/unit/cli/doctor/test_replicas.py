@@ -5,18 +5,24 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
+import msgspec
+
+from cp.net.api_types import ClusterMember, ClusterStatus
 from raftmesh.cli.doctor.replicas import Replica, compare, examine
 from raftmesh.client.client import Client
 from raftmesh.client.errors import api_error
 
 
-def member(name: str, role: str = "follower", wanted: str = "") -> dict[str, Any]:
-    return {"id": name, "role": role, "wanted": wanted, "connected": True}
+def member(name: str, role: str = "follower", wanted: str = "") -> ClusterMember:
+    return ClusterMember(id=name, address="", role=role, wanted=wanted, connected=True)
 
 
-def cluster(*members: dict[str, Any]) -> list[Replica]:
-    status = {"clusterId": "c", "appliedIndex": 1, "members": members}
-    return [Replica(each["id"], "1.0", status | {"id": each["id"]}, {}) for each in members]
+def cluster(*members: ClusterMember) -> list[Replica]:
+    indexes = dict.fromkeys(("term", "commit_index", "applied_index", "durable_index"), 1)
+    shared = {"cluster_id": "c", "leader": "a", "has_quorum": True, "members": list(members), **indexes}
+    return [
+        Replica(each.id, "1.0", ClusterStatus(id=each.id, role=each.role, **shared), {}) for each in members
+    ]
 
 
 def faults(*replicas: Replica) -> list[str]:
@@ -38,7 +44,7 @@ def test_versions_and_settings_that_differ() -> None:
 
 def test_two_clusters_in_one_context() -> None:
     a, b, _ = cluster(*VOTERS)
-    other = b._replace(status={**b.status, "clusterId": "d"})
+    other = b._replace(status=msgspec.structs.replace(b.status, cluster_id="d"))
     assert faults(a, other) == ["these are different clusters: a has c, b has d"]
 
 
@@ -54,7 +60,7 @@ def test_a_replica_without_checks_is_no_error() -> None:
     def call(method: str, path: str, **options: Any) -> SimpleNamespace:
         if path == "/cluster/checks":
             raise api_error(404, {"title": "Not Found"})
-        return SimpleNamespace(body={**b.status, "hasQuorum": True})
+        return SimpleNamespace(body=msgspec.to_builtins(b.status))
 
     older = examine(cast(Client, SimpleNamespace(call=call)))
     assert [each.status for each in older.findings] == ["warning", "ok"]

@@ -8,7 +8,7 @@ import pytest
 
 from cp.write.denied_traffic import with_warnings
 from cp.write.operations import PutOp
-from mesh.health.troubles import unserved_inbounds
+from mesh.health.diagnosis import unserved_inbounds
 from tests.support.cp.write.lost_identities import planned
 
 Json = dict[str, Any]

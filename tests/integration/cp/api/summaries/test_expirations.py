@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import view_of
-from cp.api.summaries.expirations import _of_proxies, expiration_troubles
+from cp.api.summaries.expirations import _of_proxies, diagnose_expirations
 from cp.auth.tokens import sign
 from cp.pki.certificates.x509 import new_authority
 from raftmesh.demo.scenario import until
@@ -69,7 +69,7 @@ def test_when_a_token_is_announced(expires: float, renewed_for: int, online: boo
     metadata = {"credential": {"expires": expires, "renewedFor": renewed_for}}
     insight = {"type": "DataplaneInsight", "mesh": "default", "name": "web", "subscriptions": [stream]}
     view = view_of([{"type": "Mesh", "name": "default"}, insight | {"metadata": metadata}])
-    assert [each.code for each in expiration_troubles(_of_proxies(view), 0)] == codes
+    assert [each.code for each in diagnose_expirations(_of_proxies(view), 0)] == codes
 
 
 async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path: Path) -> None:

@@ -143,3 +143,28 @@ async def test_doctor_names_lasting_refusals_but_no_scan_or_health_check(
     await apply(world, PERMISSIVE)
     await until("the remedy works", is_let_in, DEADLINE_S)
     assert await errors() == []
+
+
+@pytest.mark.process
+@pytest.mark.envoy
+async def test_doctor_names_the_address_of_an_application_that_is_down(
+    world: World, capsys: pytest.CaptureFixture[str]
+) -> None:
+    port, closed = free_ports(2)
+    await apply(world, permission("spiffe://default/web"))
+    await apply(world, PERMISSIVE)
+    await world.proxy(
+        "web", {"inbound": [{"port": port, "servicePort": closed, "tags": {"kuma.io/service": "web"}}]}
+    )
+
+    async def names_the_application() -> bool:
+        """From Envoy's counters, through `_diagnostics`."""
+        await world.request(port, method="POST")
+        capsys.readouterr()
+        await asyncio.to_thread(
+            main, ["doctor", "dataplane", "web", "--no-config", f"--cp-address={world.api}"]
+        )
+        printed = capsys.readouterr().out
+        return f"connections to the application at {HOST}:{closed} failed since Envoy started" in printed
+
+    await until("doctor names the address of the application", names_the_application, DEADLINE_S)

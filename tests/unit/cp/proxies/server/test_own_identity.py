@@ -23,8 +23,8 @@ from cp.proxies.server.stream_authorization import TokenAdmission
 from cp.proxies.server.token_watch import ProxyTokens
 from cp.runtime.settings.loader import load
 from mesh.documents.codec import decode
+from mesh.health.diagnosis import diagnose_topology
 from mesh.health.topology import topology_of
-from mesh.health.troubles import troubles_of
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.resource import SERVICE_TAG, WORKLOAD, Resource
 from tests.support.cp.proxies.server.stream_authorization import PEM
@@ -127,7 +127,9 @@ class Plane:
         return list(self._live.view.list(kind))
 
     def troubles(self) -> dict[str, str]:
-        return {each.code: each.detail for each in troubles_of(topology_of(self._live.view, "default"), 0)}
+        return {
+            each.code: each.detail for each in diagnose_topology(topology_of(self._live.view, "default"), 0)
+        }
 
 
 def signed(token: Json) -> str:

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from chaos.stored_resources import unvalidated, view_of
+from mesh.health.diagnosis import diagnose_topology, missing_identities, untrusted_zones
+from mesh.health.diagnostic import by_urgency
 from mesh.health.topology import topology_of
-from mesh.health.troubles import by_urgency, missing_identities, troubles_of, untrusted_zones
 from mesh.view import View
 from tests.support.certificates import make_certificate
 from tests.support.mesh.health.documents import (
@@ -31,7 +32,7 @@ def test_troubles_come_by_urgency_with_the_words_of_envoy() -> None:
         *(proxy("sick", a="NotReady"), insight("sick")),
         *(proxy("gone", b="Ready"), mesh_service("c")),
     )
-    assert [(each.code, each.name, each.detail) for each in by_urgency(troubles_of(mesh, 0))] == [
+    assert [(each.code, each.name, each.detail) for each in by_urgency(diagnose_topology(mesh, 0))] == [
         ("no-healthy-endpoint", "b", ""),
         ("configuration-rejected", "rejects", "bad filter"),
         ("no-proxies", "c", ""),
@@ -47,7 +48,7 @@ def test_a_certificate_is_near_its_end_once_its_renewal_is_overdue(minutes: int,
     an_hour = {"lastCertificateRegeneration": NOON, "certificateExpirationTime": "2026-05-04T13:00:00Z"}
     mesh = topology(proxy("p", a="Ready"), insight("p") | {"mTLS": an_hour})
     now_s = datetime.fromisoformat(NOON).timestamp() + minutes * 60
-    assert [each.code for each in troubles_of(mesh, now_s)] == codes
+    assert [each.code for each in diagnose_topology(mesh, now_s)] == codes
 
 
 def test_a_proxy_that_no_identity_selects_is_a_trouble() -> None:
@@ -69,7 +70,7 @@ def test_a_proxy_that_no_identity_selects_is_a_trouble() -> None:
 def test_a_proxy_of_kuma_that_has_rejected_every_response(acknowledged: str, codes: list[str]) -> None:
     counted = {"cds": {"responsesRejected": "41", "responsesAcknowledged": acknowledged}}
     mesh = topology(proxy("p", a="Ready"), insight("p", status=counted))
-    assert [each.code for each in troubles_of(mesh, 0)] == codes
+    assert [each.code for each in diagnose_topology(mesh, 0)] == codes
 
 
 def test_zones_that_do_not_trust_each_other(tmp_path: Path) -> None:

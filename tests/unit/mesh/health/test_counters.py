@@ -5,15 +5,20 @@ from __future__ import annotations
 import pytest
 
 from mesh import naming
-from raftmesh.cli.doctor import statistics
+from mesh.health import counters
 from xds.envoy.draft import stat_name
 from xds.envoy.observability import probes
 from xds.envoy.resources import dynamic_config
 
+PROXY = ("Dataplane", "default", "web", "")
 
-def findings(counters: dict[str, int], clusters: str = "") -> list[str]:
-    failures = statistics.failures("p", counters, None, statistics.applications(clusters))
-    return [each.message for each in (*statistics.state("p", counters), *failures)]
+
+def findings(statistics: dict[str, int], clusters: str = "") -> list[str]:
+    failures = counters.diagnose_counters(PROXY, statistics, counters.application_addresses(clusters))
+    return [
+        f"{each.count} {each.message}; {each.remedy}"
+        for each in (*counters.diagnose_gauges(PROXY, statistics), *failures)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -43,3 +48,22 @@ def test_an_application_is_named_by_the_address_that_envoy_calls(unified: bool) 
 def test_a_refused_certificate_and_a_rejected_update_are_named() -> None:
     assert "trust-zones" in findings({"cluster.backend.ssl.fail_verify_error": 1})[0]
     assert "41 updates of cds were rejected" in findings({"cluster_manager.cds.update_rejected": 41})[0]
+
+
+def test_a_counter_says_whose_calls_fail() -> None:
+    names = ("http.web.rbac.denied", "cluster.localhost_80.upstream_rq_timeout", "cluster.db.upstream_rq_5xx")
+    ignored = ("cluster.db.external.upstream_rq_5xx", "cluster.ads_cluster.upstream_cx_connect_fail")
+    diagnostics = counters.diagnose_counters(PROXY, dict.fromkeys((*names, *ignored), 1), {})
+    assert [(each.direction, each.cluster) for each in diagnostics] == [
+        ("inbound", ""),
+        ("inbound", "localhost_80"),
+        ("outbound", "db"),
+    ]
+
+
+@pytest.mark.parametrize(("before", "now", "counts"), [(5, 5, []), (5, 7, [2]), (0, 7, [7]), (5, 3, [3])])
+def test_only_a_counter_that_rises_is_an_error(before: int, now: int, counts: list[int]) -> None:
+    readings = (list(counters.diagnose_counters(PROXY, {"http.web.no_route": n}, {})) for n in (before, now))
+    assert [(each.severity, each.count) for each in counters.increases(*readings)] == [
+        ("error", n) for n in counts
+    ]

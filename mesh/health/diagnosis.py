@@ -1,0 +1,162 @@
+"""The diagnostics that follow from the state in the log: of proxies, services, policies and zones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from mesh.health import protocols
+from mesh.health.diagnostic import Diagnostic, diagnostic
+from mesh.health.failures import failures
+from mesh.health.permissions import mismatches
+from mesh.health.proxies import ProxySummary
+from mesh.health.service_ports import problems_of
+from mesh.health.services import ServiceSummary
+from mesh.health.topology import Topology
+from mesh.health.trust import untrusted
+from mesh.proxies.coverage import gap_of, has_issuing_identity
+from mesh.proxies.credential import Credential, credential_in
+from mesh.proxies.external_access import is_unreachable
+from mesh.proxies.silence import silent_proxies
+from mesh.reader import Reader
+
+# A certificate is near its end if less than this share of its lifetime is left. Then its renewal is overdue: raftmesh
+# renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
+LIFETIME_LEFT_MIN = 0.15
+
+_HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies fell silent at once"}
+
+
+def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
+    """The diagnostics of all services and proxies. now_s: Unix seconds."""
+    for service in topology.services:
+        yield from _of_service(service)
+    for key, proxy in topology.proxies.items():
+        yield from _of_proxy(proxy, now_s)
+        yield from _of_credential(proxy, credential_in(topology.sources[key][1]))
+
+
+def missing_identities(reader: Reader, topology: Topology, *, on_global: bool) -> Iterator[Diagnostic]:
+    """The connected proxies without a certificate that will get none, in meshes with MeshIdentities."""
+    meshes = {mesh.name for mesh in reader.list("Mesh") if has_issuing_identity(reader, mesh.name)}
+    for key, proxy in topology.proxies.items() if meshes else ():
+        is_suspect = key.mesh in meshes and proxy.status != "offline" and not proxy.certificate_expires
+        if is_suspect and (gap := gap_of(reader, topology.sources[key][0], on_global=on_global)):
+            yield diagnostic("no-identity", (*key, proxy.zone), f"has no identity: {gap.reason}")
+
+
+def held_removals(reader: Reader, topology: Topology, zone: str) -> Iterator[Diagnostic]:
+    """The silent proxies of a zone that are kept beyond the retention time."""
+    for mesh in sorted({key.mesh for key, proxy in topology.proxies.items() if proxy.status == "offline"}):
+        for key, _, hold in silent_proxies(reader, mesh, zone):
+            if hold is not None:
+                yield diagnostic(
+                    "removal-held", (*key, zone), f"is silent, and its removal is held: {_HOLDS[hold]}"
+                )
+
+
+def unenforced_policies(reader: Reader) -> Iterator[Diagnostic]:
+    """The permissions and TLS modes that certificates cannot enforce as they are written, and the settings that do not
+    fit the traffic that they select."""
+    for mesh in reader.list("Mesh"):
+        others = (each for kind in sorted(protocols.KINDS) for each in reader.list(kind, mesh.name))
+        for policy, code, message in (*mismatches(reader, mesh.name), *protocols.misfits(reader, others)):
+            yield diagnostic(code, (*policy.key, policy.zone), message)
+
+
+def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
+    """The zones whose certificates other zones refuse. zone: the own one; "" on Global."""
+    for mesh in reader.list("Mesh"):
+        for other, domain in untrusted(reader, mesh.name, zone):
+            message = (
+                f"has proxies in zone {other} whose CA is not trusted by {'this' if zone else 'every'} zone"
+            )
+            yield diagnostic("zone-not-trusted", ("Mesh", mesh.name, mesh.name, other), message, domain)
+
+
+def failed_resources(reader: Reader) -> Iterator[Diagnostic]:
+    """The resources that are set aside, or from which something cannot be derived."""
+    for key, failure in failures(reader).items():
+        code = "set-aside" if failure.set_aside else "derivation-failed"
+        yield diagnostic(code, (*key, ""), failure.message, failure.error)
+
+
+def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Diagnostic]:
+    subject = proxy.type, proxy.mesh, proxy.name, proxy.zone
+    if credential.ignored:
+        message = "was registered without labels or tags that its token does not contain"
+        yield diagnostic("tags-ignored", subject, message, ", ".join(credential.ignored))
+    if credential.overruled:
+        message = "was written by an operator, so the different one that its proxy sent is ignored"
+        yield diagnostic("resource-ignored", subject, message)
+    if credential.admits_zone:
+        message = "has a token with the scope cp, with which it can get the keys of all meshes from Global"
+        yield diagnostic("zone-token-on-proxy", subject, message, f"token id {credential.id}")
+    if credential.binding == "none":
+        message = "has an unbound token, with which it can claim the identity and traffic of other services"
+        yield diagnostic("unbound-token", subject, message, f"token id {credential.id}")
+
+
+def unreachable_external_services(reader: Reader) -> Iterator[Diagnostic]:
+    """The MeshExternalServices that have no egress, and allow no direct connections."""
+    for mesh in reader.list("Mesh"):
+        for service in reader.list("MeshExternalService", mesh.name):
+            if is_unreachable(reader, service):
+                yield diagnostic(
+                    "no-egress", (*service.key, service.zone), "is unreachable: it has no egress"
+                )
+
+
+def unserved_inbounds(reader: Reader) -> Iterator[Diagnostic]:
+    """The services without a MeshService, each once, and the instances to which theirs does not lead."""
+    found: dict[Diagnostic, None] = {}
+    for dataplane in reader.list("Dataplane"):
+        for code, service, message in problems_of(reader, dataplane):
+            found[diagnostic(code, ("Service", dataplane.mesh, service, dataplane.zone), message)] = None
+    yield from found
+
+
+def _of_service(service: ServiceSummary) -> Iterator[Diagnostic]:
+    subject = "Service", service.mesh, service.name, service.zone
+    if service.status == "offline":
+        message = f"has no healthy endpoint: 0 of {len(service.proxies)} proxies are connected and ready"
+        yield diagnostic("no-healthy-endpoint", subject, message)
+    elif service.status == "empty":
+        yield diagnostic("no-proxies", subject, "has no available proxy")
+
+
+def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
+    subject = proxy.type, proxy.mesh, proxy.name, proxy.zone
+    if proxy.rejections:
+        first, others = proxy.rejections[0], len(proxy.rejections) - 1
+        what = f"{first.type.rpartition('.')[2]} {first.name}" + (f" and {others} more" if others else "")
+        yield diagnostic(
+            "configuration-rejected", subject, f"rejects its configuration: {what}", first.message
+        )
+    if proxy.status == "offline":
+        yield diagnostic(
+            "proxy-offline", subject, "is disconnected" if proxy.since else "has never connected"
+        )
+    elif proxy.unready_ports and not proxy.rejections:
+        ports = ", ".join(map(str, proxy.unready_ports))
+        yield diagnostic("inbound-not-ready", subject, f"is not ready on port {ports}")
+    if proxy.cache_error:
+        yield diagnostic(
+            "cache-not-written", subject, "has a runner that cannot write its cache", proxy.cache_error
+        )
+    if proxy.redirection_error:
+        yield diagnostic("redirection-broken", subject, "has a broken redirection", proxy.redirection_error)
+    if expires := proxy.certificate_expires:
+        try:
+            end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)
+        except ValueError:  # the insights of other zones are not validated
+            return
+        if end_s <= now_s:
+            yield diagnostic("certificate-expired", subject, f"has a certificate that expired at {expires}")
+        elif end_s - now_s < (end_s - start_s) * LIFETIME_LEFT_MIN:
+            message = f"has a certificate that expires at {expires} and was not renewed"
+            yield diagnostic("certificate-expiring", subject, message)
+
+
+def _seconds(time: str) -> float:
+    return datetime.fromisoformat(time).timestamp()

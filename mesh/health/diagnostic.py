@@ -1,0 +1,188 @@
+"""The one type in which the control plane reports a problem, whatever shows it (ADR 91)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal
+
+from msgspec import Struct
+
+from mesh.proxies.external_access import DIRECT, DIRECT_FROM
+
+Severity = Literal["error", "warning", "info"]
+Direction = Literal["inbound", "outbound", ""]
+Subject = tuple[str, str, str, str]
+"""What a diagnostic is about: its type, mesh, name and zone."""
+
+
+class Diagnostic(Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """One problem, with its remedy.
+
+    Attributes:
+        type: A kind of resource, or "Service".
+        message: A predicate of `name`; for a counter, what follows the `count`.
+        detail: The words of Envoy or of a peer; for a counter, the reason without names. May be empty.
+        counter: The name of the counter of Envoy that shows the problem, if one does.
+        count: Its value, which is the number of failures since Envoy started.
+        cluster: The cluster of Envoy that is affected, if one is.
+        direction: Whether the counter is of calls that the proxy receives, or sends.
+        caller: The service in `caller_mesh` whose calls to `name` fail, `error_rate` times per second.
+    """
+
+    severity: Severity
+    code: str
+    type: str
+    mesh: str
+    name: str
+    zone: str
+    message: str
+    detail: str
+    remedy: str
+    counter: str = ""
+    count: int = 0
+    cluster: str = ""
+    direction: Direction = ""
+    caller: str = ""
+    caller_mesh: str = ""
+    error_rate: float = 0.0
+
+
+class Diagnostics(Struct, frozen=True):
+    """A list of diagnostics in a response of the API. `total` also counts those that the list has no room for."""
+
+    total: int
+    items: list[Diagnostic]
+
+
+class SampledDiagnostics(Diagnostics, frozen=True):
+    """The diagnostics of the proxies that were `read`, which are a sample of all `proxies`."""
+
+    read: int
+    proxies: int
+
+
+_RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
+_ROTATE = "replace it with raftmesh mesh rotate-ca"
+_REPLACE = (
+    "replace its token file with a new token of raftmesh generate, or it cannot connect again after the expiry; "
+    "restart it if it was started under an earlier release; the new token is shown from its next connection on"
+)
+CODES: dict[str, tuple[Severity, str]] = {
+    "set-aside": ("error", "simplify or split it and apply it again, or delete it"),
+    "derivation-failed": ("error", "correct or delete it; if it is valid, report the error as a bug"),
+    "no-healthy-endpoint": ("error", "start its proxies and applications, or delete their Dataplanes"),
+    "configuration-rejected": ("error", "correct or undo the change that caused it"),
+    "authority-expired": ("error", _ROTATE),
+    "token-expired": ("error", _REPLACE),
+    "certificate-expired": ("error", _RENEW),
+    "traffic-denied": ("error", "apply a MeshTrafficPermission that allows the calls that you need"),
+    "permission-by-tags": ("error", "replace `from` with `rules` that name the SPIFFE IDs of the clients"),
+    "no-egress": (
+        "error",
+        f'start an egress, or allow direct connections with the label {DIRECT_FROM}SERVICE: "true" for each client, '
+        f'or {DIRECT}: "true" for all',
+    ),
+    "clients-turned-away": (
+        "error",
+        "give these clients a proxy, or let them in with a MeshTLS that has the mode Permissive",
+    ),
+    "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
+    "authority-expiring": ("warning", _ROTATE),
+    "admin-ca-expiring": ("warning", "delete this secret; the control plane creates a new one"),
+    "token-expiring": ("warning", _REPLACE),
+    "certificate-expiring": ("warning", _RENEW),
+    "zone-not-synchronised": ("warning", "see the zone's status for the resources and the reasons"),
+    "zone-not-trusted": (
+        "warning",
+        "run raftmesh mesh trust-zones on Global, or calls between the zones fail",
+    ),
+    "policy-without-mtls": ("warning", "enable mtls in the Mesh, or apply a MeshIdentity"),
+    "denial-of-old-id": ("warning", "add the client's new SPIFFE ID to `deny`"),
+    "policy-at-gateway": (
+        "warning",
+        "gateways accept every client; restrict them with routes or a firewall, or deny the gateway at the services",
+    ),
+    "denial-in-permissive-mode": ("warning", "use strict mode when all clients have a proxy"),
+    "denial-of-external-service": (
+        "warning",
+        "use a Dataplane with a ZoneEgress listener as the egress, which enforces permissions, or set "
+        "routing.defaultForbidMeshExternalServiceAccess",
+    ),
+    "denial-by-label": (
+        "warning",
+        "add the tag to the client's inbounds, or deny its SPIFFE ID with `rules`",
+    ),
+    "other-protocol": (
+        "warning",
+        "use the settings for that protocol, or declare the right one (appProtocol, protocol or kuma.io/protocol)",
+    ),
+    "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
+    "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),
+    "gateway-not-covered": (
+        "warning",
+        "a builtin gateway takes these settings from an entry for its MeshHTTPRoute: write one, and set "
+        "targetRef.proxyTypes to [Sidecar] here",
+    ),
+    "tags-of-other-zones": (
+        "warning",
+        "write it on Global, or use `rules` with the SPIFFE IDs of the clients",
+    ),
+    "idle-at-gateway": ("warning", "select the gateway's Dataplanes, and set idleTimeout in `rules`"),
+    "no-identity": ("warning", "correct its labels, or the MeshIdentity"),
+    "tags-ignored": ("warning", "restart it with a token from raftmesh generate dataplane-token -f FILE"),
+    "resource-ignored": (
+        "warning",
+        "apply the proxy's file, or delete the stored resource and restart the proxy",
+    ),
+    "log-not-written": (
+        "warning",
+        "start their runners with --access-log-dir, or add the directory to the setting defaults.accessLogDirs",
+    ),
+    "cache-not-written": (
+        "warning",
+        "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "
+        "configuration, or not at all, if no control plane answers",
+    ),
+    "redirection-broken": (
+        "error",
+        "do this on the proxy's machine; the runner's log lists all such problems",
+    ),
+    "removal-held": (
+        "warning",
+        "restore its connection to the control plane; if it is gone, delete it, or all silent ones with "
+        "raftmesh delete TYPE --silent",
+    ),
+    "port-conflict": (
+        "warning",
+        "use the same inbound port at all instances, or write a MeshService whose targetPort is the inbounds' name",
+    ),
+    "invalid-service-name": (
+        "warning",
+        "use at most 63 lower-case letters, digits and hyphens, starting with a letter, or write a MeshService "
+        "that selects it",
+    ),
+    "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
+    "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
+    "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),
+    "zone-token-on-proxy": (
+        "warning",
+        "give it a token from raftmesh generate zone-token --scope ingress or egress, and revoke the old one",
+    ),
+    "unbound-token": (
+        "warning",
+        "restart it with a token from raftmesh generate dataplane-token -f FILE, and only then revoke the old one",
+    ),
+}
+"""The severity and remedy of each problem in the state of a mesh, the most urgent first."""
+
+
+def diagnostic(code: str, subject: Subject, message: str, detail: str = "") -> Diagnostic:
+    """Return a diagnostic with the severity and remedy that CODES has for its code."""
+    severity, remedy = CODES[code]
+    return Diagnostic(severity, code, *subject, message, detail, remedy)
+
+
+def by_urgency(diagnostics: Iterable[Diagnostic]) -> list[Diagnostic]:
+    """Return the diagnostics in the order of CODES."""
+    ranks = {code: rank for rank, code in enumerate(CODES)}
+    return sorted(diagnostics, key=lambda each: ranks[each.code])
