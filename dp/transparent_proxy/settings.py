@@ -9,20 +9,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Interface, IPv6Interface, ip_interface
-from typing import Any, Final, Literal, NamedTuple
+from typing import Annotated, Any, Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct, field
 
 from dp.errors import BadInput
-from mesh.formats.yaml_loader import YamlError, load
+from mesh.formats.settings import Loader, Schema, SettingsError
 
-PREFIXES: Final = ("KUMA_TRANSPARENT_PROXY_", "RAFTMESH_TRANSPARENT_PROXY_")
 PORT_MAX: Final = 65535
 UID_MAX: Final = 2**32 - 2
 ENTRIES_MAX: Final = 1_000
-# Settings of Kuma that have no effect here, with what replaces them.
-UNUSED: Final = ("ebpf",)
+# The ports in `53,3000-5000:106-108` belong together.
+_Exclusions = Annotated[list[str], msgspec.Meta(extra={"separator": r",(?![^:]*:)"})]
 
 Address = IPv4Interface | IPv6Interface
 
@@ -35,7 +34,7 @@ class Redirected(Struct, rename="camel", forbid_unknown_fields=True):
     include_ports: list[int] = []
     exclude_ports: list[int] = []
     exclude_ports_for_ips: list[str] = field(default=[], name="excludePortsForIPs")
-    exclude_ports_for_uids: list[str] = field(default=[], name="excludePortsForUIDs")
+    exclude_ports_for_uids: _Exclusions = field(default=[], name="excludePortsForUIDs")
     insert_redirect_instead_of_append: bool = False
 
 
@@ -115,95 +114,48 @@ class Exclusion(NamedTuple):
     uids: str
 
 
+SCHEMA: Final = Schema(
+    Settings, variable_prefix="TRANSPARENT_PROXY_", without_effect=["ebpf"], ignore_underscores=True
+)
+
+
 def read_file(text: str, where: str) -> dict[str, Any]:
-    """The settings in a file, as a document. Raises BadInput."""
-    try:
-        document = load(text)
-    except YamlError as error:
-        raise BadInput(f"{where}: invalid YAML: {error}") from None
-    if document is None:
-        return {}
-    if not isinstance(document, dict):
-        raise BadInput(f"{where}: must be a mapping, such as `redirect: {{inbound: {{excludePorts: [22]}}}}`")
-    return {key: value for key, value in document.items() if key not in UNUSED}
+    """Return the settings that a file has, by path. Raises BadInput."""
+    loader = Loader(SCHEMA)
+    loader.add_yaml(text, where)
+    _build(loader)
+    return {path: value for path, (value, _) in loader.given.items()}
 
 
-def from_environment(environ: Mapping[str, str]) -> dict[str, Any]:
-    """The settings in variables such as KUMA_TRANSPARENT_PROXY_REDIRECT_INBOUND_EXCLUDE_PORTS=22,80, as a document.
+def merged(
+    documents: Iterable[Mapping[str, Any]], environ: Mapping[str, str] = {}, flags: Mapping[str, Any] = {}
+) -> Settings:
+    """Return the settings of all sources, of which later ones win. A list replaces the list before it.
 
-    Raises BadInput for a variable that names no setting.
+    Args:
+        environ: May have variables such as KUMA_TRANSPARENT_PROXY_REDIRECT_INBOUND_EXCLUDE_PORTS=22,80.
+        flags: Values by path.
+
+    Raises:
+        BadInput: A setting is unknown or invalid.
     """
-    paths = {re.sub(r"_", "", "".join(path)).upper(): path for path in _paths(Settings)}
-    found: dict[str, Any] = {}
-    for variable, value in sorted(environ.items()):
-        name = next((variable[len(prefix) :] for prefix in PREFIXES if variable.startswith(prefix)), None)
-        if name is None or name.split("_")[0].lower() in UNUSED:
-            continue
-        path = paths.get(name.replace("_", ""))
-        if path is None:
-            raise BadInput(f"{variable}: is not a setting of the transparent proxy; remove it")
-        put(found, path, value)
-    return found
-
-
-def _paths(struct: type[Struct], before: tuple[str, ...] = ()) -> Iterable[tuple[str, ...]]:
-    for each in msgspec.structs.fields(struct):
-        path = (*before, each.encode_name)
-        if isinstance(each.type, type) and issubclass(each.type, Struct):
-            yield from _paths(each.type, path)
-        else:
-            yield path
-
-
-def put(document: dict[str, Any], path: Iterable[str], value: Any) -> None:
-    """Set one setting, by the names of its key and of those above it."""
-    *parents, key = path
-    for parent in parents:
-        document = document.setdefault(parent, {})
-    document[key] = value
-
-
-def merged(documents: Iterable[Mapping[str, Any]]) -> Settings:
-    """The settings of all sources. A list replaces the list before it. Raises BadInput with setting and fault."""
-    whole: dict[str, Any] = {}
+    loader = Loader(SCHEMA)
     for document in documents:
-        _merge(whole, document)
-    _split_texts(whole, Settings)
-    try:
-        settings = msgspec.convert(whole, Settings, strict=False)
-    except msgspec.ValidationError as error:
-        reason, _, where = str(error).partition(" - at `$")
-        setting = where.removesuffix("`").removeprefix(".")
-        raise BadInput(f"{setting or 'settings'}: {reason[0].lower()}{reason[1:]}") from None
+        loader.add_document(document, "the settings")
+    for variable in loader.add_environment(environ):
+        if not variable.startswith(tuple(f"{prefix}EBPF" for prefix in SCHEMA.prefixes)):
+            loader.reject_variable(variable)
+    loader.add_document(flags, "the command line")
+    settings = _build(loader)
     check(settings)
     return settings
 
 
-def _merge(whole: dict[str, Any], document: Mapping[str, Any]) -> None:
-    for key, value in document.items():
-        if isinstance(value, Mapping) and isinstance(whole.get(key), dict):
-            _merge(whole[key], value)
-        else:
-            whole[key] = _copied(value)
-
-
-def _copied(value: Any) -> Any:
-    return {key: _copied(each) for key, each in value.items()} if isinstance(value, Mapping) else value
-
-
-def _split_texts(document: dict[str, Any], struct: type[Struct]) -> None:
-    """Variables and flags have lists as texts with commas."""
-    for each in msgspec.structs.fields(struct):
-        value = document.get(each.encode_name)
-        if isinstance(value, dict) and isinstance(each.type, type) and issubclass(each.type, Struct):
-            _split_texts(value, each.type)
-        elif isinstance(value, str) and str(each.type).startswith("list"):
-            # The ports in `53,3000-5000:106-108` belong together.
-            comma = r",(?![^:]*:)" if each.encode_name == "excludePortsForUIDs" else ","
-            document[each.encode_name] = [part.strip() for part in re.split(comma, value) if part.strip()]
-        elif isinstance(value, str) and str(each.type).startswith("dict"):
-            pairs = (part.partition(":") for part in value.split(",") if part.strip())
-            document[each.encode_name] = {name.strip(): path.strip() for name, _, path in pairs}
+def _build(loader: Loader[Settings]) -> Settings:
+    try:
+        return loader.build()
+    except SettingsError as error:
+        raise BadInput(str(error)) from None
 
 
 def check(settings: Settings) -> None:

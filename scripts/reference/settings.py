@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import inspect as mi
 
 from cp.runtime.settings.kuma_names import WITHOUT_EFFECT
-from cp.runtime.settings.loader import LEAVES, redacted
+from cp.runtime.settings.loader import SCHEMA, redacted
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.shared import flat
 from mesh.documents.json_schema import meanings
@@ -39,7 +39,7 @@ def sections(info: mi.Type = mi.type_info(Config), path: str = "") -> Iterator[t
     said, rows, inner = meanings(info), [], list[tuple[str, str, list[Row]]]()
     for field in info.fields:
         name = f"{path}.{field.encode_name}".removeprefix(".")
-        leaf = LEAVES.get(name)
+        leaf = SCHEMA.settings.get(name)
         if nested := struct_in(field.type, name):
             inner += sections(*nested)
         if leaf or not nested:

@@ -1,38 +1,35 @@
-"""Loads the settings: defaults, then a YAML file, then the environment.
+"""Loads the control plane's settings: defaults, then a YAML file, then the environment (mesh/formats/settings.py).
 
-Users should be able to fix all invalid settings after one attempt. So all errors are reported together, each with
-the path of the setting, its value, where it was set, and which values are allowed; for an unknown setting, the
-message suggests the most similar one.
-
-Environment: `apiServer.http.port` is `RAFTMESH_API_SERVER_HTTP_PORT`. Kuma's name `KUMA_API_SERVER_HTTP_PORT` also
-works, with lower precedence. Lists are comma-separated.
+This module adds what is particular to them: Kuma's names, and the checks of combinations of settings.
 """
 
 from __future__ import annotations
 
-import difflib
 import ipaddress
 import itertools
 import re
-import typing
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, Literal, cast, get_args, get_origin
-
-import msgspec
+from typing import Any
 
 from cp.runtime.settings import kuma_names
 from cp.runtime.settings.external_services import check_external_services, credential_files
 from cp.runtime.settings.federation import addresses_of
 from cp.runtime.settings.login import login_errors
-from cp.runtime.settings.schema import Config, Section
-from mesh.formats import yaml_loader
-from mesh.formats.durations import format_s, parse_s
+from cp.runtime.settings.schema import Config
+from mesh.formats.settings import PREFIXES, Loader, Schema, SettingsError, variable_name
 
-PREFIXES = ("KUMA_", "RAFTMESH_")  # later ones win
 FILE_BYTES_MAX = 1 << 20  # a settings file has a page or two; a larger one is a wrong file
-SPELLINGS = {("mode", "standalone"): "zone"}  # Kuma's older word for a zone without a global
+SCHEMA = Schema(
+    Config,
+    old_paths=kuma_names.SPELLINGS,
+    old_values={("mode", "standalone"): "zone"},  # Kuma's older word for a zone without a global
+    variables=kuma_names.VARIABLES,
+    without_effect=kuma_names.WITHOUT_EFFECT,
+)
+# Other commands have variables with the prefix RAFTMESH_, too. An unknown one is an error only within our sections.
+_OWN_VARIABLES = tuple(f"RAFTMESH_{variable_name(path)}_" for path in SCHEMA.sections if "." not in path)
 
 
 # An escaped character, a character set, or a dot without a quantifier.
@@ -47,26 +44,6 @@ def origin_pattern(text: str) -> re.Pattern[str]:
     return re.compile(_DOT.sub(lambda found: r"\." if found[0] == "." else found[0], text))
 
 
-class ConfigError(Exception):
-    """The settings are invalid. `problems`: one line per error."""
-
-    def __init__(self, problems: list[str]) -> None:
-        super().__init__("\n".join(problems))
-        self.problems = problems
-
-
-@dataclass(frozen=True, slots=True)
-class Leaf:
-    """One setting: its path (`apiServer.http.port`), environment name and declared type."""
-
-    path: str
-    env: str
-    type: Any
-    default: Any
-    duration: bool
-    secret: bool
-
-
 @dataclass(frozen=True, slots=True)
 class Loaded:
     config: Config
@@ -74,25 +51,35 @@ class Loaded:
 
 
 def load(file: Path | None, environ: Mapping[str, str]) -> Loaded:
-    """Load the settings. Raises ConfigError with all errors."""
-    problems: list[str] = []
-    ignored: list[str] = []
-    given: dict[str, tuple[Any, str]] = {}
+    """Load the settings. Raises SettingsError with all errors."""
+    loader = Loader(SCHEMA)
     if file is not None:
-        _flatten(_read_yaml(file), "", given, str(file), problems, ignored)
-    _from_environment(environ, given, problems, ignored)
-    values = {leaf.path: leaf.default for leaf in LEAVES.values()}
-    for path, (value, source) in given.items():
-        try:
-            values[path] = convert_setting(LEAVES[path], value)
-        except ValueError as error:
-            problems.append(f"{path}: {error} (from {source})")
-    if not problems:
-        config = cast(Config, _build(Config(), "", values))
-        problems += check(config)
-    if problems:
-        raise ConfigError(problems)
-    return Loaded(config, tuple(_without_effect([*ignored, *given])))
+        loader.add_yaml(_read_file(file), str(file))
+    ignored = []
+    for variable in loader.add_environment(environ):
+        if variable.startswith(_OWN_VARIABLES):
+            loader.reject_variable(variable)
+        elif variable.startswith("KUMA_") and not variable.removeprefix("KUMA_").startswith(
+            kuma_names.OTHER_COMMANDS
+        ):
+            ignored.append(variable)
+    config = loader.build()
+    if problems := check(config):
+        raise SettingsError(problems)
+    return Loaded(config, tuple(_without_effect([*loader.ignored, *ignored, *loader.given])))
+
+
+def _read_file(file: Path) -> str:
+    try:
+        if file.stat().st_size > FILE_BYTES_MAX:
+            raise SettingsError(
+                [f"{file}: exceeds the limit of {FILE_BYTES_MAX} bytes; check whether this is the right file"]
+            )
+        return file.read_text()
+    except OSError as error:
+        raise SettingsError([f"{file}: {error.strerror}"]) from error
+    except UnicodeDecodeError as error:
+        raise SettingsError([f"{file}: is not valid UTF-8 at byte {error.start}"]) from error
 
 
 def _reason(path: str) -> str | None:
@@ -104,11 +91,11 @@ def _reason(path: str) -> str | None:
 def _reason_of_variable(variable: str) -> str:
     """Why an environment variable of Kuma has no effect."""
     name = variable.removeprefix(PREFIXES[0]) + "_"
-    found = [path for path in kuma_names.WITHOUT_EFFECT if name.startswith(_screaming(path) + "_")]
+    found = [path for path in kuma_names.WITHOUT_EFFECT if name.startswith(variable_name(path) + "_")]
     return kuma_names.WITHOUT_EFFECT[max(found, key=len)] if found else kuma_names.MISSING
 
 
-def _without_effect(names: typing.Iterable[str]) -> Iterator[str]:
+def _without_effect(names: Iterable[str]) -> Iterator[str]:
     """A warning for each reason, with the settings to which it applies."""
     by_reason: dict[str, list[str]] = {}
     for name in names:
@@ -120,34 +107,15 @@ def _without_effect(names: typing.Iterable[str]) -> Iterator[str]:
 
 
 def load_tree(tree: Mapping[str, Any]) -> Config:
-    """The settings that a file with this content has, without checks of the machine. Raises ConfigError."""
-    given: dict[str, tuple[Any, str]] = {}
-    problems: list[str] = []
-    _flatten(dict(tree), "", given, "the settings", problems, [])
-    if problems:
-        raise ConfigError(problems)
-    values = {leaf.path: leaf.default for leaf in LEAVES.values()}
-    values |= {path: convert_setting(LEAVES[path], value) for path, (value, _) in given.items()}
-    return cast(Config, _build(Config(), "", values))
+    """The settings that a file with this content has, without checks of the machine. Raises SettingsError."""
+    loader = Loader(SCHEMA)
+    loader.add_document(tree, "the settings")
+    return loader.build()
 
 
 def redacted(config: Config) -> dict[str, Any]:
     """The effective settings as `/config` shows them: camelCase, durations as text, no secrets."""
-    tree: dict[str, Any] = {}
-    for leaf in LEAVES.values():
-        value: Any = config
-        node = tree
-        parts = leaf.path.split(".")
-        for part in parts[:-1]:
-            value = getattr(value, _snake(part))
-            node = node.setdefault(part, {})
-        value = getattr(value, _snake(parts[-1]))
-        if leaf.duration:
-            value = format_s(value)
-        elif leaf.secret and value:
-            value = "*****"
-        node[parts[-1]] = msgspec.to_builtins(value)
-    return tree
+    return SCHEMA.document(config)
 
 
 def check(config: Config) -> list[str]:
@@ -255,184 +223,3 @@ def _check_source_dir(config: Config) -> list[str]:
 
 _ADDRESS = re.compile(r"^(\[[0-9a-fA-F:.]+\]|[^\[\]:\s]+):\d{1,5}$")
 _NAME = re.compile(r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$")
-
-
-# --- sources ------------------------------------------------------------------------------
-
-
-def _read_yaml(file: Path) -> dict[str, Any]:
-    try:
-        if file.stat().st_size > FILE_BYTES_MAX:
-            raise ConfigError(
-                [f"{file}: exceeds the limit of {FILE_BYTES_MAX} bytes; check whether this is the right file"]
-            )
-        tree = yaml_loader.load(file.read_text())
-    except OSError as error:
-        raise ConfigError([f"{file}: {error.strerror}"]) from error
-    except UnicodeDecodeError as error:
-        raise ConfigError([f"{file}: is not valid UTF-8 at byte {error.start}"]) from error
-    except yaml_loader.YamlError as error:
-        raise ConfigError([f"{file}: is not valid YAML: {error}"]) from error
-    if tree is None:
-        return {}
-    if not isinstance(tree, dict):
-        raise ConfigError([f"{file}: must contain settings as `name: value`, not {_kind(tree)}"])
-    return tree
-
-
-def _flatten(
-    tree: dict[Any, Any],
-    prefix: str,
-    given: dict[str, tuple[Any, str]],
-    source: str,
-    problems: list[str],
-    ignored: list[str],
-) -> None:
-    """Assign the values of a file to settings. Unknown names become errors, unless Kuma has them. ignored: those."""
-    for name, value in tree.items():
-        path = kuma_names.SPELLINGS.get(f"{prefix}{name}", f"{prefix}{name}")
-        if path in LEAVES:
-            given[path] = (value, source)
-        elif path in SECTIONS:
-            if isinstance(value, dict):
-                _flatten(value, path + ".", given, source, problems, ignored)
-            elif value is not None:
-                problems.append(f"{path}: must be a section of settings, not {_kind(value)} (from {source})")
-        elif _reason(path) is not None:
-            ignored.append(path)
-        else:
-            problems.append(f"{path}: no such setting{_nearest(path, (*LEAVES, *SECTIONS))} (from {source})")
-
-
-def _from_environment(
-    environ: Mapping[str, str], given: dict[str, tuple[Any, str]], problems: list[str], ignored: list[str]
-) -> None:
-    by_env = {leaf.env: leaf for leaf in LEAVES.values()}
-    by_env |= {name: LEAVES[path] for name, path in kuma_names.VARIABLES.items()}
-    tops = tuple("RAFTMESH_" + _screaming(path) + "_" for path in SECTIONS if "." not in path)
-    for prefix in PREFIXES:
-        for variable in sorted(environ):
-            if not variable.startswith(prefix):
-                continue
-            name = variable.removeprefix(prefix)
-            leaf = by_env.get(name)
-            if leaf is not None:
-                given[leaf.path] = (environ[variable], variable)
-            elif variable.startswith(tops):
-                names = [PREFIXES[-1] + env for env in by_env]
-                problems.append(f"{variable}: no such setting{_nearest(variable, names)}")
-            elif prefix == PREFIXES[0] and not name.startswith(kuma_names.OTHER_COMMANDS):
-                ignored.append(variable)
-
-
-def _nearest(name: str, known: typing.Iterable[str]) -> str:
-    known = list(known)
-    close = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
-    if not close:  # the right name in the wrong section
-        last = name.rpartition(".")[2].lower()
-        close = [k for k in known if k.rpartition(".")[2].lower() == last][:1]
-    return f"; did you mean {close[0]}?" if close else ""
-
-
-# --- one value ----------------------------------------------------------------------------
-
-
-def convert_setting(leaf: Leaf, value: Any) -> Any:
-    """The value converted to the type of the setting. Raises ValueError with the value and the allowed ones."""
-    value = SPELLINGS.get((leaf.path, str(value)), value)
-    try:
-        if leaf.duration and isinstance(value, str):
-            value = parse_s(value)
-        if leaf.type == tuple[str, ...] and isinstance(value, str):
-            value = [part.strip() for part in value.split(",") if part.strip()]
-        if (
-            isinstance(value, str)
-            and get_origin(_unwrap(leaf.type)[0]) is tuple
-            and leaf.type != tuple[str, ...]
-        ):
-            value = yaml_loader.load(value)
-        if isinstance(value, bool) and leaf.type is not bool:
-            raise ValueError("must not be a boolean")
-        return msgspec.convert(value, leaf.type, strict=False)
-    except ValueError as error:
-        shown = "*****" if leaf.secret else repr(value)[:80]
-        raise ValueError(f"{shown} is not allowed; {_allowed(leaf, error)}") from error
-
-
-def _allowed(leaf: Leaf, error: Exception) -> str:
-    kind, metas = _unwrap(leaf.type)
-    if get_origin(kind) is Literal:
-        return "allowed: " + ", ".join(repr(v) if v == "" else str(v) for v in get_args(kind))
-    if kind is bool:
-        return "allowed: true, false"
-    low = next((m.ge for m in metas if m.ge is not None), None)
-    high = next((m.le for m in metas if m.le is not None), None)
-    if leaf.duration:
-        bounds = f" from {format_s(low or 0)}" + (f" to {format_s(high)}" if high else "")
-        return f"allowed: a duration{bounds}, such as 500ms, 10s, 5m or 72h"
-    if kind is int:
-        return f"allowed: a whole number from {low} to {high}"
-    if kind is str:
-        return "allowed: a string"
-    if kind == tuple[str, ...]:
-        return "allowed: a list of strings"
-    return str(error)
-
-
-def _unwrap(declared: Any) -> tuple[Any, list[msgspec.Meta]]:
-    if get_origin(declared) is Annotated:
-        kind, *metas = get_args(declared)
-        return kind, [m for m in metas if isinstance(m, msgspec.Meta)]
-    return declared, []
-
-
-def _kind(value: Any) -> str:
-    names = {dict: "a section", list: "a list", str: "a string", bool: "a boolean"}
-    return names.get(type(value), f"{type(value).__name__} {value!r}"[:80])
-
-
-# --- the declared settings ----------------------------------------------------------------
-
-
-def _snake(name: str) -> str:
-    text = re.sub(r"(?<=[a-z0-9])([A-Z])", r"_\1", name).lower()
-    return "global_" if text == "global" else text
-
-
-def _screaming(path: str) -> str:
-    return "_".join(_snake(part).strip("_").upper() for part in path.split("."))
-
-
-def _leaves(section: Section, prefix: str = "") -> Iterator[Leaf]:
-    """All settings in a section. Their defaults are the values of this instance."""
-    hints = typing.get_type_hints(type(section), include_extras=True)
-    for field in msgspec.structs.fields(section):
-        path, declared = f"{prefix}{field.encode_name}", hints[field.name]
-        value = getattr(section, field.name)
-        if isinstance(value, Section):
-            yield from _leaves(value, path + ".")
-        else:
-            yield _leaf(path, declared, value)
-
-
-def _leaf(path: str, declared: Any, default: Any) -> Leaf:
-    extra = {k: v for meta in _unwrap(declared)[1] for k, v in (meta.extra or {}).items()}
-    return Leaf(
-        path, _screaming(path), declared, default, bool(extra.get("duration")), bool(extra.get("secret"))
-    )
-
-
-def _build(template: Section, prefix: str, values: dict[str, Any]) -> Section:
-    """A section of the template's type with `values`, which are keyed by path."""
-    arguments = {}
-    for field in msgspec.structs.fields(template):
-        path, default = f"{prefix}{field.encode_name}", getattr(template, field.name)
-        nested = isinstance(default, Section)
-        arguments[field.name] = _build(default, path + ".", values) if nested else values[path]
-    return type(template)(**arguments)
-
-
-LEAVES: dict[str, Leaf] = {leaf.path: leaf for leaf in _leaves(Config())}
-SECTIONS: frozenset[str] = frozenset(
-    path[:cut] for path in LEAVES for cut, letter in enumerate(path) if letter == "."
-)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from cp.runtime.settings.loader import LEAVES, redacted
+from cp.runtime.settings.loader import SCHEMA, redacted
 from cp.runtime.settings.schema import Config
 
 # Settings of the machine: addresses, ports, files, and what the replica itself needs.
@@ -26,7 +26,7 @@ def shared_settings(config: Config) -> dict[str, Any]:
 
 
 def _is_shared(path: str) -> bool:
-    return not (path.startswith(_OWN_SECTIONS) or path.endswith(_OWN_ENDINGS) or LEAVES[path].secret)
+    return not (path.startswith(_OWN_SECTIONS) or path.endswith(_OWN_ENDINGS) or SCHEMA.settings[path].secret)
 
 
 def flat(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
@@ -34,7 +34,7 @@ def flat(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in tree.items():
         path = prefix + name
-        if path in LEAVES:
+        if path in SCHEMA.settings:
             found[path] = value
         elif isinstance(value, Mapping):
             found |= flat(value, path + ".")

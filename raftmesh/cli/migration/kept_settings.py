@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from cp.auth.open_access import grants, summary
-from cp.runtime.settings.loader import LEAVES, convert_setting, load_tree
+from cp.runtime.settings.loader import SCHEMA, load_tree
 from cp.runtime.settings.shared import flat, tree_of
 from mesh.view import View
 
@@ -55,7 +55,7 @@ def _differs(path: str, value: Any) -> bool:
     if value is None or _HIDDEN in str(value):
         return False
     try:
-        converted = convert_setting(LEAVES[path], value)
+        converted = SCHEMA.convert(path, value)
     except ValueError:
         return False
-    return bool(msgspec.to_builtins(converted) != msgspec.to_builtins(LEAVES[path].default))
+    return bool(msgspec.to_builtins(converted) != msgspec.to_builtins(SCHEMA.settings[path].default))

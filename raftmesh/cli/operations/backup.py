@@ -22,7 +22,8 @@ import msgspec
 from cp.pki.certificates.kept_certificate import restore_certificate
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.keyring import KEYRING, DataKeys, read_keyring
-from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.loader import load
+from mesh.formats.settings import SettingsError
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
@@ -149,7 +150,7 @@ def _with_settings(flags: ReplicaFlags) -> ReplicaFlags:
         return flags
     try:
         raft = load(flags.config, os.environ).config.raft
-    except ConfigError as error:
+    except SettingsError as error:
         raise CommandError(f"--config: {error}") from None
     if raft.join and not flags.voters:
         raise CommandError(
@@ -215,7 +216,7 @@ def _decrypted(state: State, config: Path | None) -> list[Record]:
         return [
             msgspec.structs.replace(each, value=keys.plain(each.key, each.value)) for each in state.scan()
         ]
-    except (ConfigError, KeyProblem) as error:
+    except (SettingsError, KeyProblem) as error:
         raise CommandError(
             f"the backup is encrypted: {error} (in the file of --config, or the environment)"
         ) from None

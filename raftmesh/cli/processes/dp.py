@@ -36,9 +36,9 @@ from raftmesh.cli.kuma.recorded import KUMA_DP, entries_of
 from raftmesh.cli.output import is_terminal, show
 from raftmesh.cli.parameters import output_option, pass_flags
 from raftmesh.cli.processes import dp_host
-from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags, env
+from raftmesh.cli.processes.dp_flags import VARIABLES, RunFlags
 from raftmesh.cli.processes.dp_logging import LogFlags, start_logging
-from raftmesh.cli.processes.dp_variables import with_variables
+from raftmesh.cli.processes.dp_variables import read_variables, with_variables
 
 log = logging.getLogger("raftmesh.dp")
 DEFAULT_CP_ADDRESS = "https://localhost:5678"
@@ -80,7 +80,7 @@ def variables_without_effect(environ: Mapping[str, str]) -> list[str]:
 def _with_redirection(options: Options, flags: RunFlags) -> Options:
     """Add what the command line says about redirection; the runner completes it (dp/redirection.py)."""
     paths = ["/dev/stdin" if path == "-" else path for path in flags.transparent_proxy_config] or list(
-        filter(None, [env("DATAPLANE_RUNTIME_TRANSPARENT_PROXY_CONFIG")])
+        filter(None, [read_variables().dataplane_runtime_transparent_proxy_config])
     )
     if flags.dns_port is not None and not 0 <= flags.dns_port <= 65535:
         raise BadInput(f"--dns-port {flags.dns_port}: must be between 0 and 65535")
@@ -94,13 +94,13 @@ def _with_redirection(options: Options, flags: RunFlags) -> Options:
     )
     if not flags.transparent_proxy and not paths:
         return options
-    from dp.transparent_proxy.settings import from_environment, merged, read_file
+    from dp.transparent_proxy.settings import merged, read_file
 
     documents: list[dict[str, Any]] = [
         read_file(read_limited(path, DATAPLANE_FILE_BYTES_MAX, "--transparent-proxy-config").decode(), path)
         for path in paths
     ]
-    settings = merged([*documents, from_environment(variables)])
+    settings = merged(documents, variables)
     return replace(options, redirection=settings, redirection_documents=documents)
 
 
@@ -138,12 +138,13 @@ def options_from(flags: RunFlags) -> Options:
     if not name:
         raise BadInput("--name: required without --dataplane-file")
     token = _token(flags)
-    ca_cert = env("CONTROL_PLANE_CA_CERT").encode() or None
+    variables = read_variables()
+    ca_cert = variables.control_plane_ca_cert.encode() or None
     if flags.ca_cert_file:
         ca_cert = read_limited(flags.ca_cert_file, TOKEN_FILE_BYTES_MAX, "--ca-cert-file")
     options = Options(
         cp_addresses=check_addresses(
-            list(flags.cp_addresses) or (env("CONTROL_PLANE_URL") or DEFAULT_CP_ADDRESS).split(",")
+            list(flags.cp_addresses) or (variables.control_plane_url or DEFAULT_CP_ADDRESS).split(",")
         ),
         name=name,
         mesh=mesh,

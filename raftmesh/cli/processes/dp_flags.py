@@ -12,58 +12,13 @@ import click
 from dp.envoy.process import ENVOY_LOG_LEVELS
 from dp.errors import BadInput
 from mesh.formats.booleans import parse_bool
+from mesh.formats.settings import PREFIXES
 from mesh.proxies.types import KIND_OF_TYPE, SIDECAR
 from raftmesh.cli.parameters import FILE, Parsed, duration, flag
+from raftmesh.cli.processes.dp_variables import SCHEMA
 
-# The environment variables that are read, without the prefix RAFTMESH_ or KUMA_.
-VARIABLES = frozenset(
-    {
-        "APPLICATION_PROBE_PROXY_PORT",
-        "CONTROL_PLANE_CA_CERT",
-        "CONTROL_PLANE_CA_CERT_FILE",
-        "CONTROL_PLANE_RETRY_BACKOFF",
-        "CONTROL_PLANE_RETRY_MAX_DURATION",
-        "CONTROL_PLANE_TLS_SKIP_VERIFY",
-        "CONTROL_PLANE_URL",
-        "DATAPLANE_DRAIN_TIME",
-        "DATAPLANE_MESH",
-        "DATAPLANE_NAME",
-        "DATAPLANE_PROXY_TYPE",
-        "DATAPLANE_RESOURCES_MAX_MEMORY_BYTES",
-        "DATAPLANE_RUNTIME_BINARY_PATH",
-        "DATAPLANE_RUNTIME_BIND_OUTBOUNDS",
-        "DATAPLANE_RUNTIME_DYNAMIC_SYSTEM_CA_PATH",
-        "DATAPLANE_RUNTIME_IPV6_ENABLED",
-        "DATAPLANE_RUNTIME_OTEL_PIPE_ENABLED",
-        "DATAPLANE_RUNTIME_REUSE_PORT_ENABLED",
-        "DATAPLANE_RUNTIME_SPIRE_SUPPORTED",
-        "DATAPLANE_RUNTIME_STRICT_INBOUND_PORTS_ENABLED",
-        "DATAPLANE_RUNTIME_UNIFIED_RESOURCE_NAMING_ENABLED",
-        "DATAPLANE_RUNTIME_CONCURRENCY",
-        "DATAPLANE_RUNTIME_CONFIG_DIR",
-        "DATAPLANE_RUNTIME_ENVOY_COMPONENT_LOG_LEVEL",
-        "DATAPLANE_RUNTIME_ENVOY_LOG_LEVEL",
-        "DATAPLANE_RUNTIME_RESOURCE",
-        "DATAPLANE_RUNTIME_RESOURCE_PATH",
-        "DATAPLANE_RUNTIME_TOKEN",
-        "DATAPLANE_RUNTIME_TOKEN_PATH",
-        "DATAPLANE_RUNTIME_WORK_DIR",
-        "DATAPLANE_RUNTIME_SPIRE_SOCKET_PATH",
-        "DATAPLANE_RUNTIME_METRICS_CERT_PATH",
-        "DATAPLANE_RUNTIME_METRICS_KEY_PATH",
-        "DATAPLANE_RUNTIME_TRANSPARENT_PROXY_CONFIG",
-        "DNS_CORE_DNS_PORT",
-        "DNS_ENABLED",
-        "DNS_PROXY_PORT",
-        "READINESS_PORT",
-    }
-)
-
-
-def env(name: str, default: str = "") -> str:
-    """The value of a variable in VARIABLES."""
-    assert name in VARIABLES
-    return os.environ.get(f"RAFTMESH_{name}", os.environ.get(f"KUMA_{name}", default))
+# The environment variables that are read, without a prefix. Each flag adds those that stand for it.
+VARIABLES = set(SCHEMA.variables)
 
 
 SECONDS = duration(BadInput)
@@ -75,9 +30,9 @@ _BOOLEAN: dict[str, Any] = {
 
 
 def _flag(*names: str, variables: str = "", **attributes: Any) -> Any:
-    """Declare a flag, by default an optional string. variables: those of VARIABLES that stand for it, by precedence."""
-    assert VARIABLES.issuperset(variables.split())
-    envvar = [f"{prefix}_{name}" for name in variables.split() for prefix in ("RAFTMESH", "KUMA")]
+    """Declare a flag, by default an optional string. variables: those that stand for it, by precedence."""
+    VARIABLES.update(variables.split())
+    envvar = [prefix + name for name in variables.split() for prefix in reversed(PREFIXES)]
     return flag(*names, envvar=envvar or None, **{"default": "", **attributes})
 
 

@@ -1,63 +1,73 @@
-"""The options of the runner that, as in kuma-dp, only environment variables set."""
+"""The options of the runner that, as in kuma-dp, only environment variables set. The others are in dp_flags.py."""
 
 from __future__ import annotations
 
 import os
 from dataclasses import replace
+from typing import Annotated
+
+from msgspec import Meta, Struct
 
 from dp.errors import BadInput
 from dp.options import Options
-from mesh.formats.booleans import parse_bool
-from mesh.formats.durations import parse_s
-from raftmesh.cli.processes.dp_flags import env
+from mesh.formats.settings import Loader, Schema, SettingsError
 
 SPIRE_SOCKET = "/tmp/spire-agent/public/api.sock"
-# The feature that each variable announces to the control plane, or withholds.
-_FEATURES = {
-    "DATAPLANE_RUNTIME_REUSE_PORT_ENABLED": "feature-reuse-port",
-    "DATAPLANE_RUNTIME_STRICT_INBOUND_PORTS_ENABLED": "feature-strict-inbound-ports",
-    "DATAPLANE_RUNTIME_UNIFIED_RESOURCE_NAMING_ENABLED": "feature-unified-resource-naming",
-}
+
+
+class RunnerVariables(Struct, frozen=True, rename="upper"):
+    """Each field is a variable, without the prefix RAFTMESH_ or KUMA_. None leaves the choice to the runner."""
+
+    control_plane_ca_cert: str = ""
+    control_plane_retry_backoff: Annotated[float, Meta(extra={"duration": True})] = 0.0
+    control_plane_url: str = ""
+    dataplane_resources_max_memory_bytes: Annotated[int, Meta(ge=0, le=10**18 - 1)] = 0
+    dataplane_runtime_dynamic_system_ca_path: str = ""
+    dataplane_runtime_ipv6_enabled: bool | None = None
+    dataplane_runtime_otel_pipe_enabled: bool = True
+    dataplane_runtime_reuse_port_enabled: bool | None = None
+    dataplane_runtime_spire_supported: bool = False
+    dataplane_runtime_strict_inbound_ports_enabled: bool | None = None
+    dataplane_runtime_transparent_proxy_config: str = ""
+    dataplane_runtime_unified_resource_naming_enabled: bool | None = None
+
+
+SCHEMA = Schema(RunnerVariables)
+
+
+def read_variables() -> RunnerVariables:
+    """Return the variables; an empty one counts as absent. Raises BadInput."""
+    loader = Loader(SCHEMA)
+    loader.add_environment({name: value for name, value in os.environ.items() if value})
+    try:
+        return loader.build()
+    except SettingsError as error:
+        raise BadInput(str(error)) from None
 
 
 def with_variables(options: Options) -> Options:
-    """Return the options with what these variables say. Raises BadInput."""
-    features = {feature: value for name, feature in _FEATURES.items() if (value := _switch(name)) is not None}
+    """Return the options with what the variables say. Raises BadInput."""
+    variables = read_variables()
+    # The features that the runner announces to the control plane, or withholds.
+    features = {
+        "feature-reuse-port": variables.dataplane_runtime_reuse_port_enabled,
+        "feature-strict-inbound-ports": variables.dataplane_runtime_strict_inbound_ports_enabled,
+        "feature-unified-resource-naming": variables.dataplane_runtime_unified_resource_naming_enabled,
+    }
+    ca_path = variables.dataplane_runtime_dynamic_system_ca_path
+    if ca_path and not os.path.isfile(ca_path):
+        raise BadInput(f"KUMA_DATAPLANE_RUNTIME_DYNAMIC_SYSTEM_CA_PATH: {ca_path} is not a file")
     return replace(
         options,
-        features={**options.features, **features},
-        ipv6=_switch("DATAPLANE_RUNTIME_IPV6_ENABLED"),
-        otel={} if _switch("DATAPLANE_RUNTIME_OTEL_PIPE_ENABLED") is False else options.otel,
+        features={
+            **options.features,
+            **{name: value for name, value in features.items() if value is not None},
+        },
+        ipv6=variables.dataplane_runtime_ipv6_enabled,
+        otel=options.otel if variables.dataplane_runtime_otel_pipe_enabled else {},
         spire_socket=options.spire_socket
-        or (SPIRE_SOCKET if _switch("DATAPLANE_RUNTIME_SPIRE_SUPPORTED") else ""),
-        system_ca_path=_file("DATAPLANE_RUNTIME_DYNAMIC_SYSTEM_CA_PATH"),
-        heap_bytes_max=_count("DATAPLANE_RESOURCES_MAX_MEMORY_BYTES"),
-        backoff_max_s=_seconds("CONTROL_PLANE_RETRY_BACKOFF") or options.backoff_max_s,
+        or (SPIRE_SOCKET if variables.dataplane_runtime_spire_supported else ""),
+        system_ca_path=ca_path and os.path.abspath(ca_path),
+        heap_bytes_max=variables.dataplane_resources_max_memory_bytes,
+        backoff_max_s=max(variables.control_plane_retry_backoff, 0.0) or options.backoff_max_s,
     )
-
-
-def _switch(name: str) -> bool | None:
-    try:
-        return parse_bool(text) if (text := env(name)) else None
-    except ValueError as error:
-        raise BadInput(f"KUMA_{name}: {error}") from None
-
-
-def _file(name: str) -> str:
-    if (path := env(name)) and not os.path.isfile(path):
-        raise BadInput(f"KUMA_{name}: {path} is not a file")
-    return path and os.path.abspath(path)
-
-
-def _count(name: str) -> int:
-    text = env(name) or "0"
-    if not (text.isascii() and text.isdecimal() and len(text) < 19):
-        raise BadInput(f"KUMA_{name}: {text[:40]!r} must be a whole number")
-    return int(text)
-
-
-def _seconds(name: str) -> float:
-    try:
-        return max(parse_s(env(name) or "0s"), 0.0)
-    except ValueError as error:
-        raise BadInput(f"KUMA_{name}: {error}") from None

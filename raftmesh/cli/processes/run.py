@@ -17,9 +17,10 @@ from cp.pki.certificates.server_tls import server_files
 from cp.process.garbage_collection import configure_worker_gc, loading
 from cp.process.logs import configure
 from cp.process.supervisor import supervise
-from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import StoreUnusable, Unusable, check_free, listeners
 from cp.runtime.settings.schema import Config
+from mesh.formats.settings import SettingsError
 from raftmesh.cli.command import group
 from raftmesh.cli.parameters import PATH
 from raftstore.errors import StoreError
@@ -57,7 +58,7 @@ def run(config: Path | None, log_level: str | None, recover_from_peers: bool) ->
         if recover_from_peers:
             _prepare_rebuild(loaded.config)
         _run(loaded.config)
-    except ConfigError as error:
+    except SettingsError as error:
         for problem in error.problems:
             print(f"Error: {problem}", file=sys.stderr)
         return os.EX_CONFIG

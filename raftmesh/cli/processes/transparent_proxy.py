@@ -24,7 +24,7 @@ from dp.transparent_proxy.installation import (
     without_dns_loop,
     without_missing_tcp,
 )
-from dp.transparent_proxy.settings import Settings, from_environment, merged, put, read_file
+from dp.transparent_proxy.settings import Settings, merged, read_file
 from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
 from raftmesh.cli.command import group
 from raftmesh.cli.observability import install as monitoring
@@ -190,17 +190,15 @@ def settings_from(paths: Sequence[str], given: Mapping[str, Any], environ: Mappi
             else read_limited(path, FILE_BYTES_MAX, "--config").decode()
         )
         documents.append(read_file(text, path))
-    documents.append(from_environment(environ))
     flags: dict[str, Any] = {}
     for each in FLAGS:
         if (value := given[each.parameter]) not in (None, ()):
             if each.is_list:
                 value = list(value) if each.path.endswith("UIDs") else ",".join(value)
-            put(flags, each.path.split("."), value)
-    dns = flags.get("redirect", {}).get("dns", {})
-    if dns.get("enabled") == dns.get("captureAll") == "true":
+            flags[each.path] = value
+    if flags.get("redirect.dns.enabled") == flags.get("redirect.dns.captureAll") == "true":
         raise BadInput("--redirect-dns: excludes --redirect-all-dns-traffic; name one of them")
-    settings = merged([*documents, flags])
+    settings = merged(documents, environ, flags)
     if settings.redirect.dns.capture_all:
         settings.redirect.dns.enabled = True
     return settings

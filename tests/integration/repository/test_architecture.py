@@ -259,3 +259,9 @@ def test_envoys_counters_of_failures_are_interpreted_in_one_place() -> None:
     counter = r"upstream_cx_connect_fail|rbac\\?\.denied|fail_verify_no_cert"
     scripts = {path.name for path in (ROOT / "cp/ui").rglob("*.js") if re.search(counter, path.read_text())}
     assert _modules_with(counter, "mesh", "cp", "raftmesh") | scripts == {"mesh/health/counters.py"}
+
+
+def test_settings_are_loaded_in_one_place() -> None:
+    """The precedence of the two prefixes, and the conversion of variables, are in the loader (ADR 91)."""
+    prefixes = r'"KUMA_?", "RAFTMESH|"RAFTMESH_?", "KUMA|environ\.get\(f?"KUMA_'
+    assert _modules_with(prefixes, "mesh", "cp", "dp", "raftmesh") == {"mesh/formats/settings.py"}

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.runtime.settings.loader import LEAVES
+from cp.runtime.settings.loader import SCHEMA
 from mesh.documents.json_schema import schema_of
 from mesh.registry import KINDS
 from scripts.reference.__main__ import COMMAND, FOLDER, pages
@@ -25,7 +25,7 @@ def test_the_pages_are_up_to_date() -> None:
 
 def test_every_setting_is_explained() -> None:
     rows = {row.setting.strip("`"): row for _, _, rows in sections() for row in rows}
-    assert set(LEAVES) <= set(rows)
+    assert set(SCHEMA.settings) <= set(rows)
     unexplained = [name for name, row in rows.items() if not row.meaning]
     assert not unexplained, f"add `name: meaning.` to the docstring of its section, and run `{COMMAND}`"
     assert rows["raft.electionTimeout"][1:3] == ("duration (≥ 0.1s, ≤ 60s)", "`500ms`")

@@ -109,7 +109,9 @@ def test_variables_reach_the_control_plane(monkeypatch: pytest.MonkeyPatch) -> N
     assert (request["systemCaPath"], request["ipv6Enabled"]) == (__file__, False)
     assert request["resources"] == {"maxHeapSizeBytes": 1_000_000}
     monkeypatch.setenv("KUMA_DATAPLANE_RUNTIME_IPV6_ENABLED", "no")
-    with pytest.raises(BadInput, match="KUMA_DATAPLANE_RUNTIME_IPV6_ENABLED: 'no' must be true or false"):
+    with pytest.raises(
+        BadInput, match="KUMA_DATAPLANE_RUNTIME_IPV6_ENABLED: 'no' is not allowed; allowed: true, false"
+    ):
         options()
 
 

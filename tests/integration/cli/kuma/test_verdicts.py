@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dp.transparent_proxy.settings import from_environment
+from dp.transparent_proxy.settings import SCHEMA
 from mesh.kinds.removed import removed_kind
 from mesh.registry import kind_by_arg
 from raftmesh.cli.inspection.inspect import inspectable
@@ -128,7 +128,7 @@ def test_each_variable_is_read_or_says_that_it_is_not() -> None:
         elif command == "kuma-dp run":
             assert name.removeprefix("KUMA_") in VARIABLES
         else:
-            assert from_environment({name: "1"}), name
+            assert SCHEMA.path_of_variable(name.removeprefix(SCHEMA.prefixes[0])), name
 
 
 def test_each_verdict_is_about_something_recorded() -> None:

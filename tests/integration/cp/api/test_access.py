@@ -15,9 +15,10 @@ from chaos.stored_resources import view_of
 from cp.api.requests.cors import Cors
 from cp.auth.token_keys import verifier
 from cp.auth.tokens import USER, InvalidToken, key_document, new_key
-from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.loader import load
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import PublicKey, Validator
+from mesh.formats.settings import SettingsError
 from mesh.view import View
 from tests.support.certificates import Certificate, make_certificate
 from tests.support.cp.worker import Api, ApiFactory
@@ -121,7 +122,7 @@ async def test_another_base_path(make_api: ApiFactory) -> None:
     api = await make_api(KUMA_API_SERVER_BASE_PATH="/mesh-api/")
     assert (await api.get("/mesh-api/meshes")).status == 200
     assert (await api.get("/meshes")).status == 404
-    with pytest.raises(ConfigError, match="basePath: 'x' must begin with /"):
+    with pytest.raises(SettingsError, match="basePath: 'x' must begin with /"):
         load(None, {"RAFTMESH_API_SERVER_BASE_PATH": "x"})
 
 

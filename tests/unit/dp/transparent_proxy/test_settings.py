@@ -10,14 +10,14 @@ from dp.errors import BadInput
 from dp.transparent_proxy.iptables import removal_text, restore_text
 from dp.transparent_proxy.nftables import ruleset
 from dp.transparent_proxy.rules import Host, Rules
-from dp.transparent_proxy.settings import exclusion, from_environment, merged, read_file
+from dp.transparent_proxy.settings import exclusion, merged, read_file
 from dp.transparent_proxy.ssh import ssh_ports, with_open_ssh
 
 
 def test_later_sources_win() -> None:
     file = read_file("redirect: {inbound: {excludePorts: [22, 80]}, outbound: {port: 15011}}", "a.yaml")
-    variables = from_environment({"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOUND_EXCLUDE_PORTS": "443,444"})
-    settings = merged([file, variables, {"redirect": {"outbound": {"port": "15021"}}}])
+    variables = {"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOUND_EXCLUDE_PORTS": "443,444"}
+    settings = merged([file], variables, {"redirect.outbound.port": "15021"})
     assert settings.redirect.inbound.exclude_ports == [443, 444]
     assert settings.redirect.outbound.port == 15021
 
@@ -41,7 +41,29 @@ def test_what_is_wrong_is_named(document: dict[str, Any], message: str) -> None:
 
 def test_a_variable_without_a_setting_is_named() -> None:
     with pytest.raises(BadInput, match="KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND"):
-        from_environment({"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND": "1"})
+        merged([], {"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND": "1"})
+
+
+def test_lists_and_maps_in_variables() -> None:
+    variables = {
+        "REDIRECT_OUTBOUND_EXCLUDE_PORTS_FOR_UIDS": "53,3000-5000:106-108",
+        "IPTABLES_EXECUTABLES": "iptables:/a, iptables-save:/b",
+        "REDIRECT_DNS_TCP": "f",
+        "EBPF_ENABLED": "false",
+    }
+    settings = merged([], {f"KUMA_TRANSPARENT_PROXY_{name}": value for name, value in variables.items()})
+    assert settings.redirect.outbound.exclude_ports_for_uids == ["53,3000-5000:106-108"]
+    assert settings.iptables_executables == {"iptables": "/a", "iptables-save": "/b"}
+    assert settings.redirect.dns.tcp is False
+
+
+def test_all_errors_of_a_file_are_reported_with_its_name() -> None:
+    with pytest.raises(BadInput) as raised:
+        read_file("{redirect: {inbond: {}}, wait: long, ebpf: {enabled: true}}", "a.yaml")
+    assert str(raised.value).splitlines() == [
+        "redirect.inbond: no such setting; did you mean redirect.inbound? (from a.yaml)",
+        "wait: 'long' is not allowed; allowed: a whole number (from a.yaml)",
+    ]
 
 
 def test_users_of_directories_have_large_ids() -> None:

@@ -11,9 +11,10 @@ from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.master_keys import master_keys
 from cp.process.locked import run_workers
 from cp.process.worker import Worker
-from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Encryption
 from cp.runtime.settings.shared import shared_settings
+from mesh.formats.settings import SettingsError
 from raftmesh.cli import main
 from tests.support.cp.pki.encryption.workers import DATA, OLD, has_plain_text, secret
 from tests.support.cp.pki.external.servers import environ_with, needs_vault, real_vault
@@ -37,7 +38,7 @@ async def test_a_new_key_is_the_preferred_one_and_the_others_stay(tmp_path: Path
 
 
 def test_keys_are_neither_beside_the_data_nor_given_to_joining_replicas() -> None:
-    with pytest.raises(ConfigError, match=r"must not be in raft\.dataDir"):
+    with pytest.raises(SettingsError, match=r"must not be in raft\.dataDir"):
         load(None, {"RAFTMESH_ENCRYPTION_KEY_FILE": "/var/lib/raftmesh/key"})
     environ = environ_with(corp={"command": ["/bin/true"]}) | {"RAFTMESH_ENCRYPTION_KEY": OLD}
     assert shared_settings(load(None, environ).config) == {}

@@ -14,7 +14,8 @@ from chaos.virtual_time import run
 from cp.pki.certificates.authorities import External
 from cp.pki.certificates.signing import NotSigned, Order, Remote
 from cp.pki.external.authorities import ExternalAuthorities
-from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.loader import load
+from mesh.formats.settings import SettingsError
 from raftmesh.demo.scenario import until
 from tests.support.cp.pki.external.servers import Script, environ_with, mesh_with
 from tests.support.cp.worker import Api, ApiFactory
@@ -64,13 +65,13 @@ async def test_a_mesh_only_chooses_among_the_settings(make_api: ApiFactory) -> N
     ],
 )
 def test_invalid_settings(entry: dict[str, Any], message: str) -> None:
-    with pytest.raises(ConfigError, match=message):
+    with pytest.raises(SettingsError, match=message):
         load(None, environ_with(corp=entry))
 
 
 def test_credentials_are_not_among_the_files_that_resources_may_name(tmp_path: Path) -> None:
     environ = environ_with(corp={"vault": VAULT | {"tokenFile": str(tmp_path / "token")}})
-    with pytest.raises(ConfigError, match=r"must not contain externalAuthorities\[0\].vault.tokenFile"):
+    with pytest.raises(SettingsError, match=r"must not contain externalAuthorities\[0\].vault.tokenFile"):
         load(None, environ | {"RAFTMESH_GENERAL_DATA_SOURCE_DIR": str(tmp_path)})
 
 

@@ -11,9 +11,10 @@ import pytest
 import cp
 from cp.pki.certificates.server_tls import server_context
 from cp.runtime.settings.kuma_names import VARIABLES, WITHOUT_EFFECT
-from cp.runtime.settings.loader import LEAVES, ConfigError, load
+from cp.runtime.settings.loader import SCHEMA, load
 from cp.runtime.settings.ports import Unusable
 from cp.runtime.settings.schema import Config
+from mesh.formats.settings import SettingsError
 from tests.support.cp.runtime.settings.reads import settings_of, unread
 from tests.support.paths import FIXTURES
 
@@ -41,7 +42,7 @@ def without_effect(path: str) -> bool:
 
 
 def test_each_setting_is_read_or_named_as_without_effect() -> None:
-    assert {path for path, _, _ in settings_of(Config)} >= set(LEAVES)
+    assert {path for path, _, _ in settings_of(Config)} >= set(SCHEMA.settings)
     assert sorted(path for path in unread(Config, sources()) if not without_effect(path)) == []
 
 
@@ -73,7 +74,7 @@ def test_variables_of_kuma_have_an_effect_or_are_named() -> None:
         "KUMA_STORE_POSTGRES_HOST",
         "KUMA_SOMETHING_NEW",
     }
-    assert set(VARIABLES.values()) <= set(LEAVES)
+    assert set(VARIABLES.values()) <= set(SCHEMA.settings)
 
 
 def test_versions_and_ciphers_of_tls(tmp_path: Path) -> None:
@@ -102,5 +103,5 @@ def test_versions_and_ciphers_of_tls(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("cidr", ["x", "10.0.0.0/30", "242.0.0.0/8"])
 def test_networks_of_virtual_addresses(cidr: str) -> None:
-    with pytest.raises(ConfigError, match=r"ipam\.meshService\.cidr"):
+    with pytest.raises(SettingsError, match=r"ipam\.meshService\.cidr"):
         load(None, {"KUMA_IPAM_MESH_SERVICE_CIDR": cidr})

@@ -6,14 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from cp.runtime.settings.loader import LEAVES, ConfigError, load, redacted
+from cp.runtime.settings.loader import SCHEMA, load, redacted
 from cp.runtime.settings.schema import Config
+from mesh.formats.settings import SettingsError
 
 
 def problems(tmp_path: Path, text: str = "", environ: dict[str, str] | None = None) -> list[str]:
     file = tmp_path / "cp.yaml"
     file.write_text(text)
-    with pytest.raises(ConfigError) as caught:
+    with pytest.raises(SettingsError) as caught:
         load(file, environ or {})
     return [line.replace(str(file), "FILE") for line in caught.value.problems]
 
@@ -42,7 +43,7 @@ def test_file_then_kuma_environment_then_ours(tmp_path: Path) -> None:
 
 
 def test_every_setting_can_be_given_by_environment() -> None:
-    assert len({leaf.env for leaf in LEAVES.values()}) == len(LEAVES)
+    assert len({leaf.env for leaf in SCHEMA.settings.values()}) == len(SCHEMA.settings)
     config = load(
         None,
         {
@@ -107,7 +108,7 @@ def test_files_for_meshes_are_kept_apart_from_the_replicas_own(tmp_path: Path) -
         environ = {"RAFTMESH_GENERAL_DATA_SOURCE_DIR": folder, "RAFTMESH_RAFT_TLS_DIR": str(tmp_path / "tls")}
         try:
             load(None, environ)
-        except ConfigError as error:
+        except SettingsError as error:
             return error.problems
         return []
 
@@ -119,7 +120,7 @@ def test_files_for_meshes_are_kept_apart_from_the_replicas_own(tmp_path: Path) -
 
 
 def test_a_file_that_cannot_be_read(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match=r"absent\.yaml: No such file or directory"):
+    with pytest.raises(SettingsError, match=r"absent\.yaml: No such file or directory"):
         load(tmp_path / "absent.yaml", {})
 
 

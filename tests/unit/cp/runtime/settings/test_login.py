@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cp.runtime.settings.loader import ConfigError, load
+from cp.runtime.settings.loader import load
+from mesh.formats.settings import SettingsError
 
 VALID = {"OIDC_ISSUER": "https://id.example", "OIDC_CLIENT_ID": "mesh", "OIDC_MAPPINGS": "[{group: ops}]"}
 
@@ -21,5 +22,5 @@ VALID = {"OIDC_ISSUER": "https://id.example", "OIDC_CLIENT_ID": "mesh", "OIDC_MA
     ],
 )
 def test_refused_settings(changed: dict[str, str], named: str) -> None:
-    with pytest.raises(ConfigError, match=named):
+    with pytest.raises(SettingsError, match=named):
         load(None, {f"RAFTMESH_API_SERVER_AUTHN_{name}": value for name, value in (VALID | changed).items()})
