@@ -82,7 +82,7 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
         "denial-by-tags-denies-nobody": {"xds.envoy.policies.permission:_excludes": returns(False)},
     },
     ("user", "NoKeyWithoutRight"): {
-        "patch-needs-no-right-to-secrets": {"cp.write.needed_secrets:needed_secrets": returns(())},
+        "patch-needs-no-right-to-secrets": {"cp.write.planner:_Planner._authorize_secrets": returns(None)},
     },
     ("user", "OwnRightsOnly"): {
         "condition-with-to-covers-rules": {"cp.auth.roles:_meets": _overlooking_rules},

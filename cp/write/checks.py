@@ -21,6 +21,7 @@ from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
 PROCESS = "Could not process a resource"
+DELETE = "Could not delete a resource"
 
 
 class Allowed(Protocol):

@@ -1,21 +1,18 @@
 """Warns when a write leaves a mesh with mTLS but without a MeshTrafficPermission.
 
 Then the proxies deny all requests between them with status 403, as in Kuma. Whoever enables mTLS seldom expects that,
-so the answer says it before the write (`plan`) and after it (`apply`), with a document that allows all traffic. Only
-that of a transaction: the answer to a single PUT is Kuma's, which has no such warning.
+so the response says it before the write (`plan`) and after it (`apply`), with a document that allows all traffic. Only
+that of a transaction: the response to a single PUT is Kuma's, which has no such warning.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from cp.write.lost_identities import advice
-from mesh.health import permissions, protocols, service_ports
+from mesh.health import permissions, protocols
 from mesh.health.diagnostic import CODES
 from mesh.proxies.coverage import has_issuing_identity, has_mesh_ca
-from mesh.proxies.external_access import is_unreachable
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
 
@@ -26,35 +23,17 @@ PERMISSION = "MeshTrafficPermission"
 _OWN_DOMAIN = "; if a MeshIdentity sets spiffeID.trustDomain, use that as the prefix"
 
 
-def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
-    """The results, with a warning at the first to enable mTLS or delete the last permission. after: the state after
-    the whole transaction, so that one may enable mTLS and allow traffic."""
-    warned: set[str] = set()
-    for result in results:
-        mesh = result.key.name if result.key.kind == "Mesh" else result.key.mesh
-        may_deny = (
-            result.resource is not None
-            if result.key.kind in ("Mesh", "MeshIdentity")
-            else result.key.kind == PERMISSION
-        )
-        added = list(advice(result.resource, after)) if result.resource is not None else []
-        if (
-            result.key.kind == "MeshExternalService"
-            and result.resource
-            and is_unreachable(after, result.resource)
-        ):
-            added.append(f"no proxy can reach it; {CODES['no-egress'][1]}")
-        if result.key.kind == "Dataplane" and result.resource is not None:
-            problems = service_ports.problems_of(after, result.resource)
-            added += [service_ports.warning(name, text, CODES[code][1]) for code, name, text in problems]
-        if may_deny and mesh not in warned and denies_everything(mesh, after):
-            warned.add(mesh)
-            added.append(warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else ""))
-        yield replace(result, warnings=(*result.warnings, *added)) if added else result
+def denial_warning(result: Result, after: View, warned: set[str]) -> Iterator[str]:
+    """Warn at the first result that enables mTLS or deletes the last permission. warned: meshes; it is added to."""
+    kind, mesh = result.key.kind, result.key.mesh or result.key.name
+    may_deny = result.resource is not None if kind in ("Mesh", "MeshIdentity") else kind == PERMISSION
+    if may_deny and mesh not in warned and denies_everything(mesh, after):
+        warned.add(mesh)
+        yield warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else "")
 
 
-def with_mismatches(results: Sequence[Result], after: View) -> list[Result]:
-    """The results, with a warning for each policy that certificates cannot enforce as it is written: at the policy if
+def mismatch_warnings(results: Sequence[Result], after: View) -> dict[ResourceKey, list[str]]:
+    """Return a warning for each policy that certificates cannot enforce as it is written: at the policy if
     it was written, otherwise at the first Mesh or MeshIdentity."""
     keys = [each.key for each in results if each.key.kind in permissions.KINDS]
     warnings: dict[ResourceKey, list[str]] = {}
@@ -68,16 +47,16 @@ def with_mismatches(results: Sequence[Result], after: View) -> list[Result]:
             cause = policy.key if policy.key in written else issuer
             if cause is not None:
                 warnings.setdefault(cause, []).append(_sentence(policy, code, message))
-    return [replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in results]
+    return warnings
 
 
-def with_misfits(results: Sequence[Result], after: View) -> list[Result]:
-    """The results, with a warning for each written setting that does not fit the traffic that its policy selects."""
+def misfit_warnings(results: Sequence[Result], after: View) -> dict[ResourceKey, list[str]]:
+    """Return a warning for each written setting that does not fit the traffic that its policy selects."""
     keys = (each.key for each in results if each.key.kind in protocols.KINDS)
     warnings: dict[ResourceKey, list[str]] = {}
     for misfit in protocols.misfits(after, (policy for key in keys if (policy := after.get(*key)))):
         warnings.setdefault(misfit.policy.key, []).append(_sentence(*misfit))
-    return [replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in results]
+    return warnings
 
 
 def _sentence(policy: Resource, code: str, message: str) -> str:

@@ -1,6 +1,6 @@
 """Never plain text by omission: the proxies that a write leaves without identity (docs/adr/0040).
 
-A plan lists them, and the answer to the write warns of them. In a mesh with a MeshIdentity, the write is refused if
+A plan lists them, and the response to the write warns of them. In a mesh with a MeshIdentity, the write is refused if
 they would use plain text, unless a MeshTLS allows that.
 
 Two writes at once must not each pass the check on a state without the other. So a new proxy depends on the version of
@@ -17,7 +17,7 @@ from typing import NamedTuple
 from mesh.errors import FieldError
 from mesh.formats.pem import certificates_in
 from mesh.kinds.base import required
-from mesh.kinds.security.meshidentity import MESH_IDENTITY, MESH_TRUST
+from mesh.kinds.security.meshidentity import MESH_IDENTITY
 from mesh.proxies.coverage import (
     Gap,
     allows_plain_text,
@@ -35,6 +35,7 @@ NAMED_MAX = 5
 # Each becomes a guard, of which a transaction has a limited number.
 RELIED_ON_MAX = 200
 _FIELDS = {"Mesh": "mtls", "MeshIdentity": "spec.selector", "Dataplane": "labels"}
+KINDS = frozenset(_FIELDS)
 _PERMISSIVE = (
     "{{type: MeshTLS, mesh: {0}, name: permissive, spec: {{rules: [{{default: {{mode: Permissive}}}}]}}}}"
 )
@@ -165,14 +166,18 @@ def identity_warnings(found: Iterable[Unidentified]) -> dict[ResourceKey, list[s
     return warnings
 
 
-def advice(resource: Resource, after: Reader) -> Iterator[str]:
-    """Warnings about a MeshIdentity or MeshTrust that Kuma does not give."""
-    if MESH_IDENTITY.owns(resource) and resource.spec.provider and has_mesh_ca(after, resource.mesh):
+def identity_advice(identity: Resource, after: Reader) -> Iterator[str]:
+    """Warn about a MeshIdentity beside Mesh.mtls, which Kuma does not."""
+    if identity.spec.provider and has_mesh_ca(after, identity.mesh):
         yield (
             "requests may fail while proxies change to this identity, and those that stay with Mesh.mtls accept any "
             "trusted server; `raftmesh mesh migrate-identity` avoids both"
         )
-    for position, bundle in enumerate(resource.spec.ca_bundles) if MESH_TRUST.owns(resource) else ():
+
+
+def trust_advice(trust: Resource, after: Reader) -> Iterator[str]:
+    """Warn about the bundles of a MeshTrust that have no effect, which Kuma does not."""
+    for position, bundle in enumerate(trust.spec.ca_bundles):
         if not certificates_in(required(bundle.pem).value.encode()):
             yield f"spec.caBundles[{position}].pem.value: is no certificate, and has no effect"
 

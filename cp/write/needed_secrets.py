@@ -1,7 +1,7 @@
 """The secrets that a write can disclose or use, and that its author must therefore be allowed to read (ADR 61).
 
 The keys, files and environment of the proxies of a mesh count as its Secrets. What belongs to the
-replicas counts as a GlobalSecret.
+replicas counts as a GlobalSecret. The functions are the hooks of the phase AUTHORIZE (cp/write/hooks.py).
 """
 
 from __future__ import annotations
@@ -13,12 +13,9 @@ import msgspec
 
 from cp.auth.roles import Edit
 from cp.runtime.settings.data_source_files import named_files
+from cp.runtime.settings.schema import Config
 from mesh.formats.log_formats import READS_HOST
-from mesh.kinds.mesh import MESH
-from mesh.kinds.proxies.meshproxypatch import KIND as MESH_PROXY_PATCH
 from mesh.kinds.security.meshidentity import sources_on_replicas
-from mesh.kinds.services.meshexternalservice import MESH_EXTERNAL_SERVICE
-from mesh.kinds.services.others import MESH_OPEN_TELEMETRY_BACKEND
 from mesh.redaction import secret_references
 from mesh.resource import Resource, ResourceKey
 
@@ -32,48 +29,59 @@ class Needed(NamedTuple):
     reason: str
 
 
-def needed_secrets(edit: Edit, admin_port: int) -> Iterator[Needed]:
-    """The secrets that the author of a creation, change or deletion must be allowed to read.
+def of_patch(edit: Edit, config: Config) -> Iterator[Needed]:
+    """Return what is needed to create, change or delete a MeshProxyPatch."""
+    if (patch := edit.after or edit.before) is not None:
+        yield Needed(_secret(patch), "a MeshProxyPatch can read the keys and files of proxies")
 
-    admin_port: the usual port of Envoy's admin interface, whose configuration dump can contain the proxy's token.
-    """
-    resource = edit.after or edit.before
-    assert resource is not None
-    mesh = resource.name if MESH.owns(resource) else resource.mesh
-    of_mesh = ResourceKey("Secret", mesh, "")
-    if MESH_PROXY_PATCH.owns(resource):
-        yield Needed(of_mesh, "a MeshProxyPatch can read the keys and files of proxies")
+
+def of_any_spec(edit: Edit, config: Config) -> Iterator[Needed]:
+    """Return the Secrets that a resource refers to, and all of its mesh if it makes proxies read from their hosts."""
     if edit.after is None:
         return
-    for field, name in secret_references(resource):
-        yield Needed(ResourceKey("Secret", mesh, name), f'{field} refers to the Secret "{name}"')
-    yield from (Needed(of_mesh, reason) for reason in _reads_hosts(resource))
-    for field in _on_replicas(edit.before, resource):
-        yield Needed(_OF_REPLICAS, f"{field} refers to a file or variable of the replicas; use a Secret")
-    if MESH_EXTERNAL_SERVICE.owns(resource) and any(
-        each.port == admin_port for each in resource.spec.endpoints or ()
-    ):
-        # Whatever the address, which may be a name for loopback. A ZoneEgress serves all meshes.
-        yield Needed(
-            _OF_REPLICAS, f"port {admin_port} may be the admin interface of an egress; use another port"
+    for field, name in secret_references(edit.after):
+        yield Needed(_secret(edit.after, name), f'{field} refers to the Secret "{name}"')
+    if reader := READS_HOST.search(msgspec.json.encode(edit.after.spec).decode()):
+        yield Needed(_secret(edit.after), f"{reader[0]}…)% reads from the hosts of proxies; remove it")
+
+
+def of_telemetry_backend(edit: Edit, config: Config) -> Iterator[Needed]:
+    """Return what is needed to let proxies use their OTEL_* variables."""
+    if edit.after is not None and (edit.after.spec.env is None or edit.after.spec.env.mode != "Disabled"):
+        reason = "proxies would send the credentials in their OTEL_* variables there; set spec.env.mode to Disabled"
+        yield Needed(_secret(edit.after), reason)
+
+
+def of_identity(edit: Edit, config: Config) -> Iterator[Needed]:
+    """Return what a MeshIdentity needs even if its sources are unchanged: the author chooses its trust domain."""
+    if edit.after is not None:
+        yield from map(_on_replicas, sources_on_replicas(edit.after))
+
+
+def of_mesh(edit: Edit, config: Config) -> Iterator[Needed]:
+    """Return what is needed to name a new file in a Mesh."""
+    if edit.after is not None:
+        known = set(named_files(edit.before).values()) if edit.before is not None else set()
+        yield from (
+            _on_replicas(field) for field, name in named_files(edit.after).items() if name not in known
         )
 
 
-def _reads_hosts(resource: Resource) -> Iterator[str]:
-    """How a resource makes proxies send something of their hosts to a server that it names."""
-    spec = resource.spec
-    if found := READS_HOST.search(msgspec.json.encode(spec).decode()):
-        yield f"{found[0]}…)% reads from the hosts of proxies; remove it"
-    if MESH_OPEN_TELEMETRY_BACKEND.owns(resource) and (spec.env is None or spec.env.mode != "Disabled"):
-        yield "proxies would send the credentials in their OTEL_* variables there; set spec.env.mode to Disabled"
+def of_external_service(edit: Edit, config: Config) -> Iterator[Needed]:
+    """Return what is needed for the usual port of Envoy's admin interface, which can show the proxy's token.
+
+    The address does not matter, since it may be a name for loopback. A ZoneEgress serves all meshes.
+    """
+    port = config.bootstrap_server.params.admin_port
+    if edit.after is not None and any(each.port == port for each in edit.after.spec.endpoints or ()):
+        yield Needed(_OF_REPLICAS, f"port {port} may be the admin interface of an egress; use another port")
 
 
-def _on_replicas(before: Resource | None, after: Resource) -> Iterator[str]:
-    """The fields that name a file or variable of the replicas, which may hold the key of another mesh."""
-    if (
-        after.kind == "MeshIdentity"
-    ):  # even if unchanged: the author chooses the trust domain for which it signs
-        yield from sources_on_replicas(after)
-    if after.kind == "Mesh":
-        known = set(named_files(before).values()) if before is not None else set()
-        yield from (field for field, name in named_files(after).items() if name not in known)
+def _secret(resource: Resource, name: str = "") -> ResourceKey:
+    """A Secret of the mesh of a resource, which may be the Mesh itself."""
+    return ResourceKey("Secret", resource.name if resource.kind == "Mesh" else resource.mesh, name)
+
+
+def _on_replicas(field: str) -> Needed:
+    """A file or variable of the replicas may hold the key of another mesh."""
+    return Needed(_OF_REPLICAS, f"{field} refers to a file or variable of the replicas; use a Secret")

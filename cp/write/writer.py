@@ -35,7 +35,8 @@ from cp.runtime.view.live import LiveView
 from cp.write.backpressure import Backpressure
 from cp.write.checks import Allowed, precondition_failed
 from cp.write.operations import Operation, Result
-from cp.write.planner import Plan, plan
+from cp.write.plan import Plan
+from cp.write.planner import plan
 from mesh.registry import Kind
 from mesh.resource import ResourceKey
 from mesh.view import View

@@ -24,11 +24,12 @@ from cp.observability.traffic.ended_calls import ended_calls
 from cp.observability.traffic.limits import CALLS_DEFAULT_S, ENDED_CALLS_MAX
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
-from cp.write.denied_traffic import with_warnings
 from cp.write.field_diff import field_changes
+from cp.write.hooks import with_warnings
 from cp.write.impact import Impact, Impacts, ProxyChange, meshes_of
 from cp.write.operations import Operation
-from cp.write.planner import Plan, plan
+from cp.write.plan import Plan
+from cp.write.planner import plan
 from cp.write.writer import checked
 from mesh.documents.codec import to_document
 from mesh.records import IDENTITY_ARRIVALS

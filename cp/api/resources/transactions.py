@@ -31,7 +31,7 @@ from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents
 from cp.problems import Problem, not_valid
-from cp.write.denied_traffic import with_warnings
+from cp.write.hooks import with_warnings
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid

@@ -21,7 +21,8 @@ from cp.problems import Problem
 from cp.runtime.settings.loader import load
 from cp.runtime.settings.schema import Config
 from cp.write.operations import PutOp
-from cp.write.planner import Plan, plan
+from cp.write.plan import Plan
+from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid

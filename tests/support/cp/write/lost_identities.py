@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from chaos.stored_resources import view_of
 from cp.runtime.settings.loader import load
-from cp.write.denied_traffic import with_warnings
+from cp.write.hooks import with_warnings
 from cp.write.operations import Operation
-from cp.write.planner import Plan, plan
+from cp.write.plan import Plan
+from cp.write.planner import plan
 from cp.write.writer import allow_everything
 from tests.support.identity.documents import Document
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.write.denied_traffic import with_warnings
+from cp.write.hooks import with_warnings
 from cp.write.operations import PutOp
 from mesh.health.diagnosis import unserved_inbounds
 from tests.support.cp.write.lost_identities import planned

@@ -1,0 +1,205 @@
+"""What is special about writing each kind: one table of hooks for each phase of a client's write (ADR 87).
+
+for each operation       AUTHORIZE      the secrets that its author must be allowed to read
+                         VALIDATE       the errors of a put, beyond those that admission finds; VALIDATE_DELETE
+                                        those of a deletion
+                         WARN           the warnings of a put
+                         AFTER_PUT      further writes of the same transaction
+                         BEFORE_DELETE  the same for a deletion, which these hooks may also refuse
+once, on the result      CHECK          refuses the whole transaction, or adds guards and warnings
+for the response         ADVISE         warnings that only the response to a transaction or a dry run has
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+
+from cp.auth.roles import ROLE_KINDS, Edit
+from cp.problems import not_valid
+from cp.runtime.settings.data_source_files import file_faults
+from cp.runtime.settings.external_services import unusable_authorities
+from cp.runtime.settings.schema import Config
+from cp.write import denied_traffic, lost_identities, needed_secrets
+from cp.write.checks import DELETE, PROCESS
+from cp.write.kuma_zones import not_for_kuma
+from cp.write.operations import Result
+from cp.write.plan import Plan, RequestedUpdate
+from cp.write.provided_authorities import authority_faults
+from mesh import write_hooks
+from mesh.admission.admit import complete
+from mesh.admission.defaults import default_policies
+from mesh.admission.validation import validate_delete
+from mesh.errors import FieldError
+from mesh.health import permissions, protocols, service_ports
+from mesh.health.diagnostic import CODES
+from mesh.health.log_files import log_file_warnings
+from mesh.health.outbounds import unreachable_outbounds
+from mesh.proxies.external_access import is_unreachable
+from mesh.reader import Reader
+from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
+from mesh.resource import Resource
+from mesh.view import View
+from mesh.write_hooks import ALL_KINDS, Hooks
+from raftstore.types import Absent, Key
+from xds.envoy.policies import proxypatch_values
+
+ZONE_CONNECTED = FieldError(
+    "zone", "unable to delete Zone, Zone CP is still connected, please shut it down first"
+)
+
+# --- validating and warning --------------------------------------------------------------------
+
+
+def _mesh_errors(plan: Plan, update: RequestedUpdate) -> Iterator[FieldError]:
+    """Find the files and external CAs that the settings do not allow."""
+    if update.admitted.step == "resource":
+        yield from file_faults(update.resource, plan.config.general.data_source_dir)
+        yield from unusable_authorities(update.resource, plan.config)
+
+
+def _patch_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
+    """Find what Envoy would refuse."""
+    return proxypatch_values.faults(update.resource.spec, plan.patch_budget)
+
+
+def _role_warnings(plan: Plan, role: Resource) -> Iterator[str]:
+    if plan.config.access.type == "static":
+        yield f"access.type is static: {role.kind} has no effect; set it to rbac"
+
+
+def _kuma_warnings(plan: Plan, resource: Resource) -> Iterable[str]:
+    return not_for_kuma(resource, plan.view) if plan.is_global and not plan.own else ()
+
+
+# --- adding writes -----------------------------------------------------------------------------
+
+
+def _add_default_policies(plan: Plan, update: RequestedUpdate) -> None:
+    """Write the default policies in the same transaction, so that the mesh never exists without them."""
+    if update.previous is not None or not update.operation.initial_policies:
+        return
+    for policy in default_policies(update.resource):
+        if plan.view.get(*policy.key) is None:
+            plan.guard(Absent(Key(*policy.key)))
+            plan.put(complete(policy, plan.control_plane))
+
+
+def _refuse_mesh_in_use(plan: Plan, mesh: Resource) -> None:
+    if not plan.config.store.unsafe_delete and (errors := validate_delete(mesh, plan.view)):
+        raise not_valid(DELETE, errors)
+
+
+def _begin_zone_removal(plan: Plan, zone: Resource) -> None:
+    """What came from the zone is removed afterwards, in transactions of limited size (cp/zones/removal.py)."""
+    insight = plan.view.get("ZoneInsight", "", zone.name)
+    if insight is not None and insight.spec.is_online and not plan.config.store.unsafe_delete:
+        raise not_valid(DELETE, [ZONE_CONNECTED])
+    if plan.is_global:
+        plan.put(ZONE_REMOVAL.resource("pending", zone.name))
+
+
+# --- checking the transaction ------------------------------------------------------------------
+
+
+def _check_provided_cas(plan: Plan) -> None:
+    """Check the provided CAs of each written Mesh, whose Secrets the same transaction may write."""
+    for position, result in enumerate(() if plan.own else plan.results):
+        mesh = result.resource if result.key.kind == "Mesh" else None
+        if mesh is not None and (errors := list(authority_faults(mesh, plan.view))):
+            title = f"Could not {'create' if result.created else 'update'} a resource"
+            raise plan.located(not_valid(title, errors), position)
+
+
+def _check_identities(plan: Plan) -> None:
+    """Refuse a transaction that leads to plain text by omission; note which proxies it leaves without identity."""
+    base = plan.base
+    written = [result.key for result in plan.results if lost_identities.may_matter(base, result.key)]
+    if not written:
+        return
+    view, on_global = plan.view, plan.is_global
+    plan.unidentified = lost_identities.without_identity(base, view, written, on_global=on_global)
+    if errors := list(lost_identities.plain_text_faults(base, view, plan.unidentified, on_global=on_global)):
+        raise not_valid(PROCESS, errors)
+    # Conflict with the transactions that would have changed this result.
+    issuers = sorted(lost_identities.issuers_of_arrivals(base, view, written))
+    records = map(IDENTITY_ARRIVALS.key, lost_identities.narrowed_meshes(base, view, written))
+    for key in (*(each.key for each in lost_identities.relied_on(base, written)), *issuers, *records):
+        plan.depend_on(key)
+    for mesh in sorted({key.mesh or key.name for key in issuers}):
+        plan.put(IDENTITY_ARRIVALS.resource("written", mesh))
+    plan.warn(lost_identities.identity_warnings(plan.unidentified))
+
+
+# --- advising ----------------------------------------------------------------------------------
+
+
+def _egress_advice(service: Resource, after: Reader) -> Iterator[str]:
+    if is_unreachable(after, service):
+        yield f"no proxy can reach it; {CODES['no-egress'][1]}"
+
+
+def _port_advice(proxy: Resource, after: View) -> Iterator[str]:
+    for code, name, text in service_ports.problems_of(after, proxy):
+        yield service_ports.warning(name, text, CODES[code][1])
+
+
+def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
+    """Return the results with the warnings of ADVISE, and one for each mesh that now denies all traffic.
+
+    Args:
+        after: The state after the whole transaction, so that one may enable mTLS and allow traffic.
+    """
+    warned: set[str] = set()
+    for result in results:
+        written = result.resource
+        added = [text for hook in ADVISE.of(written.kind) for text in hook(written, after)] if written else []
+        added += denied_traffic.denial_warning(result, after, warned)
+        yield replace(result, warnings=(*result.warnings, *added)) if added else result
+
+
+# --- the tables --------------------------------------------------------------------------------
+
+AUTHORIZE: Hooks[Callable[[Edit, Config], Iterable[needed_secrets.Needed]]] = Hooks(
+    ("MeshProxyPatch", needed_secrets.of_patch),
+    (ALL_KINDS, needed_secrets.of_any_spec),
+    ("MeshOpenTelemetryBackend", needed_secrets.of_telemetry_backend),
+    ("MeshIdentity", needed_secrets.of_identity),
+    ("Mesh", needed_secrets.of_mesh),
+    ("MeshExternalService", needed_secrets.of_external_service),
+)
+VALIDATE: Hooks[Callable[[Plan, RequestedUpdate], Iterable[FieldError]]] = Hooks(
+    ("Mesh", _mesh_errors),
+    ("MeshProxyPatch", _patch_errors),
+)
+VALIDATE_DELETE: Hooks[Callable[[Resource, Reader], Iterable[FieldError]]] = Hooks(
+    ("Secret", validate_delete)
+)
+WARN: Hooks[Callable[[Plan, Resource], Iterable[str]]] = Hooks(
+    (ROLE_KINDS, _role_warnings),
+    ("MeshProxyPatch", lambda _, patch: proxypatch_values.warnings(patch.spec)),
+    (ALL_KINDS, lambda plan, policy: log_file_warnings(policy, plan.config.defaults.access_log_dirs)),
+    ("Dataplane", lambda plan, proxy: unreachable_outbounds(proxy, plan.view)),
+    (ALL_KINDS, _kuma_warnings),
+)
+AFTER_PUT: Hooks[Callable[[Plan, RequestedUpdate], None]] = Hooks(
+    ("Mesh", _add_default_policies),
+    *write_hooks.AFTER_PUT,
+)
+BEFORE_DELETE: Hooks[Callable[[Plan, Resource], None]] = Hooks(
+    ("Mesh", _refuse_mesh_in_use),
+    ("Zone", _begin_zone_removal),
+    *write_hooks.BEFORE_DELETE,
+)
+CHECK: Hooks[Callable[[Plan], None]] = Hooks(
+    ("Mesh", _check_provided_cas),
+    (lost_identities.KINDS, _check_identities),
+    (permissions.KINDS, lambda plan: plan.warn(denied_traffic.mismatch_warnings(plan.results, plan.view))),
+    (protocols.KINDS, lambda plan: plan.warn(denied_traffic.misfit_warnings(plan.results, plan.view))),
+)
+ADVISE: Hooks[Callable[[Resource, View], Iterable[str]]] = Hooks(
+    ("MeshIdentity", lost_identities.identity_advice),
+    ("MeshTrust", lost_identities.trust_advice),
+    ("MeshExternalService", _egress_advice),
+    ("Dataplane", _port_advice),
+)

@@ -1,0 +1,104 @@
+"""The transaction that a client's write becomes, while it is under construction."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from cp.problems import Problem
+from cp.runtime.settings.schema import Config
+from cp.write.checks import control_plane_of
+from cp.write.lost_identities import Unidentified
+from cp.write.operations import Operation, PutOp, Result, located
+from kds.submission import put_of, unchanged
+from mesh.admission.admit import AdmissionResult
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import Change, View
+from mesh.write_hooks import Update
+from raftstore.types import AbsentScope, Delete, DeleteScope, Guard, Key, Scope, Write
+from xds.envoy.policies import proxypatch_values
+
+
+@dataclass(frozen=True, slots=True)
+class RequestedUpdate(Update):
+    """An update that a client has asked for."""
+
+    operation: PutOp
+    admitted: AdmissionResult
+
+
+class Plan:
+    """Implements `mesh.write_hooks.Draft`.
+
+    Attributes:
+        base: The state on which the plan is based.
+        own: The control plane itself writes, so the restrictions of the API do not apply.
+        expected: For each guard that is a client's precondition, by position, its resource. If any other guard fails,
+            the cause is a race, and the write is planned again.
+    """
+
+    def __init__(self, base: View, operations: Sequence[Operation], config: Config, *, own: bool) -> None:
+        self.base, self.base_index = base, base.index
+        self.operations, self.config, self.own = operations, config, own
+        self.control_plane = control_plane_of(config, base)
+        self.is_global = config.mode == "global"
+        self.patch_budget = proxypatch_values.Budget()
+        self.guards: list[Guard] = []
+        self._guarded: set[Guard] = set()
+        self.writes: list[Write] = []
+        self.results: list[Result] = []
+        self.unidentified: list[Unidentified] = []
+        self.expected: dict[int, ResourceKey] = {}
+        self._view = base
+        self._changed: list[Change] = []  # not yet in the view: most plans end before it is read
+
+    @property
+    def view(self) -> View:
+        """The state after the operations so far."""
+        if self._changed:
+            self._view, _ = self._view.with_changes(self._view.index, self._changed)
+            self._changed = []
+        return self._view
+
+    def guard(self, guard: Guard, expected: ResourceKey | None = None) -> None:
+        """Make the transaction depend on `guard`. Idempotent."""
+        if guard in self._guarded:
+            return
+        self._guarded.add(guard)
+        if expected is not None:
+            self.expected[len(self.guards)] = expected
+        self.guards.append(guard)
+
+    def depend_on(self, key: ResourceKey) -> None:
+        """See Draft."""
+        self.guard(unchanged(self.base, key))
+
+    def put(self, resource: Resource) -> None:
+        """See Draft."""
+        self.writes.append(put_of(resource))
+        self._changed.append((resource.key, resource))
+
+    def delete(self, key: ResourceKey) -> None:
+        """See Draft."""
+        self.writes.append(Delete(Key(*key)))
+        self._changed.append((key, None))
+
+    def delete_contents(self, mesh: str) -> None:
+        """See Draft."""
+        view = self.view
+        if not self.config.store.unsafe_delete:
+            self.guard(AbsentScope(Scope("Dataplane", mesh)))
+        self.writes.append(DeleteScope(Scope(None, mesh)))
+        kinds = (kind.name for kind in KINDS.values() if kind.scope == "mesh")
+        self._changed += [(each.key, None) for kind in kinds for each in view.list(kind, mesh)]
+
+    def warn(self, warnings: Mapping[ResourceKey, Sequence[str]]) -> None:
+        """Add warnings to the results with these keys."""
+        self.results = [
+            replace(each, warnings=(*each.warnings, *warnings.get(each.key, ()))) for each in self.results
+        ]
+
+    def located(self, problem: Problem, position: int) -> Problem:
+        """Return the error of the operation at a position; it names the operation if there are several."""
+        return located(problem, position, self.operations[position]) if len(self.operations) > 1 else problem

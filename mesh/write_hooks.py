@@ -1,0 +1,99 @@
+"""Hooks by kind, and those that run for every write of a resource, whoever writes it (ADR 87).
+
+Two planners turn changes into transactions: cp/write/planner.py those of clients, and kds/apply/batch.py the copies
+from other clusters. Each adds its own hooks to the tables of this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
+from typing import Generic, Protocol, TypeVar
+
+from mesh.proxies import mtls_rollout
+from mesh.records import IDENTITY_ARRIVALS, MTLS_STEP
+from mesh.registry import KINDS
+from mesh.resource import Resource, ResourceKey
+from mesh.view import View
+
+F = TypeVar("F", covariant=True)
+ALL_KINDS = frozenset(KINDS)
+
+
+class Hooks(Generic[F]):
+    """The hooks of one phase, as rows of a kind (or several) and a function. They run in the order of the rows."""
+
+    def __init__(self, *rows: tuple[str | Collection[str], F]) -> None:
+        self._rows = [
+            (frozenset((kinds,) if isinstance(kinds, str) else kinds), hook) for kinds, hook in rows
+        ]
+        if unknown := {kind for kinds, _ in self._rows for kind in kinds} - ALL_KINDS:
+            raise ValueError(f"hooks for unknown kinds: {', '.join(sorted(unknown))}")
+        self._by_kind = {kind: self.of_any({kind}) for kind in KINDS}
+
+    def __iter__(self) -> Iterator[tuple[frozenset[str], F]]:
+        return iter(self._rows)
+
+    def of(self, kind: str) -> tuple[F, ...]:
+        """Return the hooks of a kind."""
+        return self._by_kind[kind]
+
+    def of_any(self, kinds: Collection[str]) -> tuple[F, ...]:
+        """Return each hook that concerns at least one of these kinds, once."""
+        return tuple(hook for concerned, hook in self._rows if not concerned.isdisjoint(kinds))
+
+
+class Draft(Protocol):
+    """A transaction under construction, to which hooks add. What they add runs no further hooks."""
+
+    @property
+    def view(self) -> View:
+        """The state after the writes so far."""
+
+    @property
+    def is_global(self) -> bool:
+        """Whether the transaction is for the log of Global."""
+
+    def depend_on(self, key: ResourceKey) -> None:
+        """Let the transaction fail if another writer creates, changes or deletes a resource first."""
+
+    def put(self, resource: Resource) -> None:
+        """Add a write."""
+
+    def delete(self, key: ResourceKey) -> None:
+        """Add a deletion."""
+
+    def delete_contents(self, mesh: str) -> None:
+        """Delete everything in a mesh. Unless it may have proxies, let the transaction fail if one joins first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """A resource that is created or replaced. previous: None if it is created."""
+
+    previous: Resource | None
+    resource: Resource
+
+
+def _begin_mtls_rollout(draft: Draft, update: Update) -> None:
+    """Write the first step together with the Mesh if running proxies have to switch mTLS on or off."""
+    if update.previous is None or draft.is_global:  # Global serves no proxies, so nothing would end the step
+        return
+    key = MTLS_STEP.key(update.resource.name)
+    if (
+        draft.view.get(*key) is not None
+    ):  # the rollout changes its direction, unless it ends before this write
+        draft.depend_on(key)
+    elif (record := mtls_rollout.first_record(draft.view, update.previous, update.resource)) is not None:
+        draft.depend_on(key)
+        draft.put(record)
+
+
+def _delete_with_mesh(draft: Draft, mesh: Resource) -> None:
+    draft.delete_contents(mesh.name)
+    if IDENTITY_ARRIVALS.stored(draft.view, mesh.name) is not None:
+        draft.delete(IDENTITY_ARRIVALS.key(mesh.name))
+
+
+AFTER_PUT: Hooks[Callable[[Draft, Update], None]] = Hooks(("Mesh", _begin_mtls_rollout))
+BEFORE_DELETE: Hooks[Callable[[Draft, Resource], None]] = Hooks(("Mesh", _delete_with_mesh))
