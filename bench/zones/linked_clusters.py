@@ -11,7 +11,7 @@ from functools import cache
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
 from cp.runtime.view.live import LiveView
-from kds.events.link import Cluster, Link
+from kds.events.link import Cluster, EventLink
 from mesh.resource import Resource
 from raftstore.state.records import State
 
@@ -69,7 +69,7 @@ class Wire:
         self.bytes = 0
         self._queues: tuple[asyncio.Queue[bytes], asyncio.Queue[bytes]] = (asyncio.Queue(), asyncio.Queue())
 
-    async def run(self, link: Link, end: int) -> None:
+    async def run(self, link: EventLink, end: int) -> None:
         """Run a link at one end (0 or 1)."""
 
         async def send(message: bytes) -> None:
@@ -90,8 +90,8 @@ async def exchange(one: BenchCluster, zone: BenchCluster) -> int:
     """
     wire, last = Wire(), one.store.state.index
     ends = [
-        asyncio.ensure_future(wire.run(Link(one.cluster, "zone", is_global=True), 0)),
-        asyncio.ensure_future(wire.run(link := Link(zone.cluster, "zone", is_global=False), 1)),
+        asyncio.ensure_future(wire.run(EventLink(one.cluster, "zone", is_global=True), 0)),
+        asyncio.ensure_future(wire.run(link := EventLink(zone.cluster, "zone", is_global=False), 1)),
     ]
     try:
         while link.status().received_position < last:

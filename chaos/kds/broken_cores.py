@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import Any
 
 from chaos.kds.simulated_link import Build
+from kds.apply.batch import Batch
+from kds.apply.lists import Message, ReceivedCopies, Result
 from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoded
 from kds.kuma.subscribing import Received, SubscribingSession
-from kds.received_copies import CopyChange, Judgement, Message, ReceivedCopies
-from mesh.reader import Reader
 from mesh.records.links import Held
 from mesh.view import Changes, View
 
@@ -34,9 +34,9 @@ class DeletesOnDisconnect(Build):
         return [Message(kind, [], is_complete=True) for kind in kinds]
 
     class copies(ReceivedCopies):
-        def _missing(self, reader: Reader, kind: str, allowed: int) -> tuple[list[CopyChange], Held | None]:
-            is_end = not self._complete[kind]
-            return super()._missing(reader, kind, 1_000_000 if is_end else allowed)
+        def _delete_missing(self, batch: Batch, view: View, kind: str, allowed: int) -> Held | None:
+            is_end = not self._lists[kind]
+            return super()._delete_missing(batch, view, kind, 1_000_000 if is_end else allowed)
 
 
 class LosesChanges(Build):
@@ -109,8 +109,8 @@ class DeletesWhatWasLost(Build):
     name = "kds-deletes-what-the-peer-lost"
 
     class copies(ReceivedCopies):
-        def judge(self, reader: Reader, message: Message, allowed: int = 0) -> Judgement:
-            return super().judge(reader, message, 1_000_000)
+        def reconcile(self, view: View, message: Message, allowed: int = 0) -> Result:
+            return super().reconcile(view, message, 1_000_000)
 
 
 class RepeatsWhatWasRefused(Build):

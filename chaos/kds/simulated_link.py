@@ -17,13 +17,13 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
+from kds.apply.lists import Message, ReceivedCopies, Result
 from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.messages import DeltaRequest
 from kds.kuma.node import make_node, receiver_of
 from kds.kuma.subscribing import Received, SubscribingSession
-from kds.received_copies import Judgement, Message, ReceivedCopies
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.sent import all_copies
@@ -140,9 +140,9 @@ class Link:
         """The end of a call; a write may be finished afterwards."""
         self.is_connected = False
         if self.writes and self.random.random() < 0.5:
-            self.apply(self.copies.judge(self.target, self.writes[0].message))
+            self.apply(self.copies.reconcile(self.target, self.writes[0].message))
         for message in self.build.call_ended(self.kinds):
-            self.apply(self.copies.judge(self.target, message))
+            self.apply(self.copies.reconcile(self.target, message))
 
     def load(self) -> None:
         """The side with the resources reads some more of its log."""
@@ -169,10 +169,10 @@ class Link:
         if not self.writes:
             return
         received = self.writes.popleft()
-        judgement = self.copies.judge(self.target, received.message)
-        self.apply(judgement)
+        result = self.copies.reconcile(self.target, received.message)
+        self.apply(result)
         self.written.add(received.nonce)
-        self.answer(self.subscribing.stored(received, judgement.refused, judgement.held))
+        self.answer(self.subscribing.stored(received, result.refused, result.held))
         if received.message.is_complete and not self.subscribing.waiting and not self.writes:
             self.copies.settle()
             self.retry(allowed=0)
@@ -188,14 +188,14 @@ class Link:
                 raise Broken(f"{message.type_url}: acknowledged before it was written")
             self.requests.append(request)
 
-    def apply(self, judgement: Judgement) -> None:
-        for change in judgement.changes:
+    def apply(self, result: Result) -> None:
+        for change in result.changes:
             stored = self.target.get(*change.key)
             if change.new is None and stored is not None and stored.display_name in KEPT:
                 raise Broken(
                     f"{change.key.kind} {stored.display_name} was deleted, but still exists at its source"
                 )
-        self.target = self.changed(self.target, ((each.key, each.new) for each in judgement.changes))[0]
+        self.target = self.changed(self.target, ((each.key, each.new) for each in result.changes))[0]
 
     # --- changes -------------------------------------------------------------------------
 

@@ -8,7 +8,7 @@ from msgspec import structs
 
 from kds.events.differences import Differences
 from kds.events.frames import Commit, Compare, Frame
-from kds.events.link import Link
+from kds.events.link import EventLink
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender
 from kds.events.session import Session
@@ -32,7 +32,7 @@ class _PositionLater(Receiver):
         if txn is None or len(txn.writes) == 1:
             return txn
         events = structs.replace(txn, writes=txn.writes[:-1], guards=())
-        position = structs.replace(txn, writes=txn.writes[-1:])
+        position = structs.replace(txn, writes=txn.writes[-1:], guards=txn.guards[:1])
         return self._in_turn(events, position)
 
     def _in_turn(self, events: Txn, position: Txn) -> Txn:
@@ -142,9 +142,9 @@ class Build:
     receiver: type[Receiver] = Receiver
 
     @property
-    def link(self) -> type[Link]:
+    def link(self) -> type[EventLink]:
         session = type("_Session", (Session,), {"sender_type": self.sender, "receiver_type": self.receiver})
-        return type("_Link", (Link,), {"session_type": session})
+        return type("_Link", (EventLink,), {"session_type": session})
 
 
 RIGHT = Build("right")

@@ -11,7 +11,7 @@ from typing import Any
 from chaos.memory.store import MemoryStore
 from chaos.zones.broken_links import RIGHT, Build
 from cp.runtime.view.live import LiveView
-from kds.events.link import Cluster, Link
+from kds.events.link import Cluster, EventLink
 from raftstore.errors import Unavailable, UnknownOutcome
 from raftstore.limits import RESTORE_EPOCH_GAP
 from raftstore.port import Checksum, Status
@@ -84,7 +84,7 @@ class Replica:
             replica=f"{cluster.name}-{number}",
         )
         self.tasks: dict[asyncio.Task[Any], None] = {}  # in order, so that a seed repeats
-        self.links: list[Link] = []
+        self.links: list[EventLink] = []
         self.spawn(self.live.run())
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
@@ -93,7 +93,7 @@ class Replica:
         task.add_done_callback(self.tasks.pop)
         return task
 
-    def link(self, zone: str, *, is_global: bool) -> Link:
+    def link(self, zone: str, *, is_global: bool) -> EventLink:
         link = self._build.link(self._own, zone, is_global=is_global)
         self.links.append(link)
         return link

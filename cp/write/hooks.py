@@ -35,6 +35,7 @@ from mesh.health import permissions, protocols, service_ports
 from mesh.health.diagnostic import CODES
 from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
+from mesh.kinds.zone import ZONE_INSIGHT
 from mesh.proxies.external_access import is_unreachable
 from mesh.reader import Reader
 from mesh.records import IDENTITY_ARRIVALS, ZONE_REMOVAL
@@ -92,7 +93,7 @@ def _refuse_mesh_in_use(plan: Plan, mesh: Resource) -> None:
 
 def _begin_zone_removal(plan: Plan, zone: Resource) -> None:
     """What came from the zone is removed afterwards, in transactions of limited size (cp/zones/removal.py)."""
-    insight = plan.view.get("ZoneInsight", "", zone.name)
+    insight = ZONE_INSIGHT.get(plan.view, "", zone.name)
     if insight is not None and insight.spec.is_online and not plan.config.store.unsafe_delete:
         raise not_valid(DELETE, [ZONE_CONNECTED])
     if plan.is_global:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from mesh.errors import FieldError
 from mesh.formats.pem import certificates_in
 from mesh.kinds.base import required
-from mesh.kinds.security.meshidentity import MESH_IDENTITY
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, MeshIdentity, MeshTrust
 from mesh.proxies.coverage import (
     Gap,
     allows_plain_text,
@@ -166,7 +166,7 @@ def identity_warnings(found: Iterable[Unidentified]) -> dict[ResourceKey, list[s
     return warnings
 
 
-def identity_advice(identity: Resource, after: Reader) -> Iterator[str]:
+def identity_advice(identity: Resource[MeshIdentity], after: Reader) -> Iterator[str]:
     """Warn about a MeshIdentity beside Mesh.mtls, which Kuma does not."""
     if identity.spec.provider and has_mesh_ca(after, identity.mesh):
         yield (
@@ -175,7 +175,7 @@ def identity_advice(identity: Resource, after: Reader) -> Iterator[str]:
         )
 
 
-def trust_advice(trust: Resource, after: Reader) -> Iterator[str]:
+def trust_advice(trust: Resource[MeshTrust], after: Reader) -> Iterator[str]:
     """Warn about the bundles of a MeshTrust that have no effect, which Kuma does not."""
     for position, bundle in enumerate(trust.spec.ca_bundles):
         if not certificates_in(required(bundle.pem).value.encode()):

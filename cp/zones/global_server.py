@@ -23,7 +23,7 @@ from cp.zones.connection import EVENTS
 from cp.zones.reports import Reporter
 from kds.events import renewal
 from kds.events import server as events
-from kds.events.link import Link
+from kds.events.link import EventLink
 from kds.kuma.global_server import GlobalServer
 from mesh.view import View
 from raftstore.port import Store
@@ -85,7 +85,7 @@ class ZoneServer:
         """Add the event stream, and the renewal of tokens, for zones that run raftmesh."""
 
         @contextlib.asynccontextmanager
-        async def admit(context: Any) -> AsyncIterator[Link]:
+        async def admit(context: Any) -> AsyncIterator[EventLink]:
             async with (
                 self._grpc.opened(EVENTS, context) as call,
                 self.reporter.side.link(call) as link,

@@ -29,8 +29,8 @@ from cp.zones.claims import Claims, NotOwner, is_guest, is_holder
 from cp.zones.connection import EVENTS, ZoneConnection
 from cp.zones.link_target import expiry_of
 from cp.zones.subscriptions import holder
-from kds.copy_writer import CopyWriter, Destination
-from kds.events.link import Cluster, Link
+from kds.apply.writer import CopyWriter, Destination
+from kds.events.link import Cluster, EventLink
 from kds.events.renewal import NOT_RENEWABLE, Renewed
 from kds.kuma import messages
 from kds.kuma.answering import AnsweringSession
@@ -126,7 +126,7 @@ class GlobalSide:
                 await self._inspect(call)
 
     @contextlib.asynccontextmanager
-    async def link(self, call: ZoneCall) -> AsyncIterator[Link]:
+    async def link(self, call: ZoneCall) -> AsyncIterator[EventLink]:
         """The link with a zone that runs raftmesh, for its event stream. Raises CallRefused."""
         with self._connected(call) as connection, self._holding(connection, call):
             await self._takeovers.record(call.zone, announced(self._live.view, call.headers))
@@ -142,8 +142,8 @@ class GlobalSide:
             here = Cluster(
                 store=self._store, live=self._live, id=cluster, release=version(), replica=self._node_id
             )
-            connection.link = Link(here, call.zone, is_global=True, notice=notice)
-            yield connection.link
+            link = connection.link = EventLink(here, call.zone, is_global=True, notice=notice)
+            yield link
 
     async def check_health(self, call: ZoneCall) -> float:
         is_of_zone = self._may_be_separate(call)
@@ -309,6 +309,12 @@ class GlobalSide:
         for older in self.of(connection.zone):
             if older is not connection and older.claimed.is_set():
                 older.end("CANCELLED", SUPERSEDED)
+        known, kuma = LINK_STATUS.get(self._live.view, connection.zone), connection.kuma
+        kuma.peer, kuma.peer_version = (
+            subscription.zone_instance_id or connection.peer,
+            introduced.version.version,
+        )
+        kuma.held = known.held if known else ()
         connection.claimed.set()
         self._report(connection.zone)
         log.info(
@@ -343,7 +349,7 @@ class GlobalSide:
             await self._live.wait_for(self._live.index + 1, ALONE_S)
         rule = partial(ToZone, signing_keys=self._admission.gets_signing_keys(zone))
         session = AnsweringSession("global", FROM_GLOBAL, rule, self._encoder, zone, self._message_bytes_max)
-        connection.sending = session
+        connection.kuma.sending = session
         read = _after([first], call)
         await answer(session, self._live, read, call.write, lambda: self._progress(zone))
 
@@ -369,15 +375,10 @@ class GlobalSide:
             guards=(Exists(Key("Zone", "", zone)),),
         )
         known = LINK_STATUS.get(self._live.view, zone)
-        connection.copies = CopyWriter(zone, FromZone(zone), destination, known.held if known else ())
-        connection.receiving = session
+        copies = CopyWriter(zone, FromZone(zone), destination, known.held if known else ())
+        connection.kuma.receiving, connection.kuma.copies = session, copies
         await subscribe(
-            connection.receiving,
-            connection.copies,
-            self._live,
-            _after(unread, call),
-            call.write,
-            lambda: self._progress(zone),
+            session, copies, self._live, _after(unread, call), call.write, lambda: self._progress(zone)
         )
 
     async def _inspect(self, call: ZoneCall) -> None:

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from cp.auth.tokens import of_dataplanes
-from kds.received_copies import CopyChange
+from kds.apply.batch import CopyChange
 from mesh.admission import labels
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import decode

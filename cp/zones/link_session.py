@@ -1,4 +1,4 @@
-"""One connection of this zone to Global, in whichever language Global speaks."""
+"""One connection of this zone to Global, in whichever protocol Global speaks."""
 
 from __future__ import annotations
 
@@ -7,8 +7,6 @@ import contextlib
 import dataclasses
 import json
 import uuid
-from collections.abc import Iterator
-from itertools import islice
 
 import grpc.aio
 from msgspec.structs import replace
@@ -20,12 +18,12 @@ from cp.runtime.view.live import LiveView
 from cp.version import BASED_ON_KUMA, version
 from cp.zones.link_target import LinkTarget
 from cp.zones.subscriptions import counted
+from kds.apply.writer import CopyWriter, Destination
 from kds.channel import CannotConnect, GlobalAddress, open_channel
-from kds.copy_writer import CopyWriter, Destination
 from kds.events import client as events
 from kds.events import position
 from kds.events.frames import ProtocolError
-from kds.events.link import Cluster, Link
+from kds.events.link import Cluster, EventLink
 from kds.events.receiver import Superseded
 from kds.events.renewal import Renewed, ask
 from kds.events.session import Silent
@@ -34,9 +32,10 @@ from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.node import introduction_of, make_node
 from kds.kuma.subscribing import SubscribingSession
-from kds.kuma.zone.client import CallEnded, KumaLink, ZoneCalls, run_connection
+from kds.kuma.zone.client import CallEnded, KumaExchange, ZoneCalls, run_connection
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.proxy_answers import Inspect
+from kds.link import KumaLink, Link
 from kds.link_status import allowed
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
@@ -45,12 +44,11 @@ from kds.rules.receiver import parse_version
 from mesh.kinds.security.transition import rotating_roots
 from mesh.kinds.zone import KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import CLUSTER_ID, LINK_STATUS
-from mesh.records.links import LinkStatus, Problem
+from mesh.records.links import LinkStatus
 from mesh.view import View
 from raftstore.port import Store
 from xds.model.inputs.cross_mesh_listeners import enabled_roots
 
-PROBLEMS_MAX = 100
 # Global introduces itself at the beginning of the other call.
 INTRODUCTION_S = 10.0
 _EXPECTED = (CannotConnect, CallEnded, events.Ended, ProtocolError, Silent, Superseded)
@@ -78,8 +76,8 @@ class LinkSession:
         self._address = ""
         self._since = ""
         self._calls: ZoneCalls | None = None
-        self._events: Link | None = None
-        self._kuma: KumaLink | None = None
+        self._kuma = KumaLink(self._zone, is_connected=False)
+        self._link: Link = self._kuma
         self._subscription: KdsSubscription | None = None
         self._introduced = asyncio.Event()
         self._rules = FromGlobal()
@@ -101,7 +99,7 @@ class LinkSession:
             replica=self._config.raft.node_id,
             roots=_trusted_roots,
         )
-        link = Link(cluster, self._zone, is_global=False)
+        link = EventLink(cluster, self._zone, is_global=False)
         identity = ZoneIdentity(
             name=self._zone,
             instance=self._instance,
@@ -129,21 +127,21 @@ class LinkSession:
         return await ask(self._calls.channel, dataclasses.replace(self._calls.zone, token=token).metadata)
 
     async def _exchange(
-        self, link: Link, channel: grpc.aio.Channel, calls: ZoneCalls, target: LinkTarget
+        self, link: EventLink, channel: grpc.aio.Channel, calls: ZoneCalls, target: LinkTarget
     ) -> None:
-        self._events = link
+        self._link = link
         with contextlib.suppress(events.NotSupported):
             self._since = wall_time()
-            await events.run(channel, self._events, calls.zone.metadata)
-        await self._events.forget_position()
-        self._events = None
-        self._kuma = self._kuma_link(target)
+            await events.run(channel, link, calls.zone.metadata)
+        await link.forget_position()
+        exchange = self._kuma_exchange(target)
+        self._link = self._kuma = KumaLink(self._zone, exchange.sending, exchange.receiving, exchange.copies)
         self._since = wall_time()
-        await self._kuma.run(calls)
+        await exchange.run(calls)
 
     # --- Kuma -----------------------------------------------------------------------------
 
-    def _kuma_link(self, target: LinkTarget) -> KumaLink:
+    def _kuma_exchange(self, target: LinkTarget) -> KumaExchange:
         replica, known = self._config.raft.node_id, LINK_STATUS.get(self._live.view, self._zone)
         held = known.held if known is not None else ()
         self._confirmed = allowed(self._live.view, self._zone).changed_kinds(held)
@@ -168,9 +166,9 @@ class LinkSession:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(INTRODUCTION_S):
                     await self._introduced.wait()
-            self._rules.version = parse_version(self._peer_version)
+            self._rules.version = parse_version(self._kuma.peer_version)
 
-        return KumaLink(
+        return KumaExchange(
             live=self._live,
             sending=AnsweringSession(
                 self._zone,
@@ -190,6 +188,7 @@ class LinkSession:
         with contextlib.suppress(ValueError):  # the session refuses it
             known = introduction_of(first)
             self._subscription = self._opened(known.instance, known.version)
+            self._kuma.peer_version = known.version.version
         self._introduced.set()
 
     def _opened(self, instance: str, version: KumaCpVersion) -> KdsSubscription:
@@ -200,11 +199,6 @@ class LinkSession:
             connect_time=self._since,
             version=KdsVersion(kuma_cp=version),
         )
-
-    @property
-    def _peer_version(self) -> str:
-        version = self._subscription.version if self._subscription is not None else None
-        return version.kuma_cp.version if version is not None and version.kuma_cp is not None else ""
 
     def _known_cluster(self) -> str:
         """The identity of the Global from which this zone has its resources."""
@@ -221,62 +215,27 @@ class LinkSession:
     @property
     def is_connected(self) -> bool:
         """Whether resources are exchanged."""
-        return bool(self._since) and (self._kuma is not None or self._has_events)
-
-    @property
-    def _has_events(self) -> bool:
-        return (
-            self._events is not None
-            and self._events.session is not None
-            and self._events.session.peer is not None
-        )
+        return bool(self._since) and self._link.is_connected
 
     def subscription(self) -> KdsSubscription | None:
         """The connection as ZoneInsight has it."""
-        if self._subscription is None and self._events is not None and self._has_events:
-            known = self._events.status()
+        if self._subscription is None and (known := self._link.status()).peer:
             self._subscription = self._opened(known.peer, KumaCpVersion(version=known.peer_version))
-        if self._subscription is not None and self._kuma is not None:
-            self._subscription = counted(self._subscription, self._kuma.sending.counters, wall_time())
+        if self._subscription is not None and (counters := self._link.counters) is not None:
+            self._subscription = counted(self._subscription, counters, wall_time())
         return self._subscription
 
     @property
     def is_complete(self) -> bool:
         """Whether Global has sent everything that it has."""
-        return self._has_events or (self._kuma is not None and not self._kuma.receiving.waiting)
+        return self._link.is_complete
 
     def status(self) -> LinkStatus:
         """The state of the link."""
-        if self._events is not None:
-            found = self._events.status()
-        elif self._kuma is not None:
-            found = self._status_of_kuma(self._kuma)
-        else:
-            found = LinkStatus(self._zone)
+        replica = self._config.raft.node_id
         return replace(
-            found, connected=True, replica=self._config.raft.node_id, since=self._since, peer=self._address
+            self._link.status(), connected=True, replica=replica, since=self._since, peer=self._address
         )
-
-    def _status_of_kuma(self, link: KumaLink) -> LinkStatus:
-        lag_events, lag_s = link.sending.lag(asyncio.get_running_loop().time())
-        return LinkStatus(
-            self._zone,
-            language="kds",
-            peer_version=self._peer_version,
-            lag_events=lag_events,
-            lag_s=round(lag_s, 1) if lag_events else 0.0,
-            sent=link.sending.sent,
-            received=link.receiving.received,
-            withheld=link.sending.withheld,
-            refused=len(link.copies.refused) + link.sending.refused,
-            problems=tuple(islice(self._problems(link), PROBLEMS_MAX)),
-            held=link.copies.summary(),
-        )
-
-    @staticmethod
-    def _problems(link: KumaLink) -> Iterator[Problem]:
-        yield from link.copies.refused.values()
-        yield from link.sending.problems()
 
 
 def _trusted_roots(view: View, mesh: str) -> bytes:

@@ -123,7 +123,7 @@ class LinkReports:
         claimed = self._claimed(zone)
         refusal = self._side.refusals.unrecorded.get(zone)
         if claimed:
-            status = claimed[-1].status(self._node_id, now, before.held if before is not None else ())
+            status = claimed[-1].status(self._node_id)
             if before is not None and before.since == status.since:
                 status = replace(status, last_error=before.last_error)
             if before is not None and status.language == "events" and status.peer_epoch is None:
@@ -159,8 +159,7 @@ class LinkReports:
     ) -> tuple[Write, ...]:
         """Delete the operator's confirmations when they are used up: they are not for later differences."""
         used = []
-        is_listed = any(each.receiving is not None and not each.receiving.waiting for each in claimed)
-        if is_listed and not status.held:
+        if any(each.link.is_complete for each in claimed) and not status.held:
             used.append(Key(*CONFIRMATION.key(zone)))
         if not allowed(view, zone, CONFIRMATION_FOR_ZONE).covers_any(status.held_by_peer):
             used.append(Key(*CONFIRMATION_FOR_ZONE.key(zone)))
@@ -237,7 +236,7 @@ class Reporter:
             self._reports.alive = alive or None
             self._report_all()
         for connection in self.side.connections.values():
-            if connection.link is not None:  # does not report its progress itself
+            if connection.link is not connection.kuma:  # does not report its progress itself
                 self.progress(connection.zone)
 
     async def _introduce(self, port: int) -> None:

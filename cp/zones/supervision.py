@@ -33,7 +33,8 @@ class Supervision:
         for connection in list(self._context.get(GlobalSide).connections.values()):
             if now - self._quorum_at > WITHOUT_QUORUM_S:
                 connection.end("UNAVAILABLE", "this replica has lost its cluster; connect to another one")
-            if connection.sending is not None and connection.sending.lag(now)[1] > UNANSWERED_S:
+            sending = connection.kuma.sending
+            if sending is not None and sending.lag(now)[1] > UNANSWERED_S:
                 reason = (
                     f"the zone has not answered a response for {UNANSWERED_S:g} s; see the log of the zone"
                 )

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from kds.events.link import Link
+from kds.events.link import EventLink
 from kds.events.server import METHOD, SERVICE
 
 
@@ -25,10 +25,10 @@ class Ended(Exception):
         self.code, self.detail = code, detail
 
 
-async def run(channel: grpc.aio.Channel, link: Link, metadata: Sequence[tuple[str, str]] = ()) -> None:
+async def run(channel: grpc.aio.Channel, link: EventLink, metadata: Sequence[tuple[str, str]] = ()) -> None:
     """Exchange events over `channel`, as long as this replica leads the zone; cancel it to end that.
 
-    metadata: the zone's token, for example. Raises NotSupported, Ended, and what Link.run raises.
+    metadata: the zone's token, for example. Raises NotSupported, Ended, and what EventLink.run raises.
     """
     method: Any = channel.stream_stream(f"/{SERVICE}/{METHOD}", None, None)
     call = method(metadata=tuple(metadata))

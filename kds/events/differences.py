@@ -1,18 +1,18 @@
-"""The receiver's part of a comparison: answers the sender's questions, and decides about deletions."""
+"""The receiver's part of a comparison: answers the sender's questions, and collects what the sender lacks."""
 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import islice
 
-from kds.events import digests
+from kds.apply.deletions import DeletionGuard, follows_pods
+from kds.events import digests, frames
 from kds.events.digests import EVERYTHING, Range
 from kds.events.frames import Ask, Compare, Contents, Digests, Frame, ProtocolError
 from kds.events.limits import QUESTIONS_MAX, RANGES_MAX, SLICE
 from kds.rules.held_changes import LinkHold, zone_of
 from kds.rules.incoming import IncomingRules
-from kds.rules.mass_deletion import follows_pods, is_suspicious, meshes_in_use
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -34,6 +34,7 @@ class Differences:
         self._own: digests.Digests | None = None
         self._asked: deque[Ask] = deque((Ask(digests=(EVERYTHING,)),))
         self._absent: set[ResourceKey] = set()
+        self._sent_kinds: set[str] = set()
 
     def asked(self, frame: Ask) -> None:
         """Raises ProtocolError."""
@@ -41,30 +42,33 @@ class Differences:
             raise ProtocolError("ask: too many ranges without an answer")
         self._asked.append(frame)
 
-    def absent(self, hashes: Sequence[int]) -> None:
-        """The sender does not have the resources with these key hashes."""
+    def note(self, frame: frames.Differences) -> None:
+        """Note which resources the sender lacks, and of which kinds it has any that differ."""
+        self._sent_kinds.update(change.kind for change in frame.changes if change.kind in KINDS)
         if self._own is not None:
-            self._absent.update(key for each in hashes if (key := self._own.find(each)) is not None)
+            self._absent.update(key for each in frame.absent if (key := self._own.find(each)) is not None)
 
-    def forget_deleted(self, exists: Callable[[ResourceKey], bool]) -> None:
+    def forget_deleted(self, get: Callable[[ResourceKey], Resource | None]) -> None:
         """Do not decide about resources that are gone already, such as private keys that public ones have replaced."""
-        self._absent = set(filter(exists, self._absent))
+        self._absent = set(filter(get, self._absent))
 
     def next(self) -> list[Frame] | None:
-        """The next answer; [] if there is more to do, None if nothing was asked."""
+        """The next response; [] if there is more to do, None if nothing was asked."""
         if self._own is None:
             return self._read()
         if not self._asked:
             return None
         frame = self._asked.popleft()
-        frames: list[Frame] = []
+        responses: list[Frame] = []
         if frame.digests:
-            frames.append(Digests(self._id, tuple(_sums(self._own, Range(*each)) for each in frame.digests)))
+            responses.append(
+                Digests(self._id, tuple(_sums(self._own, Range(*each)) for each in frame.digests))
+            )
         if frame.contents:
-            frames.append(
+            responses.append(
                 Contents(self._id, tuple(_items(self._own, Range(*each)) for each in frame.contents))
             )
-        return frames
+        return responses
 
     def _read(self) -> list[Frame]:
         read = 0
@@ -91,39 +95,31 @@ class Differences:
         is_outdated: this cluster was restored, so any number of its copies may be gone.
         """
         present = Counter(item.key.kind for item in self._own.items()) if self._own is not None else Counter()
-        by_kind: dict[str, list[ResourceKey]] = {}
+        by_kind: dict[str, list[Resource]] = {}
         delete: list[ResourceKey] = []
-        for key in sorted(self._absent):
-            (delete if self._is_certain(key) else by_kind.setdefault(key.kind, [])).append(key)
-        in_use = meshes_in_use(self._absent, view)
-        # Meshes last: with a Mesh, everything in it is deleted, so it is held if anything is.
-        for kind, keys in sorted(by_kind.items(), key=lambda each: each[0] == "Mesh"):
-            received = present[kind] - len(keys)
-            asks = (
-                self._restored
-                or hold.is_behind
-                or kind in held
-                or (not is_outdated and is_suspicious(kind, present[kind], len(keys), received))
-                or not all(self._is_copy(key) for key in keys)
-                or any(key.mesh in in_use for key in keys)
-                or (kind == "Mesh" and bool(hold.deletions or in_use))
-            )
-            if len(keys) <= allowed.get(kind, 0) or not asks:
-                delete += keys
+        for stored in filter(None, (self._view.get(*key) for key in sorted(self._absent))):
+            if self._is_certain(stored):
+                delete.append(stored.key)
             else:
+                by_kind.setdefault(stored.kind, []).append(stored)
+        guard = DeletionGuard(self._rules, held)
+        guard.is_behind = self._restored or hold.is_behind
+        guard.missing_meshes = [mesh.key for mesh in by_kind.get("Mesh", ())]
+        for kind, missing in () if is_outdated else by_kind.items():
+            left = present[kind] - len(missing)
+            is_empty = not left and kind not in self._sent_kinds
+            guard.count(kind, present=present[kind], missing=len(missing), received=left, is_empty=is_empty)
+        for kind in sorted(by_kind, key=lambda kind: kind == "Mesh"):
+            keys = [stored.key for stored in by_kind[kind]]
+            if guard.holds(kind, by_kind[kind], view, allowed.get(kind, 0)):
                 hold.hold_deletions(keys, present[kind])
+            else:
+                delete += keys
         return delete
 
-    def _is_certain(self, key: ResourceKey) -> bool:
+    def _is_certain(self, stored: Resource) -> bool:
         """Whether the zone that a resource comes from is known not to have it."""
-        stored = self._view.get(*key)
-        return stored is not None and (
-            follows_pods(stored) or (not self._to_global and zone_of(stored) in self.current)
-        )
-
-    def _is_copy(self, key: ResourceKey) -> bool:
-        stored = self._view.get(*key)
-        return stored is not None and self._rules.is_copy(stored)
+        return follows_pods(stored) or (not self._to_global and zone_of(stored) in self.current)
 
 
 def _sums(own: digests.Digests, part: Range) -> tuple[int, int, tuple[int, ...], tuple[int, ...]]:

@@ -48,14 +48,15 @@ class Cluster:
     roots: Callable[[View, str], bytes] = lambda view, mesh: b""
 
 
-class Link:
-    """The link between Global and one zone, over one connection.
+class EventLink:
+    """The link between Global and one zone, over one connection. Implements `kds.link.Link`.
 
     zone: the name of the zone; on Global the authenticated one. is_global: whether this cluster is Global.
     notice: see Session.
     """
 
     session_type = Session
+    counters = None
 
     def __init__(self, cluster: Cluster, zone: str, *, is_global: bool, notice: str = "") -> None:
         self._notice = notice
@@ -94,8 +95,18 @@ class Link:
         if self._cluster.live.view.get(*key) is not None:
             await self._submit(Txn((Delete(key),)))
 
+    @property
+    def is_connected(self) -> bool:
+        """See Link."""
+        return self.session is not None and self.session.peer is not None
+
+    @property
+    def is_complete(self) -> bool:
+        """See Link. What is held is part of the position, which is read when the peer has introduced itself."""
+        return self.is_connected
+
     def status(self) -> LinkStatus:
-        """The state of the link. Only the caller knows: connected, since, last_error, and the peer's address."""
+        """See Link."""
         session = self.session
         known = LinkStatus(self._zone, language="events", replica=self._cluster.replica)
         if session is None or session.peer is None or session.sender is None or session.receiver is None:

@@ -6,7 +6,7 @@ from a view that includes the previous one: what is already there is not written
 part, because it exceeds a transaction, can be received again.
 
 A deletion comes from the event of a deletion, or from a comparison. The latter is held and reported if it is suspicious
-(kds/rules/mass_deletion.py). An event that deletes a mesh with proxies is not applied: the receiver asks for a
+(kds/apply/deletions.py). An event that deletes a mesh with proxies is not applied: the receiver asks for a
 comparison instead, which holds the mesh and its contents. If the sender's log was restored, other differences are held,
 too (kds/rules/held_changes.py). Only their summary is stored, so each connection begins with a comparison while
 anything is held, and so does a confirmation.
@@ -15,27 +15,50 @@ anything is held, and so does a confirmation.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
+from enum import Enum, auto
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
+from kds.apply.batch import Batch, Unit, transactions
+from kds.apply.deletions import meshes_in_use
 from kds.budget import EXCEEDED
 from kds.events import frames, position
 from kds.events.differences import Differences
 from kds.events.frames import Frame, Resume
-from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX
-from kds.events.writes import Batch, transactions
-from kds.link_status import allowed, bounded, is_current
-from kds.rules.held_changes import LinkHold
+from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX, WRITES_MAX
+from kds.link_status import allowed, bounded, epoch_of, is_current
+from kds.rules.held_changes import Age, LinkHold, zone_of
 from kds.rules.incoming import IncomingRules
-from kds.rules.mass_deletion import meshes_in_use
+from kds.rules.receiver import Refused
 from kds.submission import put_of
+from mesh.documents.codec import decode_value
+from mesh.errors import BadRequest
 from mesh.records import CONFIRMATION, LINK_POSITION
 from mesh.records.links import Allowed, Held, Position
-from mesh.resource import ResourceKey
+from mesh.resource import Resource, ResourceKey
 from mesh.view import View
+from raftstore.limits import MIB, TXN_BYTES_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Guard, Key, Outcome, Txn, VersionIs, Write
+
+# A commit of the sender is one transaction here if the log accepts that. The position needs some of it.
+_TXN_WRITES_MAX, _TXN_BYTES_MAX = TXN_WRITES_MAX - 1, TXN_BYTES_MAX - MIB
+
+
+class State(Enum):
+    """What a receiver does with the frames of the sender. A comparison leads through these states in their order."""
+
+    FOLLOWING = auto()  # it applies events
+    AWAITING_COMPARISON = (
+        auto()
+    )  # the same, but a comparison is requested, or its first frame is in the queue
+    SKIPPING = (
+        auto()
+    )  # it drops events, because one must not be applied, until the requested comparison begins
+    COMPARING = auto()  # it responds to the sender's questions, and applies differences
+    CONCLUDING = auto()  # it writes the result of the comparison
 
 
 class Superseded(Exception):
@@ -78,17 +101,16 @@ class Receiver:
         self._to_global = to_global
         self._stored = Position()
         self._version = 0  # of the position's record
-        self._after = 0  # the next transaction must be made from a view with this index
+        self._state = State.FOLLOWING
+        # The next transaction must be made from a view with this index; None until the last one has an outcome.
+        self._after: int | None = 0
         self._queue: deque[_Queued] = deque()
         self._taken: list[_Queued] = []  # the frames that `_steps` writes
         self._steps: deque[_Step] = deque()
-        self._writing = False
-        self._differences: Differences | None = None
-        self._ended: Differences | None = None  # until its result is written
+        self._differences: Differences | None = None  # while COMPARING and CONCLUDING
+        self._refusals: list[Refused] = []  # of the batch that is being made
         self._compared_index = -1  # of this cluster's state in the last comparison
-        self._comparing = False  # a comparison is requested or under way
-        self._skipping = False  # events, until the comparison begins that replaces them
-        self._answers: list[Frame] = []
+        self._responses: list[Frame] = []
         self._is_outdated = False  # this cluster was restored, and has not compared since
         self._arrived = self._passed_on = Allowed()  # confirmed on Global: before and during its comparison
         self._allowed = Allowed()  # confirmed when the comparison began
@@ -112,7 +134,7 @@ class Receiver:
     @property
     def is_settled(self) -> bool:
         """Whether `held` is about the present log of the sender."""
-        return self._stored.cluster == self._peer and not self._comparing
+        return self._stored.cluster == self._peer and self._state is State.FOLLOWING
 
     # --- frames --------------------------------------------------------------------------------
 
@@ -127,8 +149,9 @@ class Receiver:
         compare = (
             is_other or self._is_outdated or stored.incomplete or stored.over_budget or bool(stored.held)
         )
-        self._comparing = stored.cluster != self._peer or compare
-        self._answers.append(self._resume(compare=compare))
+        if stored.cluster != self._peer or compare:
+            self._state = State.AWAITING_COMPARISON
+        self._responses.append(self._resume(compare=compare))
 
     def confirm(self, confirmed: Allowed) -> None:
         """Accept what the operator has confirmed on Global."""
@@ -137,27 +160,35 @@ class Receiver:
     def frame(self, frame: Frame, end_bytes: int) -> None:
         """Process a frame of the sender."""
         if isinstance(frame, frames.Ask):
-            if self._differences is not None:
-                self._differences.asked(frame)
+            if (differences := self._open_comparison) is not None:
+                differences.asked(frame)
             if not self._queue:
                 self.processed_bytes = end_bytes
         else:
-            self._comparing |= isinstance(frame, frames.Compare)
+            if isinstance(frame, frames.Compare) and self._state is State.FOLLOWING:
+                self._state = State.AWAITING_COMPARISON
             self._queue.append(_Queued(frame, end_bytes))
 
     def answers(self, view: View) -> list[Frame] | None:
         """The next frames for the sender; [] if there is more to do, None if there is nothing."""
-        if self._answers:
-            answers, self._answers = self._answers, []
-            return answers
-        if self._differences is not None:
-            return self._differences.next()
-        if not self._comparing and not self._writing and view.index >= self._after:
+        if self._responses:
+            responses, self._responses = self._responses, []
+            return responses
+        if (differences := self._open_comparison) is not None:
+            return differences.next()
+        if self._state is State.FOLLOWING and self._has_all_writes(view):
             self._passed_on, self._arrived = self._arrived, Allowed()
             if self.held and self._confirmed(view).covers_any(self.held):
                 self._ask_for_comparison()
                 return []
         return None
+
+    @property
+    def _open_comparison(self) -> Differences | None:
+        return self._differences if self._state is State.COMPARING else None
+
+    def _has_all_writes(self, view: View) -> bool:
+        return self._after is not None and view.index >= self._after
 
     def _confirmed(self, view: View) -> Allowed:
         here, there = allowed(view, self._zone), self._passed_on
@@ -166,13 +197,13 @@ class Receiver:
     def has_compared(self, index: int) -> bool:
         """Whether the result of a comparison with this cluster's state at `index`, or a later one, is written. Asks the
         sender for a comparison if none is under way."""
-        if self._compared_index < index and not self._comparing:
+        if self._compared_index < index and self._state is State.FOLLOWING:
             self._ask_for_comparison()
         return self._compared_index >= index
 
-    def _ask_for_comparison(self) -> None:
-        self._comparing = True
-        self._answers.append(self._resume(compare=True))
+    def _ask_for_comparison(self, state: State = State.AWAITING_COMPARISON) -> None:
+        self._state, self._differences = state, None
+        self._responses.append(self._resume(compare=True))
 
     def _resume(self, *, compare: bool) -> Resume:
         return Resume(self._stored.cluster, self.index, compare)
@@ -184,14 +215,14 @@ class Receiver:
 
         Its outcome must be passed to `written`.
         """
-        if self._writing or view.index < self._after:
+        if not self._has_all_writes(view):
             return None
         if not self._steps:
             self._taken = []
             self._steps.extend(self._next_steps(view))
         if not self._steps:
             return None
-        self._writing = True
+        self._after = None
         step = self._steps[0]
         own = VersionIs(Key(*LINK_POSITION.key(self._zone)), self._version)
         return Txn(
@@ -200,15 +231,15 @@ class Receiver:
 
     def written(self, outcome: Outcome) -> None:
         """Raises Superseded."""
-        self._writing = False
         self._after = outcome.index
         if outcome.failed_guard == 0:
             raise Superseded("another replica applies the events of this link")
         if outcome.failed_guard is not None:
-            # A controller of this cluster has changed the status of one of the resources, or a proxy has joined.
+            # Another writer has changed one of the resources, such as a controller its status, or a proxy has joined.
             self._steps.clear()
             self._queue.extendleft(reversed(self._taken))
-            self._differences, self._ended = self._differences or self._ended, None
+            if self._state is State.CONCLUDING:
+                self._state = State.COMPARING
             return
         step = self._steps.popleft()
         self._stored, self._version = step.position, outcome.index
@@ -216,8 +247,9 @@ class Receiver:
         if not self._steps:
             self.index = self._stored.index
             self.last = min(self._last, self.index)
-            if self._ended is not None:
-                self._compared_index, self._ended, self._comparing = self._ended.index, None, False
+            if self._state is State.CONCLUDING and self._differences is not None:
+                self._compared_index = self._differences.index
+                self._state, self._differences = State.FOLLOWING, None
                 self._is_outdated, self._passed_on = False, Allowed()
                 self.hold.end()
                 if self._stored.incomplete:
@@ -226,9 +258,9 @@ class Receiver:
     def _next_steps(self, view: View) -> list[_Step]:
         batch = Batch(view, self._rules, self.hold)
         index = self.index
-        while self._queue and not batch.is_full:
+        while self._queue and not _is_full(batch):
             frame = self._queue[0].frame
-            if isinstance(frame, frames.Compare) and batch.writes:
+            if isinstance(frame, frames.Compare) and batch.units:
                 break  # the comparison must include them
             if isinstance(frame, frames.Differences | frames.Compared) and not self._is_enough():
                 break
@@ -238,26 +270,62 @@ class Receiver:
             match frame:
                 case frames.Compare():
                     self._begin_comparison(frame, view)
-                case frames.Commit() | frames.Bookmark() if self._skipping:
+                case _ if self._state is State.SKIPPING:
                     pass
                 case frames.Commit() if self._deletes_mesh_in_use(frame, view):
-                    self._skipping = True
-                    self._ask_for_comparison()
+                    self._ask_for_comparison(State.SKIPPING)
                 case frames.Commit():
-                    batch.apply(frame.changes, frame.index)
+                    self._apply(batch, view, frame.changes, frame.index)
                     index = self._last = frame.index
                 case frames.Bookmark():
                     index = frame.index
                 case frames.Differences() if (differences := self._differences) is not None:
-                    batch.apply(frame.changes, differences.sender_index, differences.current)
-                    differences.absent(frame.absent)
+                    self._apply(batch, view, frame.changes, differences.sender_index, differences.current)
+                    differences.note(frame)
                 case frames.Compared():
                     return self._end_of_comparison(batch, view, frame.index)
-        self._report(batch)
+        self._report()
         return self._planned(batch, index)
 
+    def _apply(
+        self,
+        batch: Batch,
+        view: View,
+        changes: Iterable[frames.Change],
+        index: int,
+        current: Collection[str] | None = None,
+    ) -> None:
+        """Decode the events of one commit, or differences, and add them to the batch.
+
+        index: of the sender's log. current: for differences instead of events, see Compare.
+        """
+        for change in changes:
+            key = ResourceKey(change.kind, change.mesh, change.name)
+            if change.value is None and self.hold.keeps(key, view):
+                self.hold.hold_deletions((key,))
+            elif change.value is None:
+                batch.remove(key)
+            else:
+                age_of = partial(self._age_of, change.version, index, current)
+                try:
+                    copy = decode_value(key, change.value, 0, 0, 0)
+                except BadRequest as error:
+                    self._refusals.append(Refused(key, str(error)))
+                    continue
+                if refusal := batch.receive(copy, age_of, change.value):
+                    self._refusals.append(refusal)
+
+    def _age_of(
+        self, version: int, index: int, current: Collection[str] | None, new: Resource, _: Resource | None
+    ) -> Age:
+        """version: of the copy in the sender's log; an earlier release sends none. Other arguments: see `_apply`."""
+        is_event = current is None
+        is_new = epoch_of(version) == epoch_of(index) if version else is_event or not epoch_of(index)
+        is_of_current_zone = self._rules.sends_meshes and zone_of(new) in (current or ())
+        return Age(is_new or is_of_current_zone, is_event, version)
+
     def _begin_comparison(self, frame: frames.Compare, view: View) -> None:
-        self._skipping = self._over_budget = False
+        self._state, self._over_budget = State.COMPARING, False
         self._permitted = frame.permitted
         # A confirmation is for the differences from one log, not from that of another restore.
         self._allowed = Allowed() if frame.restored else self._confirmed(view)
@@ -274,67 +342,70 @@ class Receiver:
 
     def _planned(self, batch: Batch, index: int) -> list[_Step]:
         """The transactions of a batch of events up to `index`."""
-        if self._differences is not None:
+        if self._state is State.COMPARING:
             after = msgspec.structs.replace(self._stored, incomplete=True)
-            return self._divided(batch, after) if batch.writes else []
+            return self._divided(batch.units, after) if batch.units else []
         after = msgspec.structs.replace(
             self._stored, over_budget=self._stored.over_budget or self._over_budget
         )
-        if self._compared_index >= 0 or not self._comparing:  # events may have settled differences
+        if self._compared_index >= 0 or self._state is State.FOLLOWING:  # events may have settled differences
             self.hold.end()
             after = msgspec.structs.replace(after, held=self.hold.summary(), behind=self.hold.is_behind)
-        if batch.writes or after != self._stored or index - self._stored.index >= UNWRITTEN_INDEXES_MAX:
-            return self._divided(batch, msgspec.structs.replace(after, index=index))
+        if batch.units or after != self._stored or index - self._stored.index >= UNWRITTEN_INDEXES_MAX:
+            return self._divided(batch.units, msgspec.structs.replace(after, index=index))
         self.index = index
         self.last = self._last
         return []
 
-    def _divided(self, batch: Batch, after: Position) -> list[_Step]:
+    def _divided(self, units: Iterable[Unit], after: Position) -> list[_Step]:
         """Only the last transaction moves the position. Until then, the events are received again after a crash."""
-        *parts, last = transactions(batch.writes)
+        *parts, last = list(transactions(units, _TXN_WRITES_MAX, _TXN_BYTES_MAX)) or [Unit([], [])]
         before = msgspec.structs.replace(self._stored, incomplete=after.incomplete or self._stored.incomplete)
-        guards = [batch.guards, *([] for _ in parts)]
-        positions = [*(before for _ in parts), after]
-        return [_Step(*step) for step in zip([*parts, last], guards, positions, strict=True)]
+        return [*(_Step(*part, before) for part in parts), _Step(*last, after)]
 
     def _end_of_comparison(self, batch: Batch, view: View, index: int) -> list[_Step]:
-        differences, self._differences = self._differences, None
-        self._ended = differences
-        again = False
-        if differences is not None:
-            differences.forget_deleted(batch.has)
+        again, used = False, []
+        if (differences := self._differences) is not None:
+            self._state = State.CONCLUDING
+            differences.forget_deleted(batch.get)
             before = {each.kind for each in self.held if each.deleted}
             delete = differences.decide(
                 view, self.hold, before, self._allowed.deletions, is_outdated=self._is_outdated
             )
             for key in delete:
-                batch.delete(key)
+                batch.remove(key)
             # With a mesh go the copies that Global still has in it, from a zone that holds the deletion.
             again = any(key.kind == "Mesh" for key in delete)
             record = CONFIRMATION.stored(view, self._zone)
             if record is not None and record.version == self._allowed_version:
-                batch.writes.append(Delete(Key(*record.key)))
-        self._report(batch)
+                used.append(Unit([Delete(Key(*record.key))], []))
+        self._report()
         self._last = index
         held = self.hold.summary()
         behind = self.hold.is_behind and bool(held)
         after = Position(
             self._peer, index, self._releases, again, held, self._over_budget, behind, self._permitted
         )
-        return self._divided(batch, after)
+        return self._divided([*batch.units, *used], after)
 
     def _is_enough(self) -> bool:
         """Whether the differences in the queue should be written: all of them at once, unless they are too many."""
         size = self._queue[-1].end_bytes - self.processed_bytes
         return size >= WRITE_BYTES_MAX or any(isinstance(each.frame, frames.Compared) for each in self._queue)
 
-    def _report(self, batch: Batch) -> None:
-        if not batch.refused:
+    def _report(self) -> None:
+        refusals, self._refusals = self._refusals, []
+        if not refusals:
             return
-        self.refused_count += len(batch.refused)
-        self._over_budget |= any(each.reason.startswith(EXCEEDED) for each in batch.refused)
-        some = tuple(bounded(*each.key, each.reason) for each in batch.refused[:PROBLEMS_MAX])
+        self.refused_count += len(refusals)
+        self._over_budget |= any(each.reason.startswith(EXCEEDED) for each in refusals)
+        some = tuple(bounded(*each.key, each.reason) for each in refusals[:PROBLEMS_MAX])
         newest = ((ResourceKey(*each[:3]), each[3]) for each in some)
         self.refused = dict([*self.refused.items(), *newest][-PROBLEMS_MAX:])
-        if len(self._answers) < PROBLEMS_MAX:  # otherwise the peer does not read them
-            self._answers.append(frames.Refused(some))
+        if len(self._responses) < PROBLEMS_MAX:  # otherwise the peer does not read them
+            self._responses.append(frames.Refused(some))
+
+
+def _is_full(batch: Batch) -> bool:
+    """Whether the next events belong into another transaction."""
+    return batch.deletes_mesh or len(batch.changes) >= WRITES_MAX or batch.size >= WRITE_BYTES_MAX

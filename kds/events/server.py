@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 
 from kds.events.frames import ProtocolError
-from kds.events.link import Link
+from kds.events.link import EventLink
 from kds.events.receiver import Superseded
 from kds.events.session import Silent
 from kds.port import CallRefused
@@ -21,7 +21,7 @@ METHOD = "Exchange"
 
 # Authenticates a call, and returns the link with the zone as a context that lasts as long as the call.
 # Raises CallRefused when it is entered. The argument is the call's context (grpc.aio.ServicerContext).
-Admit = Callable[[Any], AbstractAsyncContextManager[Link]]
+Admit = Callable[[Any], AbstractAsyncContextManager[EventLink]]
 # Gets the context of a call that ends from this side, and why.
 Report = Callable[[Any, CallRefused], None]
 

@@ -1,7 +1,7 @@
 """The side of a KDS call that gets copies: the zone for GlobalToZoneSync, Global for ZoneToGlobalSync.
 
 A sans-io core for one call: events come in, and effects come out. `begin` subscribes to every kind. `receive` returns
-the copies of a response as `Received`; the caller writes them (kds/received_copies.py judges what they change), and
+the copies of a response as `Received`; the caller writes them (kds/apply/lists.py decides what they change), and
 says with `stored` how that went. Only then the peer gets its ACK, or a NACK that names what was refused.
 
 - The first response of a kind is complete: what it lacks, the peer does not have. Kuma deletes that without a question;
@@ -17,12 +17,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from kds.apply.lists import Message
 from kds.kuma.answering import Send
 from kds.kuma.encoding import UndecodableResource, decode
 from kds.kuma.messages import DeltaRequest, DeltaResponse, parse, serialize
 from kds.kuma.steps import Steps, at_once
 from kds.port import CallRefused
-from kds.received_copies import Message
 from mesh.records.links import Held, Problem
 from mesh.resource import Resource, ResourceKey
 
@@ -98,7 +98,7 @@ class SubscribingSession:
     def stored(
         self, received: Received, refused: Sequence[Problem] = (), held: Held | None = None
     ) -> list[Send]:
-        """Answer a response whose changes are written. refused, held: of the judgement."""
+        """Answer a response whose changes are written. refused, held: of the result."""
         if received.nonce not in self._open:
             return []
         self._open.discard(received.nonce)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from kds.copy_writer import CopyWriter
+from kds.apply.writer import CopyWriter
 from kds.kuma.steps import in_slices
 from kds.kuma.subscribing import Received, SubscribingSession
 from kds.port import LiveViews
@@ -49,8 +49,8 @@ async def subscribe(
             for effect in await in_slices(session.receive_in_steps(message)):
                 if isinstance(effect, Received):
                     async with writing:
-                        judgement = await copies.write(effect.message, effect.refused)
-                    for answer in session.stored(effect, judgement.refused, judgement.held):
+                        result = await copies.write(effect.message, effect.refused)
+                    for answer in session.stored(effect, result.refused, result.held):
                         await write(answer.data)
                     if effect.message.is_complete:
                         listed_at = clock()

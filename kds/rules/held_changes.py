@@ -9,7 +9,7 @@ confirmed the differences. Meanwhile:
 | from before its restore | held, whether it changes a resource or brings one back |
 | written since | stored, unless it builds on what was lost (`_builds_on_loss`) |
 | a revocation list, or the services of a zone ingress | merged with the stored one; what it lacks is held |
-| absent | held; the protocols decide that (kds/rules/mass_deletion.py) |
+| absent | held (kds/apply/deletions.py) |
 
 A Global that starts empty also has another identity. What it writes by itself looks new, such as a mesh `default`
 without mTLS, so it may add resources, but not replace what the zone had when it connected.
@@ -87,6 +87,7 @@ class LinkHold:
     def hold_deletions(self, keys: Collection[ResourceKey], present: int = 0) -> None:
         """Add deletions of one kind. present: how many resources of that kind the sender decides about."""
         for key in keys:
+            self._changes.pop(key, None)
             self.deletions.add(key)
             self._present[key.kind] = max(present, self._present.get(key.kind, 0), len(keys))
             self._summary = None
@@ -114,15 +115,10 @@ class LinkHold:
         self._summary = None
         return None if kept is None or stored is None or kept.spec == stored.spec else kept
 
-    def admits_deletion(self, key: ResourceKey, reader: Reader) -> bool:
-        """Whether the sender may delete a resource now: not the CA that the zone still uses instead of the sender's."""
+    def keeps(self, key: ResourceKey, reader: Reader) -> bool:
+        """Whether the sender may not delete a resource now: the CA that the zone still uses instead of the sender's."""
         stored = reader.get(*key) if self.is_behind and key.kind == "Secret" else None
-        if stored is not None and key.kind not in self._confirmed and any(in_use(stored, reader)):
-            self._changes.pop(key, None)
-            self.hold_deletions((key,))
-            return False
-        self.release(key)
-        return True
+        return stored is not None and key.kind not in self._confirmed and any(in_use(stored, reader))
 
     def summary(self) -> tuple[Held, ...]:
         """What is held, by kind."""

@@ -7,7 +7,7 @@
     charge(new, size, reader)   the last step before `new` is stored: why the sender may not have it, or None
     release(key, reader)        the sender no longer has a resource
 
-`kds.received_copies` applies these rules to what arrived.
+kds/apply applies these rules to what arrived.
 Source: what Kuma 2.14.3 and 3.0 send each other (tests/fixtures/kds).
 """
 

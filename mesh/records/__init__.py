@@ -58,7 +58,7 @@ CONFIRMATION = Record("zone-link-allowed-deletions.", Allowed, deleted_with_zone
 # --- in a zone -----------------------------------------------------------------------------------
 # Written by `raftmesh zone join`. If a newer release has written it, the zone stays federated.
 GLOBAL_LINK = Record("zone-link-global", GlobalLink, unreadable=GlobalLink(()))
-# By shard: fingerprints of the states that a Global of Kuma has left behind (kds/retired.py).
+# By shard: fingerprints of the states that a Global of Kuma has left behind (kds/apply/retired.py).
 RETIRED_STATES = Record("zone-link-retired.", str)
 
 # --- on Global -----------------------------------------------------------------------------------

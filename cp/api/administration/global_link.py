@@ -24,10 +24,11 @@ from cp.write.checks import control_plane_of
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.zones.joining import kept_on_leaving, named_as_by_global
 from cp.zones.link_target import RENEWED_TOKEN
+from kds.apply.batch import CopyChange, unit_of
+from kds.apply.writer import Destination
 from kds.channel import CannotConnect, GlobalAddress
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import check_link
-from kds.received_copies import CopyChange, transactions
 from kds.submission import submit_and_wait
 from mesh.errors import FieldError
 from mesh.records import GLOBAL_LINK
@@ -104,7 +105,8 @@ async def _change(
     for _ in range(WRITE_RACES_MAX):
         if not (changes := remaining()):
             return
-        for txn in transactions(changes, (), actor=actor, cause=cause, via=via):
+        to = Destination(store=context.store, live=context.live, actor=actor, cause=cause, via=via)
+        for txn in to.transactions(map(unit_of, changes)):
             await submit_and_wait(txn, context.store, context.live)
 
 

@@ -24,9 +24,9 @@ from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents, read_object
 from cp.problems import Problem, not_valid
 from cp.write.operations import PutOp
-from kds.copy_writer import CopyWriter, Destination
+from kds.apply.lists import Message
+from kds.apply.writer import CopyWriter, Destination
 from kds.port import CallRefused
-from kds.received_copies import Message
 from kds.rules.incoming import FromZone
 from mesh.documents.codec import decode
 from mesh.errors import BadRequest, FieldError, Invalid
@@ -83,16 +83,15 @@ async def store_copies(request: web.Request, context: Context, zone: str) -> Jso
     )
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            judgement = await CopyWriter(zone, FromZone(zone, any_name=True), to).write(message)
+            result = await CopyWriter(zone, FromZone(zone, any_name=True), to).write(message)
     except TimeoutError:
         raise Problem(503, TITLE, f"the log did not accept the resources within {TIMEOUT_S:g} s") from None
     except CallRefused as error:
         raise Problem(413, TITLE, str(error)) from None
     problems = [
-        {"mesh": each.mesh, "name": each.name, "reason": each.reason}
-        for each in (*refused, *judgement.refused)
+        {"mesh": each.mesh, "name": each.name, "reason": each.reason} for each in (*refused, *result.refused)
     ]
-    return {"changed": len(judgement.changes), "refused": problems}
+    return {"changed": len(result.changes), "refused": problems}
 
 
 def _require_global(context: Context) -> None:

@@ -1,6 +1,6 @@
 """A zone's calls to Global, over one channel. They belong together: if one fails, all end, and the zone reconnects.
 
-GlobalToZoneSync    Global sends its resources             of KumaLink, if Global runs Kuma
+GlobalToZoneSync    Global sends its resources             of KumaExchange, if Global runs Kuma
 ZoneToGlobalSync    this zone sends its own
 StreamXDSConfigs, StreamStats, StreamClusters              in any case, unless Global does not support them
                     Global asks about proxies
@@ -17,7 +17,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from kds.copy_writer import CopyWriter
+from kds.apply.writer import CopyWriter
 from kds.kuma import messages
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.answering_call import answer
@@ -114,7 +114,7 @@ async def run_connection(calls: ZoneCalls, inspect: Inspect, exchange: Callable[
 
 
 @dataclass(slots=True, kw_only=True)
-class KumaLink:
+class KumaExchange:
     """The exchange of resources with a Global that runs Kuma.
 
     introduced: called with Global's first request. identified: called with the id of Global (see OrderedReading), and

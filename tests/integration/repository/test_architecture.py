@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from cp.process.worker import CONTROLLER_PACKAGES
 from cp.runtime.reconciliation.controller import discover
 from mesh.registry import POLICY_KINDS
@@ -66,6 +68,26 @@ def test_commands_send_requests_only_through_the_client() -> None:
     }
     # The demo runs its replicas from an event loop.
     assert users - {"raftmesh/cli/processes/zone_demo.py"} == {"raftmesh/client/transport.py"}
+
+
+@pytest.mark.parametrize(
+    ("call", "callers"),
+    [
+        (r"\bfirst_record\(", {"mesh/proxies/mtls_rollout.py", "mesh/write_hooks.py"}),
+        (r"\.stored_as\(", {"kds/apply/batch.py"}),
+        (r"\bis_suspicious\(", {"kds/apply/deletions.py"}),
+        (r"\berror\.retry\b", {"kds/submission.py"}),
+    ],
+    ids=["begin an mTLS rollout", "accept a copy", "suspect a loss", "submit until the log decides"],
+)
+def test_writes_and_copies_take_one_path(call: str, callers: set[str]) -> None:
+    """See ADR 87."""
+    paths = (path for package in ("mesh", "kds", "cp") for path in (ROOT / package).rglob("*.py"))
+    assert {str(path.relative_to(ROOT)) for path in paths if re.search(call, path.read_text())} == callers
+
+
+def test_the_planner_leaves_what_is_special_about_a_kind_to_hooks() -> None:
+    assert not re.search(r"\.kind (==|!=|in) |\.owns\(", (ROOT / "cp/write/planner.py").read_text())
 
 
 def test_nobody_imports_pickle() -> None:

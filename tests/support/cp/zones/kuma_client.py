@@ -10,14 +10,14 @@ from typing import Any
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.runtime.view.live import LiveView
+from kds.apply.writer import CopyWriter, Destination
 from kds.channel import GlobalAddress, open_channel
-from kds.copy_writer import CopyWriter, Destination
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.node import make_node
 from kds.kuma.subscribing import SubscribingSession
-from kds.kuma.zone.client import CallEnded, KumaLink, ZoneCalls, run_connection
+from kds.kuma.zone.client import CallEnded, KumaExchange, ZoneCalls, run_connection
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToGlobal
@@ -64,14 +64,14 @@ class Zone:
         self.asked.append((key, aspect, query))
         return f"{aspect} of {key.name}".encode()
 
-    def _link(self) -> KumaLink:
+    def _link(self) -> KumaExchange:
         to = Destination(store=self.store, live=self.live, actor="global", cause="sent by Global", via="")
         node = make_node(self.name, instance=self._identity.instance, version="2.14.3", config="{}")
 
         async def identified(cluster: str) -> None:
             return
 
-        return KumaLink(
+        return KumaExchange(
             live=self.live,
             sending=AnsweringSession(
                 self.name, FROM_ZONES, lambda peer: ToGlobal(self.name, peer), Encoder()

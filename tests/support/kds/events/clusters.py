@@ -13,7 +13,7 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of
 from cp.runtime.view.live import LiveView
 from kds.events.digests import Digests, item
-from kds.events.link import Cluster, Link
+from kds.events.link import Cluster, EventLink
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver
@@ -55,8 +55,8 @@ class TestCluster:
         await self.live.wait_for(outcome.index, 5)
         return outcome.index
 
-    def link(self, zone: str, *, is_global: bool) -> Link:
-        return Link(self.cluster, zone, is_global=is_global)
+    def link(self, zone: str, *, is_global: bool) -> EventLink:
+        return EventLink(self.cluster, zone, is_global=is_global)
 
 
 @asynccontextmanager

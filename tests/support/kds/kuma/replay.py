@@ -11,13 +11,13 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Any
 
+from kds.apply.lists import ReceivedCopies
 from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoder, decode
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.messages import DeltaRequest, DeltaResponse, serialize
 from kds.kuma.node import make_node
 from kds.kuma.subscribing import Received, SubscribingSession
-from kds.received_copies import ReceivedCopies
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
 from mesh.documents.codec import decode as from_document
@@ -238,13 +238,13 @@ class Subscriber:
             self.answer(wire, answers)
 
     def written(self, received: Received) -> list[Send]:
-        judgement = self.copies.judge(self.store.view, received.message)
-        self.store.change((change.key, change.new) for change in judgement.changes)
+        result = self.copies.reconcile(self.store.view, received.message)
+        self.store.change((change.key, change.new) for change in result.changes)
         if received.message.kind == "Mesh":
             self.retry()
         if received.message.is_complete and not self.session.waiting:
             self.settle()
-        return self.session.stored(received, judgement.refused, judgement.held)
+        return self.session.stored(received, result.refused, result.held)
 
     def settle(self) -> None:
         """The peer has listed all kinds."""
@@ -253,10 +253,10 @@ class Subscriber:
 
     def retry(self) -> None:
         for kind in list(self.copies.waiting()):
-            judgement = self.copies.retry(self.store.view, kind)
-            self.store.change((change.key, change.new) for change in judgement.changes)
-            if judgement.held is not None:
-                self.held[kind] = judgement.held
+            result = self.copies.retry(self.store.view, kind)
+            self.store.change((change.key, change.new) for change in result.changes)
+            if result.held is not None:
+                self.held[kind] = result.held
 
     def answer(self, wire: Any, effects: list[Send]) -> None:
         (effect,) = effects

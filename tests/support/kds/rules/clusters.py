@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from chaos.zones.expected import check_convergence
-from kds.received_copies import Judgement, Message, ReceivedCopies
+from kds.apply.lists import Message, ReceivedCopies, Result
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
 from kds.rules.receiver import (
@@ -54,7 +54,7 @@ class Link:
         self.sender, self.receiver, self.outgoing = sender, receiver, outgoing
         self.copies = ReceivedCopies(incoming)
         self.sent: View | None = None
-        self.judged: list[Judgement] = []
+        self.judged: list[Result] = []
 
     def step(self) -> bool:
         """Send what has changed. Returns whether anything has."""
@@ -62,10 +62,10 @@ class Link:
         if before is self.sent:
             return False
         for message in self._everything() if before is None else self._differences(before):
-            judgement = self.copies.judge(self.receiver.view, message)
-            self.judged.append(judgement)
-            if judgement.changes:
-                self.receiver.write({change.key: change.new for change in judgement.changes})
+            result = self.copies.reconcile(self.receiver.view, message)
+            self.judged.append(result)
+            if result.changes:
+                self.receiver.write({change.key: change.new for change in result.changes})
         return True
 
     def _everything(self) -> Iterable[Message]:

@@ -14,7 +14,7 @@ import pytest
 from chaos.stored_resources import resource
 from cp.runtime.view.history import History
 from kds.events import client, server
-from kds.events.link import Link
+from kds.events.link import EventLink
 from kds.events.position import read
 from kds.port import CallRefused
 from mesh.records import CLUSTER_ID, CONFIRMATION, LINK_POSITION, ZONE_PERMISSIONS
@@ -29,7 +29,7 @@ async def served(one: TestCluster) -> AsyncIterator[grpc.aio.Channel]:
     """A channel to a Global that takes the zone's name from the metadata."""
 
     @asynccontextmanager
-    async def admit(context: Any) -> AsyncIterator[Link]:
+    async def admit(context: Any) -> AsyncIterator[EventLink]:
         zone = dict(context.invocation_metadata()).get("zone")
         if zone is None:
             raise CallRefused("UNAUTHENTICATED", "zone token: missing")

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.runtime.view.live import LiveView
-from kds.copy_writer import CopyWriter, Destination
+from kds.apply.writer import CopyWriter, Destination
 from kds.kuma.answering import AnsweringSession
 from kds.kuma.answering_call import answer
 from kds.kuma.encoding import Encoder

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from kds.events.frames import Change
-from kds.events.writes import Batch
-from kds.received_copies import Message, ReceivedCopies
+from kds.apply.batch import Batch
+from kds.apply.lists import Message, ReceivedCopies
+from kds.rules.held_changes import Age
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, changed_copies
 from kds.rules.sharing import held_back
-from mesh.documents.codec import decode, decode_value, encode_value
+from mesh.documents.codec import decode, encode_value
 from mesh.kinds.base import Kds
 from mesh.naming import copy_name
 from mesh.records import ZONE_HOLDER, ZONE_PERMISSIONS
@@ -26,7 +26,7 @@ from mesh.redaction import may_hold_keys
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
-from raftstore.types import Absent, Delete, Key, Put
+from raftstore.types import Absent, Key
 
 MESH = decode({"type": "Mesh", "name": "default"})
 NAMESPACE = "k8s.kuma.io/namespace"
@@ -71,20 +71,15 @@ class Connection:
         key = resource.key
         if self._protocol == "kuma":
             message = Message(key.kind, [], [key]) if delete else Message(key.kind, [resource])
-            judged = self._copies.judge(self.view, message)
+            result = self._copies.reconcile(self.view, message)
             writes, reasons = (
-                [(each.key, each.new) for each in judged.changes],
-                [*judged.refused, *judged.waiting],
+                [(each.key, each.new) for each in result.changes],
+                [*result.refused, *result.waiting],
             )
         else:
             batch = Batch(self.view, self._rules)
-            batch.apply([Change(*key, None if delete else encode_value(resource))])
-            writes = [
-                (key, decode_value(key, each.value, 1, 0, 0) if isinstance(each, Put) else None)
-                for each in batch.writes
-                if isinstance(each, Put | Delete)
-            ]
-            reasons = list(batch.refused)  # type: ignore[arg-type]
+            refusal = batch.remove(key) if delete else batch.receive(resource, lambda *_: Age())
+            writes, reasons = [(each.key, each.new) for each in batch.changes], [refusal] if refusal else []
         self.view, _ = self.view.with_changes(self.view.index + 1, writes)
         return reasons[0].reason if reasons else ""
 
@@ -151,8 +146,8 @@ def test_a_name_that_an_earlier_release_accepted_blocks_nobody(protocol: str) ->
 
 def test_two_zones_cannot_write_one_name_at_the_same_time() -> None:
     sent, batch = copy("MeshService", "cart"), Batch(View.of([MESH]), FromZone("east"))
-    batch.apply([Change(*sent.key, encode_value(sent))])
-    assert batch.guards == [Absent(Key(*sent.key))]
+    batch.receive(sent, lambda *_: Age())
+    assert batch.units[0].guards == [Absent(Key(*sent.key))]
 
 
 def test_each_name_that_other_zones_get_has_one_source() -> None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from kds.received_copies import Message, ReceivedCopies
+from kds.apply.lists import Message, ReceivedCopies
 from kds.rules.held_changes import RETURN, Age, LinkHold
 from kds.rules.incoming import FromZone
 from mesh.kinds.security.transition import RECORD, Side, Transition
@@ -64,7 +64,7 @@ def test_a_new_revocation_is_added_to_those_that_the_backup_lacks() -> None:
 
 def test_the_ca_that_the_zone_uses_is_not_deleted() -> None:
     hold = behind()
-    assert not hold.admits_deletion(CA.key, VIEW) and hold.admits_deletion(KEY.key, VIEW)
+    assert hold.keeps(CA.key, VIEW) and not hold.keeps(KEY.key, VIEW)
 
 
 @pytest.mark.parametrize("namespace", ["shop", ""], ids=["Kubernetes", "VMs"])
@@ -73,5 +73,5 @@ def test_a_zone_that_is_scaled_to_zero_while_it_restarts(namespace: str) -> None
         {K8S_NAMESPACE: namespace} if namespace else {}
     )
     pods = View.of([MESH, *(replace(DATAPLANE, name=f"pod-{n}", labels=labels) for n in range(12))])
-    judged = ReceivedCopies(FromZone("east")).judge(pods, Message("Dataplane", (), is_complete=True))
-    assert (len(judged.changes), judged.held is None) == ((12, True) if namespace else (0, False))
+    result = ReceivedCopies(FromZone("east")).reconcile(pods, Message("Dataplane", (), is_complete=True))
+    assert (len(result.changes), result.held is None) == ((12, True) if namespace else (0, False))

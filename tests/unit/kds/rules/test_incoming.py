@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kds.received_copies import Message, ReceivedCopies
+from kds.apply.lists import Message, ReceivedCopies
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.receiver import Refused
 from mesh.documents.codec import decode, to_document
@@ -187,8 +187,8 @@ def test_meshes_that_global_never_had_wait_for_the_operator() -> None:
     stored = View.of([resource("Mesh", GLOBAL, "shared"), resource("Mesh", {}, "own")])
     sent = Message("Mesh", [resource("Mesh", GLOBAL, "shared")], is_complete=True)
     copies = ReceivedCopies(FromGlobal())
-    judged = copies.judge(stored, sent)
-    assert not judged.changes
-    assert judged.held is not None
-    assert judged.held.names == ("own",)
+    result = copies.reconcile(stored, sent)
+    assert not result.changes
+    assert result.held is not None
+    assert result.held.names == ("own",)
     assert len(copies.retry(stored, "Mesh", allowed=1).changes) == 1

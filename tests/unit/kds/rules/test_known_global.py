@@ -6,12 +6,16 @@ from dataclasses import replace
 
 import pytest
 
-from kds.received_copies import Message, ReceivedCopies
+from kds.apply.lists import Message, ReceivedCopies
+from kds.events import frames
+from kds.events.differences import Differences
+from kds.events.digests import item
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
 from mesh.documents.codec import decode
 from mesh.resource import ORIGIN, Resource
 from mesh.view import View
+from raftstore.types import AbsentScope, Delete, DeleteScope, Key, Scope
 from tests.support.kds.rules.known_global import DATAPLANE, KEY, MESH, resource
 
 TO = {"targetRef": {"kind": "Mesh"}, "default": {"connectionTimeout": "1s"}}
@@ -37,27 +41,27 @@ def test_a_fresh_mesh_and_new_keys_of_an_unknown_global_wait(known: bool) -> Non
         (KEY, resource("Secret", KEY.name, data="AQ==")),
     ):
         copies, hold = of_global(is_known=known)
-        judgement = copies.judge(VIEW, complete(sent.kind, sent))
+        result = copies.reconcile(VIEW, complete(sent.kind, sent))
         assert bool(hold.summary()) is not known
-        assert (stored.key in {change.key for change in judgement.changes}) is known
+        assert (stored.key in {change.key for change in result.changes}) is known
 
 
 def test_an_unknown_global_deletes_nothing_but_adds() -> None:
     new = replace(TIMEOUT, name="t2")
     copies, _ = of_global(is_known=False)
-    judgement = copies.judge(VIEW, complete("MeshTimeout", new))
-    assert [change.key for change in judgement.changes] == [new.key]
-    assert judgement.held is not None and judgement.held.names == ("default/t1",)
+    result = copies.reconcile(VIEW, complete("MeshTimeout", new))
+    assert [change.key for change in result.changes] == [new.key]
+    assert result.held is not None and result.held.names == ("default/t1",)
     allowed = copies.retry(VIEW, "MeshTimeout", allowed=1)
     assert (allowed.changes[-1].key, allowed.changes[-1].new) == (TIMEOUT.key, None)
 
 
 def test_a_mesh_with_proxies_is_not_deleted_without_a_question() -> None:
     """It may be the only one, so that its number is not suspicious."""
-    held = ReceivedCopies(FromGlobal()).judge(VIEW, complete("Mesh"))
+    held = ReceivedCopies(FromGlobal()).reconcile(VIEW, complete("Mesh"))
     assert held.held is not None and not held.changes
     unused, copies = View.of([MESH]), ReceivedCopies(FromGlobal())
-    copies.judge(unused, complete("Mesh"))
+    copies.reconcile(unused, complete("Mesh"))
     copies.settle()
     assert copies.retry(unused, "Mesh").changes
 
@@ -65,18 +69,20 @@ def test_a_mesh_with_proxies_is_not_deleted_without_a_question() -> None:
 def test_the_removal_of_a_mesh_with_proxies_waits_for_the_operator() -> None:
     copies = ReceivedCopies(FromGlobal())
     copies.settle()
-    judged = copies.judge(VIEW, Message("Mesh", (), (MESH.key,)))
-    assert judged.held is not None and not judged.changes
+    result = copies.reconcile(VIEW, Message("Mesh", (), (MESH.key,)))
+    assert result.held is not None and not result.changes
     assert [change.key for change in copies.retry(VIEW, "Mesh", allowed=1).changes] == [MESH.key]
 
 
 def test_running_proxies_switch_mtls_in_steps() -> None:
-    changes = ReceivedCopies(FromGlobal()).judge(VIEW, complete("Mesh", resource("Mesh", "default"))).changes
-    assert [change.key.name for change in changes] == ["mtls-rollout.default", "default"]
+    changes = (
+        ReceivedCopies(FromGlobal()).reconcile(VIEW, complete("Mesh", resource("Mesh", "default"))).changes
+    )
+    assert [change.key.name for change in changes] == ["default", "mtls-rollout.default"]
     assert (
         len(
             ReceivedCopies(FromGlobal())
-            .judge(View.of([MESH]), complete("Mesh", resource("Mesh", "default")))
+            .reconcile(View.of([MESH]), complete("Mesh", resource("Mesh", "default")))
             .changes
         )
         == 1
@@ -103,3 +109,52 @@ def test_keys_for_tokens_of_zone_proxies_are_kept() -> None:
     assert list(rules.owned("GlobalSecret", View.of([key])))
     rules.version = (3, 0, 1)
     assert not list(rules.owned("GlobalSecret", View.of([key])))
+
+
+def test_a_mesh_is_deleted_with_everything_in_it_unless_a_proxy_joins_first() -> None:
+    (unit,) = ReceivedCopies(FromGlobal()).reconcile(View.of([MESH]), Message("Mesh", (), (MESH.key,))).units
+    assert unit.writes == [DeleteScope(Scope(None, "default")), Delete(Key(*MESH.key))]
+    assert AbsentScope(Scope("Dataplane", "default")) in unit.guards
+
+
+def test_what_the_lists_lack_of_a_mesh_with_proxies_is_held_with_the_mesh() -> None:
+    other = resource("Mesh", "other")
+    kept = replace(TIMEOUT, mesh="other")
+    view, copies = View.of([MESH, TIMEOUT, DATAPLANE, other, kept]), ReceivedCopies(FromGlobal())
+    copies.reconcile(view, complete("Mesh", other))
+    assert copies.reconcile(view, complete("MeshTimeout", kept)).held is not None
+
+
+def test_a_mesh_is_held_while_something_in_it_is() -> None:
+    other = resource("Mesh", "other")
+    view, copies = View.of([MESH, TIMEOUT, other]), ReceivedCopies(FromGlobal(), held=("MeshTimeout",))
+    copies.reconcile(view, complete("Mesh", other))
+    copies.reconcile(view, complete("MeshTimeout"))
+    copies.settle()
+    assert copies.retry(view, "Mesh").held is not None
+
+
+def test_a_global_that_is_behind_does_not_delete_the_ca_in_use() -> None:
+    ca = resource("Secret", "default.ca-builtin-key-ca-1", data="AA==")
+    view, (copies, _) = View.of([MESH, ca]), of_global(is_known=False)
+    result = copies.reconcile(view, Message("Secret", (), (ca.key,)))
+    assert result.held is not None and not result.changes
+    assert copies.retry(view, "Secret", allowed=1).changes[-1][:2] == (ca.key, None)
+
+
+def test_a_copy_that_the_log_cannot_store_is_refused_alone() -> None:
+    large = resource("Secret", "large", data="A" * (2 << 20))
+    result = ReceivedCopies(FromGlobal()).reconcile(View.of([MESH]), Message("Secret", (large, KEY)))
+    assert [each.name for each in result.refused] == ["large"]
+    assert [change.key for change in result.changes] == [KEY.key]
+
+
+def test_a_comparison_holds_all_kinds_if_one_looks_like_a_loss() -> None:
+    timeouts = [replace(TIMEOUT, name=f"t{number}") for number in range(3)]
+    view, hold = View.of([MESH, KEY, replace(KEY, name="kept"), *timeouts]), LinkHold(from_global=True)
+    differences = Differences(view, FromGlobal(), frames.Compare(1, 9), to_global=False)
+    differences.next()
+    absent = tuple(item(each, with_status=False).hash for each in (KEY, *timeouts))
+    differences.note(frames.Differences((), absent))
+    assert differences.decide(view, hold, (), {}, is_outdated=False) == []
+    assert [each.kind for each in hold.summary()] == ["MeshTimeout", "Secret"]

@@ -1,18 +1,19 @@
-"""Writes the copies that a peer has sent to the log, and remembers what was refused or held."""
+"""Writes the copies of a source of lists (kds/apply/lists.py) to the log, and remembers what was refused or held."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 
 from msgspec import structs
 
+from kds.apply.batch import Unit, transactions
+from kds.apply.lists import Message, ReceivedCopies, Result
 from kds.link_status import allowed_deletions, bounded
 from kds.port import CallRefused, LiveViews
-from kds.received_copies import Judgement, Message, ReceivedCopies, transactions
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import IncomingRules
 from kds.submission import submit_and_wait
@@ -20,9 +21,11 @@ from mesh.records.links import Held, Problem
 from mesh.resource import ResourceKey
 from raftstore.errors import StoreError
 from raftstore.port import Store
-from raftstore.types import Guard
+from raftstore.types import Guard, Txn
 
-# Judging so many takes some milliseconds of the event loop.
+# One transaction: some milliseconds of every replica's event loop.
+WRITES_PER_TXN, TXN_BYTES = 500, 2 << 20
+# Reconciling so many takes some milliseconds of the event loop.
 COPIES_PER_STEP = 100
 # The newest problems are remembered; a peer can cause any number.
 PROBLEMS_KEPT = 10_000
@@ -38,6 +41,13 @@ class Destination:
     cause: str
     via: str
     guards: Sequence[Guard] = ()
+
+    def transactions(self, units: Iterable[Unit]) -> Iterator[Txn]:
+        """Return the transactions that write the units, without request ids. Each begins with `guards`."""
+        for writes, guards in transactions(units, WRITES_PER_TXN, TXN_BYTES):
+            yield Txn(
+                tuple(writes), (*self.guards, *guards), actor=self.actor, cause=self.cause, via=self.via
+            )
 
 
 class CopyWriter:
@@ -73,8 +83,8 @@ class CopyWriter:
             )
         return tuple(found[kind] for kind in sorted(found))
 
-    async def write(self, message: Message, undecodable: Iterable[Problem] = ()) -> Judgement:
-        """Write what a message changes. Returns the last judgement. Raises CallRefused if a guard of the link fails.
+    async def write(self, message: Message, undecodable: Iterable[Problem] = ()) -> Result:
+        """Write what a message changes. Raises CallRefused if a guard of the link fails.
 
         undecodable: why the copies of `message.unreadable` cannot be decoded.
         """
@@ -85,11 +95,11 @@ class CopyWriter:
         if len(message.copies) > COPIES_PER_STEP:
             for start in range(0, len(message.copies), COPIES_PER_STEP):
                 part = Message(message.kind, message.copies[start : start + COPIES_PER_STEP])
-                parts.append(await self._write(message.kind, partial(self._copies.judge, message=part)))
+                parts.append(await self._write(message.kind, partial(self._copies.reconcile, message=part)))
                 await asyncio.sleep(0)
             present = [*(copy.key for copy in message.copies), *message.unreadable]
             message = replace(message, copies=(), unreadable=present)
-        last = await self._write(message.kind, partial(self._copies.judge, message=message))
+        last = await self._write(message.kind, partial(self._copies.reconcile, message=message))
         return replace(
             last,
             refused=tuple(problem for each in (*parts, last) for problem in each.refused),
@@ -109,18 +119,19 @@ class CopyWriter:
                 del self.refused[key]
             await self._write(kind, partial(self._copies.retry, kind=kind))
 
-    async def _write(self, kind: str, judge: Callable[..., Judgement]) -> Judgement:
+    async def _write(self, kind: str, reconcile: Callable[..., Result]) -> Result:
         while True:
             view = self._to.live.view
-            judgement = judge(view, allowed=allowed_deletions(view, self._zone).get(kind, 0))
-            if await self._apply(judgement):
+            result = reconcile(view, allowed=allowed_deletions(view, self._zone).get(kind, 0))
+            if await self._apply(result):
                 break
-        self._note((*judgement.refused, *judgement.waiting))
-        if judgement.held is not None:
-            self.held[kind] = judgement.held
+            self._copies.roll_back()
+        self._note((*result.refused, *result.waiting))
+        if result.held is not None:
+            self.held[kind] = result.held
         elif self._copies.is_decided(kind):
             self.held.pop(kind, None)
-        return judgement
+        return result
 
     def _note(self, problems: Iterable[Problem]) -> None:
         for each in problems:
@@ -129,10 +140,10 @@ class CopyWriter:
         for oldest in list(islice(self.refused, max(len(self.refused) - PROBLEMS_KEPT, 0))):
             del self.refused[oldest]
 
-    async def _apply(self, judgement: Judgement) -> bool:
-        """Returns False if another writer has changed a resource, so that the message must be judged again."""
+    async def _apply(self, result: Result) -> bool:
+        """Returns False if another writer has changed a resource, so that the message must be reconciled again."""
         to = self._to
-        for txn in transactions(judgement.changes, to.guards, actor=to.actor, cause=to.cause, via=to.via):
+        for txn in to.transactions(result.units):
             try:
                 outcome = await submit_and_wait(txn, to.store, to.live)
             except StoreError as error:

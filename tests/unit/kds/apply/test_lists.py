@@ -6,13 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from kds.received_copies import CopyChange, Judgement, Message, ReceivedCopies, transactions
+from kds.apply.batch import transactions
+from kds.apply.deletions import is_suspicious
+from kds.apply.lists import Message, ReceivedCopies, Result
 from kds.rules.incoming import FromZone
-from kds.rules.mass_deletion import is_suspicious
 from mesh.documents.codec import decode
 from mesh.resource import ORIGIN, ZONE, Resource, ResourceKey
 from mesh.view import View
-from raftstore.types import Absent, Delete, DeleteScope, Exists, Key
+from raftstore.types import Absent, Exists, Key
 
 MESH = decode({"type": "Mesh", "name": "default"})
 
@@ -39,51 +40,51 @@ def test_a_complete_list_adds_updates_and_deletes() -> None:
     stored = view(MESH, timeout("a"), timeout("b"), timeout("c"), timeout("d", "west"))
     sent = message(timeout("a"), timeout("b", seconds=9), timeout("e"), complete=True)
     copies = ReceivedCopies(FromZone("east", any_name=True))
-    judgement = copies.judge(stored, sent)
-    assert {(key.name, new is None) for key, new, _ in judgement.changes} == {("b", False), ("e", False)}
+    result = copies.reconcile(stored, sent)
+    assert {(key.name, new is None) for key, new, _ in result.changes} == {("b", False), ("e", False)}
     assert not copies.retry(stored, "MeshTimeout").changes
     (deletion,) = settled(copies, stored)["MeshTimeout"].changes
     assert (deletion.key.name, deletion.new) == ("c", None)
-    assert not judgement.refused
-    assert judgement.held is None
+    assert not result.refused
+    assert result.held is None
 
 
 def test_a_name_of_another_zone_is_refused_and_kept() -> None:
     stored = view(MESH, timeout("a", "west"))
     copies = ReceivedCopies(FromZone("east", any_name=True))
-    judgement = copies.judge(stored, message(timeout("a"), complete=True))
-    assert not judgement.changes
-    assert "west" in judgement.refused[0].reason
+    result = copies.reconcile(stored, message(timeout("a"), complete=True))
+    assert not result.changes
+    assert "west" in result.refused[0].reason
     removal = message(removed=(timeout("a").key,))
-    assert not copies.judge(stored, removal).changes
+    assert not copies.reconcile(stored, removal).changes
 
 
 def test_an_invalid_copy_is_refused_and_the_stored_one_kept() -> None:
     invalid = replace(timeout("a"), name="A_b")
     stored = view(MESH, timeout("b"))
-    judgement = ReceivedCopies(FromZone("east", any_name=True)).judge(
+    result = ReceivedCopies(FromZone("east", any_name=True)).reconcile(
         stored, message(invalid, timeout("b"), complete=True)
     )
-    assert not judgement.changes
-    assert judgement.refused[0].name == "A_b"
+    assert not result.changes
+    assert result.refused[0].name == "A_b"
 
 
 def test_what_is_stored_of_an_unreadable_copy_is_kept() -> None:
     stored = view(MESH, timeout("a"), timeout("b"))
     sent = Message("MeshTimeout", [timeout("a")], is_complete=True, unreadable=[timeout("b").key])
-    assert ReceivedCopies(FromZone("east", any_name=True)).judge(stored, sent).changes == ()
+    assert ReceivedCopies(FromZone("east", any_name=True)).reconcile(stored, sent).changes == ()
 
 
 def test_an_empty_list_is_held_until_the_operator_allows_it() -> None:
     stored = view(MESH, timeout("a"), timeout("b"), timeout("c"))
     copies = ReceivedCopies(FromZone("east", any_name=True))
-    judgement = copies.judge(stored, message(complete=True))
-    assert not judgement.changes
-    assert judgement.held is not None
-    assert judgement.held.deleted == 3
+    result = copies.reconcile(stored, message(complete=True))
+    assert not result.changes
+    assert result.held is not None
+    assert result.held.deleted == 3
 
     # What comes afterwards is applied, and is not among the deletions that are allowed later.
-    assert copies.judge(stored, message(timeout("b", seconds=7))).changes
+    assert copies.reconcile(stored, message(timeout("b", seconds=7))).changes
     assert copies.retry(stored, "MeshTimeout", allowed=1).held is not None
     allowed = copies.retry(stored, "MeshTimeout", allowed=3)
     assert {key.name for key, new, _ in allowed.changes if new is None} == {"a", "c"}
@@ -115,7 +116,7 @@ def test_what_was_held_stays_held_on_the_next_connection() -> None:
     """By now the peer has a new resource, so that not all are missing."""
     stored = view(MESH, timeout("a"), timeout("b"), timeout("new"))
     copies = ReceivedCopies(FromZone("east", any_name=True), held=("MeshTimeout",))
-    assert not copies.judge(stored, message(timeout("new"), complete=True)).changes
+    assert not copies.reconcile(stored, message(timeout("new"), complete=True)).changes
     held = settled(copies, stored)["MeshTimeout"].held
     assert held is not None
     assert held.names == ("default/a", "default/b")
@@ -126,26 +127,11 @@ def test_what_was_held_stays_held_on_the_next_connection() -> None:
 
 def test_a_copy_waits_for_its_mesh() -> None:
     copies = ReceivedCopies(FromZone("east", any_name=True))
-    judgement = copies.judge(view(), message(timeout("a"), complete=True))
-    assert "default" in judgement.refused[0].reason
+    result = copies.reconcile(view(), message(timeout("a"), complete=True))
+    assert "default" in result.refused[0].reason
     assert list(copies.waiting()) == ["MeshTimeout"]
     assert [change.key.name for change in copies.retry(view(MESH), "MeshTimeout").changes] == ["a"]
     assert not list(copies.waiting())
-
-
-def test_transactions_are_guarded_by_what_they_were_judged_on() -> None:
-    zone = Exists(Key("Zone", "", "east"))
-    changes = [CopyChange(timeout(f"t{n}").key, timeout(f"t{n}"), 0) for n in range(700)]
-    made = list(transactions(changes, [zone], actor="east", cause="sent by east", via="cp-1"))
-    assert sum(len(txn.writes) for txn in made) == 700
-    assert all(zone in txn.guards and Exists(Key("Mesh", "", "default")) in txn.guards for txn in made)
-    assert Absent(Key("MeshTimeout", "default", "t0")) in made[0].guards
-
-
-def test_a_mesh_is_deleted_with_everything_in_it() -> None:
-    (txn,) = transactions([CopyChange(MESH.key, None, 4)], (), actor="", cause="", via="")
-    assert isinstance(txn.writes[0], Delete)
-    assert isinstance(txn.writes[1], DeleteScope)
 
 
 def retry(name: str) -> Resource:
@@ -154,7 +140,7 @@ def retry(name: str) -> Resource:
     return replace(found, labels={ORIGIN: "zone", ZONE: "east"})
 
 
-def settled(copies: ReceivedCopies, stored: View) -> dict[str, Judgement]:
+def settled(copies: ReceivedCopies, stored: View) -> dict[str, Result]:
     copies.settle()
     return {kind: copies.retry(stored, kind) for kind in copies.waiting()}
 
@@ -162,8 +148,8 @@ def settled(copies: ReceivedCopies, stored: View) -> dict[str, Judgement]:
 def test_the_last_resource_of_a_kind_is_deleted_when_all_kinds_are_listed() -> None:
     stored = view(MESH, timeout("a"), retry("r"))
     copies = ReceivedCopies(FromZone("east", any_name=True))
-    assert copies.judge(stored, message(complete=True)) == Judgement()
-    copies.judge(stored, Message("MeshRetry", [retry("r")], is_complete=True))
+    assert copies.reconcile(stored, message(complete=True)) == Result()
+    copies.reconcile(stored, Message("MeshRetry", [retry("r")], is_complete=True))
     (change,) = settled(copies, stored)["MeshTimeout"].changes
     assert (change.key, change.new) == (timeout("a").key, None)
     assert not list(copies.waiting())
@@ -173,9 +159,9 @@ def test_several_kinds_that_became_empty_are_held() -> None:
     """A peer that has lost its store has one resource of many kinds less, not many of one kind."""
     stored = view(MESH, timeout("a"), retry("r"))
     copies = ReceivedCopies(FromZone("east", any_name=True))
-    copies.judge(stored, message(complete=True))
-    assert copies.judge(stored, Message("MeshRetry", [], is_complete=True)).held is not None
-    assert all(judgement.held for judgement in settled(copies, stored).values())
+    copies.reconcile(stored, message(complete=True))
+    assert copies.reconcile(stored, Message("MeshRetry", [], is_complete=True)).held is not None
+    assert all(result.held for result in settled(copies, stored).values())
     assert len(copies.retry(stored, "MeshTimeout", allowed=1).changes) == 1
     assert copies.retry(stored, "MeshRetry").held is not None
 
@@ -183,7 +169,25 @@ def test_several_kinds_that_became_empty_are_held() -> None:
 def test_a_loss_in_one_kind_holds_the_deletions_of_the_others() -> None:
     stored = view(MESH, retry("r"), retry("s"), *(timeout(f"t{number}") for number in range(20)))
     copies = ReceivedCopies(FromZone("east", any_name=True))
-    assert copies.judge(stored, Message("MeshRetry", [retry("r")], is_complete=True)) == Judgement()
-    assert copies.judge(stored, message(timeout("t0"), complete=True)).held is not None
+    assert copies.reconcile(stored, Message("MeshRetry", [retry("r")], is_complete=True)) == Result()
+    assert copies.reconcile(stored, message(timeout("t0"), complete=True)).held is not None
     held = settled(copies, stored)["MeshRetry"].held
     assert held is not None and held.names == ("default/s",)
+
+
+def test_transactions_are_guarded_by_the_state_that_they_are_based_on() -> None:
+    sent = message(*(timeout(f"t{number}") for number in range(700)))
+    result = ReceivedCopies(FromZone("east", any_name=True)).reconcile(view(MESH), sent)
+    first, second = transactions(result.units, writes_max=500, bytes_max=1 << 20)
+    assert (len(first.writes), len(second.writes)) == (500, 200)
+    assert all(Exists(Key("Mesh", "", "default")) in each.guards for each in (first, second))
+    assert Absent(Key("MeshTimeout", "default", "t699")) in second.guards
+
+
+def test_deletions_are_returned_again_after_a_conflict_with_another_writer() -> None:
+    stored = view(MESH, timeout("a"), timeout("b"))
+    copies = ReceivedCopies(FromZone("east", any_name=True))
+    copies.reconcile(stored, message(timeout("a"), complete=True))
+    first = settled(copies, stored)["MeshTimeout"]
+    copies.roll_back()
+    assert first.changes and copies.retry(stored, "MeshTimeout") == first

@@ -12,9 +12,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from kds.rules.held_changes import is_revocation_list, zone_of
-from mesh.kinds.security.meshtls import KIND as MESH_TLS
-from mesh.kinds.security.meshtrafficpermission import KIND as MESH_TRAFFIC_PERMISSION
+from kds.rules.held_changes import zone_of
 from mesh.reader import Reader
 from mesh.records import RETIRED_STATES
 from mesh.records.record import RECORD_KIND
@@ -38,14 +36,6 @@ def remembered(reader: Reader, replaced: Iterable[Resource]) -> Iterator[Resourc
     for shard, states in added.items():
         newest = list(dict.fromkeys([*states, *_states(reader, shard)]))[:STATES_PER_RECORD]
         yield RETIRED_STATES.resource(" ".join(newest), shard)
-
-
-def protects(stored: Resource) -> bool:
-    """Whether more is allowed without a resource. A backup from before its creation shows no retired state."""
-    if not MESH_TRAFFIC_PERMISSION.owns(stored):
-        return MESH_TLS.owns(stored) or is_revocation_list(stored)
-    text = msgspec.json.encode(stored.spec)
-    return b'"Deny"' in text or b'"deny":' in text
 
 
 def _is_remembered(copy: Resource) -> bool:
