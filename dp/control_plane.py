@@ -22,7 +22,7 @@ from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
 from dp.versions import installed
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger("raftmesh.dp")
 

@@ -23,7 +23,7 @@ from dp.errors import RunnerError
 from dp.http.client import Failed
 from dp.options import Options
 from dp.workdir import write_private
-from mesh.concurrency import hedge
+from mesh.tasks.concurrency import hedge
 
 log = logging.getLogger("raftmesh.dp")
 

@@ -36,7 +36,7 @@ from dp.redirection import Redirection
 from dp.reports import Reports
 from dp.services import services
 from dp.workdir import work_dir
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 

@@ -9,10 +9,10 @@ import secrets
 from msgspec.structs import replace
 
 from kds.port import LiveViews
-from mesh.backoff import Backoff
 from mesh.documents.codec import encode_value
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
+from mesh.tasks.backoff import Backoff
 from raftstore.errors import Overloaded, StoreError
 from raftstore.port import Store
 from raftstore.types import Absent, Guard, Key, Outcome, Put, Txn, VersionIs

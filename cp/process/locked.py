@@ -30,7 +30,7 @@ from cp.process.client_ports import serve_port
 from cp.process.worker import Worker, run_until
 from cp.runtime.background_tasks import BackgroundTasks
 from cp.runtime.metrics import CONTENT_TYPE
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from raftstore.types import Put, SnapshotEnd, Txn

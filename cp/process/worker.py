@@ -65,8 +65,8 @@ from cp.write.writer import ResourceWriter
 from cp.zones.global_server import ZoneServer
 from cp.zones.zone_side import ZoneSide
 from mesh.admission.effects import stored_without_effect
-from mesh.concurrency import race
 from mesh.health.set_aside import EffectiveView
+from mesh.tasks.concurrency import race
 from mesh.view import View
 from raftstore.port import Store, Workers
 from xds.engine.turns import Breakers

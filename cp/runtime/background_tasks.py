@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from cp.limits import HEALTHY_AFTER_S, RESTART_BACKOFF_S_MAX, RESTART_BACKOFF_S_MIN, STOP_TIMEOUT_S
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger(__name__)
 

@@ -42,14 +42,14 @@ from kds.events.renewal import NOT_RENEWABLE
 from kds.kuma.encoding import Encoder
 from kds.link_status import newly_held, urgent
 from kds.port import CallRefused
-from mesh.backoff import Backoff
-from mesh.concurrency import race
 from mesh.documents.codec import to_document
 from mesh.features import Feature
 from mesh.kinds.zone import ZoneInsight
 from mesh.records import CONFIRMATION, GLOBAL_LINK, LINK_STATUS
 from mesh.records.links import LinkStatus
 from mesh.resource import Resource, ResourceKey
+from mesh.tasks.backoff import Backoff
+from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError
 from raftstore.port import Store
 

@@ -23,7 +23,7 @@ from dp.envoy.admin import Admin, admin_address, parsed
 from dp.http.client import Failed
 from dp.options import Options
 from dp.rpc import UNAVAILABLE, RpcError, Stream, serving
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 

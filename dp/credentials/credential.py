@@ -22,8 +22,8 @@ from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
 from dp.options import Options, token_in_file
 from dp.workdir import write_private
-from mesh.backoff import Backoff
 from mesh.proxies.types import SIDECAR
+from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger("raftmesh.dp")
 

@@ -13,7 +13,7 @@ from urllib.parse import urlencode, urlsplit
 from dp.control_plane import REQUEST_TIMEOUT_S, tls_context
 from dp.http.client import Address, Failed, Response, requested
 from dp.options import TOKEN_FILE_BYTES_MAX, Options, is_token
-from mesh.concurrency import hedge
+from mesh.tasks.concurrency import hedge
 
 # The next control plane is asked as well if none has answered within this time.
 HEDGE_S: Final = 1.0

@@ -12,7 +12,7 @@ from typing import Final
 
 from dp.envoy.admin import Admin
 from dp.http.client import Failed
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 

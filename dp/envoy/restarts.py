@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 
 RESTARTS_MAX = 5
 WINDOW_S = 60.0

@@ -12,8 +12,8 @@ from collections import deque
 from typing import Final
 
 from dp.logs.pipe import Entry
-from mesh.backoff import Backoff
-from mesh.concurrency import race
+from mesh.tasks.backoff import Backoff
+from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
 

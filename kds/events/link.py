@@ -21,9 +21,9 @@ from kds.events.session import Session
 from kds.link_status import epoch_of, is_current
 from kds.port import LiveViews
 from kds.submission import put_of, submit, unchanged
-from mesh.concurrency import race
 from mesh.records import LINK_POSITION, LOG_ID
 from mesh.records.links import LinkStatus, Problem
+from mesh.tasks.concurrency import race
 from mesh.view import Changes, View
 from raftstore.port import Store
 from raftstore.types import Commit, Delete, Key, Outcome, Txn

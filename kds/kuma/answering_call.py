@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.steps import in_slices
 from kds.port import LiveViews
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 from mesh.view import Changes, View
 
 Read = Callable[[], Awaitable[bytes | None]]

@@ -29,7 +29,7 @@ import grpc.aio
 from kds.kuma import messages
 from kds.kuma.zone.identity import KEY_HEADER, LOG_HEADER
 from kds.port import CallRefused
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 
 log = logging.getLogger(__name__)
 

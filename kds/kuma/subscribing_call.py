@@ -9,7 +9,7 @@ from kds.apply.writer import CopyWriter
 from kds.kuma.steps import in_slices
 from kds.kuma.subscribing import Received, SubscribingSession
 from kds.port import LiveViews
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 
 Read = Callable[[], Awaitable[bytes | None]]
 Write = Callable[[bytes], Awaitable[None]]

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from cp.net.api_response import EventReader
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 from raftmesh.client.errors import ApiError, Compacted, Error, Unreachable
 from raftmesh.client.session import TRY_ANOTHER, Session, log
 

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Protocol
 
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 from xds.config_source import AdmittedHeaders, NodeInfo, StreamRefused
 from xds.limits import (
     FIRST_REQUEST_CHECKS,

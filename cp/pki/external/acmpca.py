@@ -16,7 +16,7 @@ from typing import Any
 from cp.pki.external.interface import ExternalError
 from cp.pki.external.throttle import IN_FLIGHT_MAX
 from cp.runtime.settings.schema import AcmPca
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 
 # A thread cannot be cancelled, so each of its requests has its own limit.
 SOCKET_TIMEOUT_S = 5

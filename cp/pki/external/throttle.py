@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 
 IN_FLIGHT_MAX = 4
 # The longest pause is short: failures may be the refusals of a few proxies, behind which others wait.

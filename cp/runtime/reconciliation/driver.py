@@ -17,7 +17,7 @@ from cp.runtime.background_tasks import BackgroundTasks, failure_of
 from cp.runtime.metrics import ControllerMetrics
 from cp.runtime.reconciliation.reconciler import Attempt, K, Reconciler, Result
 from cp.runtime.view.live import LiveView
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError, UnknownOutcome
 from raftstore.port import Store
 from raftstore.types import Outcome, Txn

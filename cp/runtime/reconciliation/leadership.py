@@ -12,7 +12,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError
 from raftstore.port import Status, Store
 

@@ -31,8 +31,8 @@ from typing import Generic, NamedTuple, TypeVar
 
 from cp.runtime.provenance import ACTOR, request_id
 from cp.runtime.reconciliation.work_queue import WorkQueue
-from mesh.backoff import Backoff
 from mesh.resource import ResourceKey
+from mesh.tasks.backoff import Backoff
 from mesh.view import View
 from raftstore.errors import Overloaded, StoreError, TooLarge, UnknownOutcome
 from raftstore.types import Guard, Outcome, Txn, Write

@@ -19,7 +19,7 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 
 Item = TypeVar("Item", bound=Hashable)
 

@@ -33,7 +33,7 @@ from cp.limits import (
     VISITORS_MAX,
 )
 from cp.runtime.view.live import LiveView
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 from raftstore.errors import StoreError
 from raftstore.port import Store
 from xds.config_source import StreamRefused

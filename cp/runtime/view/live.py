@@ -29,10 +29,10 @@ from cp.limits import CATCH_UP_RETRY_S, FEED_RETRY_S_MAX, FEED_RETRY_S_MIN, FOLD
 from cp.runtime.metrics import Metrics
 from cp.runtime.view.clock import Clock
 from cp.runtime.view.history import History
-from mesh.backoff import Backoff
 from mesh.documents.codec import decode_value
 from mesh.errors import BadRequest
 from mesh.resource import ResourceKey
+from mesh.tasks.backoff import Backoff
 from mesh.view import Change, Changes, View
 from raftstore.errors import Compacted, StoreError
 from raftstore.port import Store

@@ -28,7 +28,7 @@ from kds.kuma.zone.link_check import reason_of
 from kds.kuma.zone.ordered_reading import OrderedReading
 from kds.kuma.zone.proxy_answers import Inspect, answer_requests
 from kds.port import CallRefused, LiveViews
-from mesh.concurrency import run_all
+from mesh.tasks.concurrency import run_all
 
 # Kuma's interval, unless Global wishes another one.
 HEALTH_INTERVAL_S = 300.0

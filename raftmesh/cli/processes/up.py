@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from dp.ports import free_ports
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 from raftmesh.cli.command import command
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.parameters import FILE

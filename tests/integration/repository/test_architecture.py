@@ -107,7 +107,7 @@ def test_mesh_is_pure() -> None:
         for path in sorted((ROOT / "mesh").rglob("*.py"))
         if (found := {name.split(".")[0] for name in imported(path)} & impure)
     }
-    assert offenders == {"mesh/concurrency.py": ["asyncio"]}, "all other packages share that module"
+    assert offenders == {"mesh/tasks/concurrency.py": ["asyncio"]}, "all other packages share that module"
 
 
 def test_the_worker_finds_every_controller() -> None:
@@ -146,7 +146,7 @@ def test_only_one_module_waits_for_the_first_of_several_jobs() -> None:
     users = [path for path in modules() if re.search("FIRST_(COMPLETED|EXCEPTION)", path.read_text())]
     names = [str(path.relative_to(ROOT)) for path in users]
     assert [name for name in names if not name.startswith(("raftstore/", "chaos/"))] == [
-        "mesh/concurrency.py"
+        "mesh/tasks/concurrency.py"
     ]
 
 

@@ -8,7 +8,7 @@ from cp.runtime.reconciliation.controller import Controller, Environment
 from cp.runtime.reconciliation.leadership import Leadership
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
-from mesh.concurrency import race
+from mesh.tasks.concurrency import race
 from raftstore.port import Store
 
 

@@ -2,8 +2,6 @@
 
 Unlike `asyncio.TaskGroup`, these functions raise a job's exception as it is, not in an ExceptionGroup, and they keep a
 cancellation that coincides with a failure, which a TaskGroup loses before Python 3.13.
-
-This is the only module of this package that uses asyncio. It is here because cp, kds, xds and dp share no other.
 """
 
 from __future__ import annotations

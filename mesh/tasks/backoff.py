@@ -1,7 +1,6 @@
 """Exponential back-off: pauses between attempts double with each failure, up to a maximum.
 
-Pure: the caller waits, by its own clock. It is in this package because the control plane and the data-plane runner
-share no other.
+Pure: the caller waits, by its own clock.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-from mesh.backoff import Backoff
+from mesh.tasks.backoff import Backoff
 
 
 def test_pauses_double_up_to_the_maximum() -> None:

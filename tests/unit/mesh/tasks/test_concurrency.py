@@ -7,7 +7,7 @@ from contextlib import aclosing
 
 import pytest
 
-from mesh.concurrency import hedge, race, run_all
+from mesh.tasks.concurrency import hedge, race, run_all
 from tests.support.virtualtime import run
 
 
