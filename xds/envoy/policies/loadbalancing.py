@@ -1,6 +1,6 @@
 """MeshLoadBalancingStrategy: the algorithm of clusters, and the hash policies of routes.
 
-Preferences by locality (zones, affinity tags) are part of the assignment: localities.py.
+Preferences by locality (zones, affinity tags) are part of the assignment: xds/model/inputs/localities.py.
 """
 
 from __future__ import annotations

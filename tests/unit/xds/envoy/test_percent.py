@@ -25,5 +25,5 @@ def test_fractions(value: Any, expected: Any) -> None:
 
 
 def test_what_is_no_number_is_named() -> None:
-    with pytest.raises(ValueError, match="'lots' is no number"):
+    with pytest.raises(ValueError, match="'lots' is not a number"):
         number("lots")
