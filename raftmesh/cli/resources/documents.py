@@ -118,9 +118,17 @@ def read(sources: Sequence[str], values: Mapping[str, str]) -> list[dict[str, An
 
 
 def read_input(
-    sources: Sequence[str], values: Mapping[str, str], *, recursive: bool = False, allow_empty: bool = False
+    sources: Sequence[str],
+    values: Mapping[str, str],
+    *,
+    recursive: bool = False,
+    allow_empty: bool = False,
+    require_values: bool = False,
 ) -> Input:
-    """Read the sources, by default standard input, and warn about gaps. Raises CommandError."""
+    """Read the sources, by default standard input, and warn about gaps. Raises CommandError.
+
+    require_values: fail instead of replacing a variable without a value by nothing.
+    """
     result, folders = Input([], []), _Folders(recursive)
     for source in sources or ["-"]:
         names = folders.files(Path(source)) if source != "-" and os.path.isdir(source) else [source]
@@ -129,7 +137,9 @@ def read_input(
             raise Unreadable(f"{source}: no *.yaml, *.yml or *.json file in this directory{remedy}")
         for name in names:
             folders.visited.add(os.path.realpath(name))
-            _add_rendered(result, "standard input" if name == "-" else name, _text(name), values)
+            _add_rendered(
+                result, "standard input" if name == "-" else name, _text(name), values, require_values
+            )
     result.gaps.extend(folders.gaps())
     for gap in result.gaps:
         warn(gap)
@@ -226,11 +236,15 @@ def _text(name: str) -> str:
         raise CommandError(f"{name}: not valid UTF-8 at byte {error.start}") from None
 
 
-def _add_rendered(result: Input, name: str, text: str, values: Mapping[str, str]) -> None:
+def _add_rendered(
+    result: Input, name: str, text: str, values: Mapping[str, str], require_values: bool
+) -> None:
     """Replace mustache variables, and add the documents. A variable without a value becomes empty, as in kumactl."""
     missing = list(dict.fromkeys(each for each in _VARIABLE.findall(text) if each not in values))[:_NAMED_MAX]
     problem = f"no value for {', '.join(f'{{{{ {each} }}}}' for each in missing)}"
     remedy = f"set {' '.join(f'-v {each}=VALUE' for each in missing)}"
+    if missing and values and require_values:
+        raise CommandError(f"{name}: {problem}; {remedy}")
     try:
         parsed = parse(name, _VARIABLE.sub(lambda match: values.get(match[1], ""), text) if values else text)
     except CommandError as error:

@@ -73,7 +73,13 @@ def sync(
     known_name, is_writing = _name_of(folder, name), not (is_dry_run or check)
     name = known_name or _new_name(folder)
     reason_headers(reason := ownership.reason_of(name, reason))
-    given = read_input([str(folder)], variables(pairs), recursive=True, allow_empty=flags.allow_mass_deletion)
+    given = read_input(
+        [str(folder)],
+        variables(pairs),
+        recursive=True,
+        allow_empty=flags.allow_mass_deletion,
+        require_values=True,
+    )
     client, declared = connection.client(), _declared(given, name)
     with Progress() as progress:
         progress.show(f"comparing {len(declared)} resources")

@@ -187,6 +187,7 @@ async def test_secrets_are_synced_without_their_data_or_a_digest_of_it(
     runs = [await sync("-v", f"key={key}") for key in ("Zmlyc3Q=", "c2Vjb25k", "c2Vjb25k")]
     assert [" 1 updated" in ran.out for ran in runs] == [False, True, False]
     assert not any(word in ran.out + ran.err for ran in runs for word in ("Zmlyc3Q", "c2Vjb25k", "drift"))
+    assert "Error: " in (await sync("-v", "other=1")).err  # and the key is not replaced by nothing
     secret = (await api.get("/meshes/default/secrets/key")).json
     assert secret["data"] == "c2Vjb25k" and OWNER in secret["labels"] and DIGEST not in secret["labels"]
 
