@@ -14,6 +14,7 @@ from cp.auth import tokens
 from tests.support.cli.running import Cli
 from tests.support.cli.running import cli as cli
 from tests.support.cp.auth.rights_of_streams import PEM, token
+from tests.support.cp.auth.rights_of_streams import api as api
 from tests.support.cp.worker import Api, ApiFactory
 from tests.support.waiting import eventually
 from tests.support.xds.envoy.worlds import dataplane
