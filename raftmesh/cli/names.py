@@ -10,12 +10,15 @@ import contextlib
 import dataclasses
 import io
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
+
+import click
 
 from cp.limits import PAGE_SIZE_MAX
 from raftmesh.cli.common import Connection
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.parameters import Decorator
 from raftmesh.client.client import Client, kind_of, path_of
 from raftmesh.client.errors import NotFound, closest
 from raftmesh.client.models import Stored
@@ -31,6 +34,7 @@ COMPLETION_TIMEOUT_S = 2.0
 _SAFE_IN_SHELL = re.compile(r"\w[\w.-]*", re.ASCII)
 _SHOWN_MAX = 10
 Document = Mapping[str, Any]
+Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def label_of(document: Document, key: str) -> str:
@@ -38,7 +42,22 @@ def label_of(document: Document, key: str) -> str:
     return str((document.get("labels") or {}).get(key, ""))
 
 
-def names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: str) -> list[str]:
+def complete_names(kind_name: str = "") -> Completer:
+    """Return a completer of the names of resources: of this kind, or of that in the command's parameter `kind_name`."""
+
+    def complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+        return _names_to_complete(kind_name or ctx.params.get("kind_name") or "", ctx.params, incomplete)
+
+    return complete
+
+
+def mesh_option(default: str = "default", help: str = "the name of the mesh") -> Decorator:
+    """Add -m as the parameter `mesh`."""
+    completer = complete_names("mesh")
+    return click.option("-m", "--mesh", default=default, metavar="MESH", help=help, shell_complete=completer)
+
+
+def _names_to_complete(kind_name: str, params: Mapping[str, Any], incomplete: str) -> list[str]:
     """Return the names of a kind's resources that begin with `incomplete`; none, silently, if the request fails.
 
     params: those of the command line so far, which select the control plane and the mesh.

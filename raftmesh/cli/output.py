@@ -100,7 +100,9 @@ def render(document: Any, output: str) -> str:
         return orjson.dumps(document, option=orjson.OPT_INDENT_2).decode() + "\n"
     from raftmesh.cli.yaml_output import dump
 
-    return dump(document)
+    text = dump(document, allow_unicode=True)
+    # Only YAML's own escapes keep a value with control characters.
+    return text if printable(text, multiline=True) == text else dump(document, allow_unicode=False)
 
 
 def show(output: str, document: Any, *lines: str) -> None:

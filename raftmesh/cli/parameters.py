@@ -1,6 +1,6 @@
 """Types of arguments, the options that many commands share, and dataclasses of flags.
 
-The runner imports this module, so whatever needs the API is imported when a shell asks for completions.
+The runner imports this module, so whatever needs the API is in names.py.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from raftmesh.cli.errors import CommandError
 T = TypeVar("T")
 Function = Callable[..., Any]
 Decorator = Callable[[Function], Function]
-Completer = Callable[[click.Context, click.Parameter, str], list[str]]
 
 # --- types -----------------------------------------------------------------------------------
 
@@ -116,17 +115,6 @@ def complete_kinds(ctx: click.Context, param: click.Parameter, incomplete: str) 
     return sorted(word for word in words if word.startswith(incomplete))
 
 
-def complete_names(kind_name: str = "") -> Completer:
-    """Return a completer of the names of resources: of this kind, or of that in the command's parameter `kind_name`."""
-
-    def complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-        from raftmesh.cli.names import names_to_complete
-
-        return names_to_complete(kind_name or ctx.params.get("kind_name") or "", ctx.params, incomplete)
-
-    return complete
-
-
 # --- shared options --------------------------------------------------------------------------
 
 TABLE = ("table", "json", "yaml")
@@ -136,12 +124,6 @@ TEXT = ("text", "json", "yaml")
 def output_option(formats: tuple[str, ...] = TEXT, help: str = "the format of the output") -> Decorator:
     """Add -o as the parameter `output`, for `raftmesh.cli.output.show`. The first format is the default."""
     return click.option("-o", "--output", type=click.Choice(formats), default=formats[0], help=help)
-
-
-def mesh_option(default: str = "default", help: str = "the name of the mesh") -> Decorator:
-    """Add -m as the parameter `mesh`."""
-    completer = complete_names("mesh")
-    return click.option("-m", "--mesh", default=default, metavar="MESH", help=help, shell_complete=completer)
 
 
 at_option = click.option(

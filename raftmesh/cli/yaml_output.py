@@ -6,15 +6,10 @@ from typing import Any
 
 import yaml
 
-from raftmesh.cli.output import printable
 
-
-def dump(document: Any) -> str:
-    """YAML in block style, with sorted keys."""
-    text: str = yaml.dump(document, Dumper=_Dumper, default_flow_style=False, allow_unicode=True)
-    if printable(text, multiline=True) != text:  # only YAML's own escapes keep the value
-        text = yaml.dump(document, Dumper=_Dumper, default_flow_style=False)
-    return text
+def dump(document: Any, *, allow_unicode: bool) -> str:
+    """Return YAML in block style, with sorted keys. Without allow_unicode, all but ASCII is escaped."""
+    return yaml.dump(document, Dumper=_Dumper, default_flow_style=False, allow_unicode=allow_unicode)
 
 
 class _Dumper(yaml.SafeDumper):

@@ -13,8 +13,9 @@ from cp.limits import TOKEN_CHARS_MAX
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import show
-from raftmesh.cli.parameters import FILE, exclusive, flag, mesh_option, output_option, pass_flags
+from raftmesh.cli.parameters import FILE, exclusive, flag, output_option, pass_flags
 
 _TYPE_BY_CLAIM = {"Groups": "user", "Mesh": "dataplane", "Zone": "zone"}
 

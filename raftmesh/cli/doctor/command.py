@@ -22,9 +22,9 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor import patterns, proxies, replicas
 from raftmesh.cli.doctor.findings import Finding, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import stored_name
+from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import Progress, is_terminal, show
-from raftmesh.cli.parameters import DURATION, PATH, TABLE, complete_names, mesh_option, output_option
+from raftmesh.cli.parameters import DURATION, PATH, TABLE, output_option
 from raftmesh.client.client import kind_of
 from raftmesh.client.contexts import ControlPlane
 from raftmesh.client.errors import Unreachable

@@ -39,15 +39,14 @@ from raftmesh.cli.identity.steps import (
     undone,
 )
 from raftmesh.cli.identity.waiting import awaited, fault_of, held
+from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import confirmed, narration, render, show
 from raftmesh.cli.parameters import (
     DURATION,
     FILE,
     PATH,
-    complete_names,
     exclusive,
     flag,
-    mesh_option,
     output_option,
     pass_flags,
     yes_option,

@@ -26,17 +26,9 @@ from raftmesh.cli.inspection.inspect_tables import SPARE, TABLES, Row
 from raftmesh.cli.inspection.proxy_parts import ASPECTS, Part, is_about_a_part, part_text
 from raftmesh.cli.inspection.proxy_policies import policies_text
 from raftmesh.cli.inspection.proxy_status import status_text
-from raftmesh.cli.names import NAMESPACE, label_of, stored_name
+from raftmesh.cli.names import NAMESPACE, complete_names, label_of, mesh_option, stored_name
 from raftmesh.cli.output import is_terminal, render
-from raftmesh.cli.parameters import (
-    TABLE,
-    at_option,
-    complete_names,
-    flag,
-    mesh_option,
-    output_option,
-    pass_flags,
-)
+from raftmesh.cli.parameters import TABLE, at_option, flag, output_option, pass_flags
 from raftmesh.cli.tables import fitted, table
 from raftmesh.client.client import Client, kind_of, path_of
 

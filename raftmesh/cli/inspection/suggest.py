@@ -15,8 +15,9 @@ from mesh.formats.durations import format_s
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import mesh_option
 from raftmesh.cli.output import show
-from raftmesh.cli.parameters import DURATION, mesh_option, output_option
+from raftmesh.cli.parameters import DURATION, output_option
 from raftmesh.cli.tables import human_duration
 
 UNVERIFIED = (

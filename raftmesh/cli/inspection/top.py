@@ -16,8 +16,9 @@ from mesh.formats.durations import format_s
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.output import is_terminal, printable, show, write_raw
-from raftmesh.cli.parameters import DURATION, TABLE, complete_names, mesh_option, output_option
+from raftmesh.cli.parameters import DURATION, TABLE, output_option
 from raftmesh.cli.tables import age, table
 
 Json = Mapping[str, Any]

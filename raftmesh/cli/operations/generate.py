@@ -39,18 +39,10 @@ from mesh.resource import SERVICE_TAG, Resource
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import complete_names, mesh_option
 from raftmesh.cli.operations.self_signed import tls_certificate
 from raftmesh.cli.output import is_terminal, render
-from raftmesh.cli.parameters import (
-    FILE,
-    LIFETIME,
-    complete_names,
-    exclusive,
-    flag,
-    mesh_option,
-    output_option,
-    pass_flags,
-)
+from raftmesh.cli.parameters import FILE, LIFETIME, exclusive, flag, output_option, pass_flags
 from raftmesh.cli.resources.documents import decode_document, read, var_option, variables
 
 WITHOUT_ROLE = (

@@ -18,18 +18,10 @@ import click
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
+from raftmesh.cli.names import complete_names
 from raftmesh.cli.operations import zone_permissions
 from raftmesh.cli.output import confirmed, narration, show
-from raftmesh.cli.parameters import (
-    DURATION,
-    TABLE,
-    Decorator,
-    Parsed,
-    complete_names,
-    flag,
-    output_option,
-    pass_flags,
-)
+from raftmesh.cli.parameters import DURATION, TABLE, Decorator, Parsed, flag, output_option, pass_flags
 from raftmesh.client.client import Client
 
 if TYPE_CHECKING:

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.parameters import complete_names, exclusive, flag
+from raftmesh.cli.names import complete_names
+from raftmesh.cli.parameters import exclusive, flag
 
 _SWITCHES = {
     "--producer-policies": "producerPolicies",

@@ -22,17 +22,9 @@ from mesh.resource import Resource
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import copy_name, kind_and_name, similar_name
+from raftmesh.cli.names import complete_names, copy_name, kind_and_name, mesh_option, similar_name
 from raftmesh.cli.output import render, show, warn
-from raftmesh.cli.parameters import (
-    FILE,
-    complete_kinds,
-    complete_names,
-    exclusive,
-    mesh_option,
-    output_option,
-    reason_option,
-)
+from raftmesh.cli.parameters import FILE, complete_kinds, exclusive, output_option, reason_option
 from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
 from raftmesh.cli.resources.locations import annotated_warning, locating

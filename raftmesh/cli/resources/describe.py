@@ -12,9 +12,9 @@ from mesh.redaction import redacted_document
 from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.names import get_stored, kind_and_name
+from raftmesh.cli.names import complete_names, get_stored, kind_and_name, mesh_option
 from raftmesh.cli.output import render, show
-from raftmesh.cli.parameters import complete_kinds, complete_names, mesh_option, output_option
+from raftmesh.cli.parameters import complete_kinds, output_option
 from raftmesh.cli.resources.history import event_lines
 from raftmesh.client.client import Client, path_of
 from raftmesh.client.errors import ApiError

@@ -10,8 +10,8 @@ from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import get_stored, kind_and_name
-from raftmesh.cli.parameters import complete_kinds, complete_names, mesh_option, reason_option
+from raftmesh.cli.names import complete_names, get_stored, kind_and_name, mesh_option
+from raftmesh.cli.parameters import complete_kinds, reason_option
 from raftmesh.cli.resources.apply import print_results
 from raftmesh.cli.resources.documents import decode_document, parse
 from raftmesh.cli.resources.get import resource_yaml

@@ -15,17 +15,18 @@ from mesh.resource import ResourceKey
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import NAMESPACE, copy_name, kind_and_name, label_of, similar_name, stored_name
-from raftmesh.cli.output import is_terminal, render
-from raftmesh.cli.parameters import (
-    TABLE,
-    at_option,
-    complete_kinds,
+from raftmesh.cli.names import (
+    NAMESPACE,
     complete_names,
-    exclusive,
+    copy_name,
+    kind_and_name,
+    label_of,
     mesh_option,
-    output_option,
+    similar_name,
+    stored_name,
 )
+from raftmesh.cli.output import is_terminal, render
+from raftmesh.cli.parameters import TABLE, at_option, complete_kinds, exclusive, output_option
 from raftmesh.cli.resources.columns import columns_of
 from raftmesh.cli.resources.preconditions import version_of
 from raftmesh.cli.resources.prune import has_labels, key_of, labels_of, selector_option

@@ -20,9 +20,9 @@ from mesh.registry import Kind
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import similar_name, stored_name
+from raftmesh.cli.names import complete_names, mesh_option, similar_name, stored_name
 from raftmesh.cli.output import print_coloured, printable, show, warn
-from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, complete_names, mesh_option, output_option
+from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, output_option
 from raftmesh.cli.resources.plan import described, results_lines
 from raftmesh.client.client import Client, history_pages, kind_of, path_of
 from raftmesh.client.models import Document, Result, decode_response

@@ -15,14 +15,12 @@ import msgspec
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.names import stored_name
+from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import confirmed, narration, print_coloured, show
 from raftmesh.cli.parameters import (
     MOMENT,
     complete_kinds,
-    complete_names,
     exclusive,
-    mesh_option,
     output_option,
     reason_option,
     yes_option,
