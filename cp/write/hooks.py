@@ -180,7 +180,7 @@ WARN: Hooks[Callable[[Plan, Resource], Iterable[str]]] = Hooks(
     (ROLE_KINDS, _role_warnings),
     ("MeshProxyPatch", lambda _, patch: proxypatch_values.warnings(patch.spec)),
     (ALL_KINDS, lambda plan, policy: log_file_warnings(policy, plan.config.defaults.access_log_dirs)),
-    ("Dataplane", lambda plan, proxy: unreachable_outbounds(proxy, plan.view)),
+    (("Dataplane", "MeshExternalService"), lambda plan, resource: unreachable_outbounds(resource, plan.view)),
     (ALL_KINDS, _kuma_warnings),
 )
 AFTER_PUT: Hooks[Callable[[Plan, RequestedUpdate], None]] = Hooks(

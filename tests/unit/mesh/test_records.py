@@ -10,7 +10,6 @@ import msgspec
 import pytest
 
 from mesh import records
-from mesh.documents.codec import decode, encode_value
 from mesh.kinds.security.secrets import ConfigSpec
 from mesh.records import RECORDS
 from mesh.records.links import Position
@@ -75,7 +74,7 @@ def test_a_string_is_stored_as_it_is_and_any_other_value_as_json(
 ) -> None:
     stored = record.resource(value, "a")
     assert stored.spec.config == text
-    assert encode_value(decode(record.document(value, "a"))) == encode_value(stored)
+    assert record.document(value, "a") == {"type": "Config", "name": stored.name, "config": text}
     view = View.of([stored, records.LOG_ID.resource("other")])
     assert (record.get(view, "a"), record.get(view, "b"), record.suffixes(view)) == (value, None, ["a"])
 
