@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from cp.api.context import Context
-from cp.api.requests.auth import USER, Gate
+from cp.api.requests.auth import USER, Authorizer
 from cp.api.requests.consistency import INDEX
 from cp.api.requests.cors import Cors
 from cp.api.requests.failures import REQUEST_ID, method_not_allowed, to_response
@@ -67,7 +67,7 @@ def _around(
     context: Context, cors: Cors, methods: Mapping[str, list[str]], rights: Mapping[Handler, Right]
 ) -> Middleware:
     metrics, log_access = context.metrics, context.config.log.access
-    gate = Gate(context, cors)
+    authorizer = Authorizer(context, cors)
 
     @web.middleware
     async def around(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -103,7 +103,7 @@ def _around(
         try:
             preflight = cors.preflight(request)
             if preflight is None:
-                gate.admit(request, _right(request, rights))
+                authorizer.admit(request, _right(request, rights))
                 if USER in request and (connection := connection_of(request)) is not None:
                     connection.authenticated()
                 context.store.check_unlocked()  # while the worker stops

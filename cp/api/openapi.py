@@ -27,8 +27,8 @@ from cp.api.schemas import (
     RESPONSES,
     TEXT,
     Spec,
-    json_response,
-    media_response,
+    describe_json,
+    describe_media,
     obj,
 )
 from cp.auth.rights import Right
@@ -52,7 +52,7 @@ def _encode_description(context: Context) -> bytes:
     return orjson.dumps(description(served_routes(context), context.config.api_server.base_path))
 
 
-@route("GET /docs", right=Right.READ, responses={"200": media_response("text/html", "the page")})
+@route("GET /docs", right=Right.READ, responses={"200": describe_media("text/html", "the page")})
 async def get_docs() -> web.Response:
     """A page to browse it."""
     policy = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'"
@@ -124,7 +124,7 @@ def _path_parameters(template: str) -> list[Spec]:
 
 def _describe(declared: Route, template: str, tag: str, operation: Operation) -> Spec:
     responses = operation.responses or {
-        "200": json_response(operation.response or _returned_schema(declared))
+        "200": describe_json(operation.response or _returned_schema(declared))
     }
     spec: Spec = {
         "tags": [tag],

@@ -28,7 +28,7 @@ import cp.api
 from cp.api.context import Context
 from cp.api.schemas import Spec
 from cp.auth.rights import Right
-from cp.net.answers import json_answer
+from cp.net.responses import json_response
 from mesh.kinds.base import Kind
 
 Function = Callable[..., Awaitable[Any]]
@@ -86,7 +86,9 @@ class Route:
             result = await function(**{name: available[name] for name in names if name in available})
             if isinstance(result, web.StreamResponse):
                 return result
-            return json_answer(msgspec.to_builtins(result) if isinstance(result, msgspec.Struct) else result)
+            return json_response(
+                msgspec.to_builtins(result) if isinstance(result, msgspec.Struct) else result
+            )
 
         return handle
 

@@ -46,13 +46,13 @@ def page(items: Spec, *, next_always: bool = True) -> Spec:
     return obj(always | following) if next_always else obj(always, following)
 
 
-def json_response(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:
+def describe_json(schema: Spec, description: str = "done", headers: Spec | None = None) -> Spec:
     """A JSON response."""
     found: Spec = {"description": description, "content": {"application/json": {"schema": schema}}}
     return found | {"headers": headers} if headers else found
 
 
-def media_response(media: str, description: str, schema: Spec | None = None) -> Spec:
+def describe_media(media: str, description: str, schema: Spec | None = None) -> Spec:
     """A response of another media type."""
     return {"description": description, "content": {media: {"schema": schema or TEXT}}}
 
@@ -245,4 +245,4 @@ COMPONENTS: dict[str, Spec] = {
 }
 NOT_MODIFIED: Spec = {"description": "not modified since the version in If-None-Match"}
 ERROR: Spec = {"$ref": "#/components/responses/Error"}
-RESPONSES: Spec = {"Error": json_response(ref("Error"), "an error; the body has the reason")}
+RESPONSES: Spec = {"Error": describe_json(ref("Error"), "an error; the body has the reason")}

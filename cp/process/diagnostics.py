@@ -21,8 +21,8 @@ from prometheus_client.registry import Collector
 from cp.api.administration.meta import HEALTH_PATHS
 from cp.api.context import Context
 from cp.api.routing import all_routes
-from cp.net.answers import json_answer
 from cp.net.fetch import FetchError, fetch, open_session
+from cp.net.responses import json_response
 from cp.runtime.metrics import CONTENT_TYPE
 
 QUERY_TIMEOUT_S = 5.0
@@ -84,13 +84,13 @@ class _Diagnostics:
         self._sockets = sockets
 
     async def healthy(self, request: web.Request) -> web.Response:
-        return json_answer({"status": "healthy"})
+        return json_response({"status": "healthy"})
 
     async def ready(self, request: web.Request) -> web.Response:
         responses = await self._query("/ready")
         workers = {str(n): status == 200 for n, (status, _) in enumerate(responses)}
         ready = all(workers.values())
-        return json_answer(
+        return json_response(
             {"status": "ready" if ready else "not ready", "workers": workers}, 200 if ready else 503
         )
 
@@ -101,7 +101,7 @@ class _Diagnostics:
             for n, (status, text) in enumerate(responses)
         }
         consistent = all(each and each["status"] == "consistent" for each in workers.values())
-        return json_answer({"status": "consistent" if consistent else "not consistent", "workers": workers})
+        return json_response({"status": "consistent" if consistent else "not consistent", "workers": workers})
 
     async def metrics(self, request: web.Request) -> web.Response:
         responses = await self._query("/metrics")

@@ -19,7 +19,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry, generate_latest
 
 from cp.api.administration.cluster import Operable
-from cp.net.answers import error_answer, json_answer
+from cp.net.responses import error_response, json_response
 from cp.net.slow_clients import timed
 from cp.pki.certificates.server_tls import api_context
 from cp.pki.encryption.inventory import Report, report_key
@@ -81,10 +81,10 @@ async def _serve_locked(worker: Worker, stack: contextlib.AsyncExitStack) -> Non
 def _locked_app(prefix: str, detail: str, registry: CollectorRegistry | None = None) -> web.Application:
     async def answer(request: web.Request) -> web.Response:
         if request.path == f"{prefix}/healthy":  # a restart would not help, and would cost a vote
-            return json_answer({"status": "healthy"})
+            return json_response({"status": "healthy"})
         if request.path == "/metrics" and registry is not None:
             return web.Response(body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE})
-        return error_answer(Problem(503, "Service Unavailable", detail).body(), 503)
+        return error_response(Problem(503, "Service Unavailable", detail).body(), 503)
 
     app = web.Application(middlewares=[timed])
     app.router.add_route("*", "/{path:.*}", answer)

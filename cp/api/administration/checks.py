@@ -243,12 +243,12 @@ def _encryption(context: Context, status: Status) -> Iterator[Check]:
 def size_checks(view: View) -> list[Check]:
     """The first few stored resources that exceed the limits of a write. It reads every resource."""
     written = (each for each in view.unordered() if KINDS[each.kind].path and not KINDS[each.kind].read_only)
-    large = ((each, fault) for each in written for fault in sizes.faults(each)[:1])
+    large = ((each, error) for each in written for error in sizes.faults(each)[:1])
     return [
         Check(
-            "sizes", "warning", f"{each.kind} {each.name} in mesh {each.mesh!r}: {fault.field} {fault.reason}"
+            "sizes", "warning", f"{each.kind} {each.name} in mesh {each.mesh!r}: {error.field} {error.reason}"
         )
-        for each, fault in islice(large, LARGE_RESOURCES_MAX)
+        for each, error in islice(large, LARGE_RESOURCES_MAX)
     ]
 
 

@@ -19,11 +19,11 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.requests.auth import while_authenticated
 from cp.api.routing import Json, route
-from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, json_response, media_response, obj, one_of, ref
+from cp.api.schemas import ANYTHING, DURATION, NUMBER, TEXT, describe_json, describe_media, obj, one_of, ref
 from cp.auth.rights import Right
-from cp.net.answers import json_answer
 from cp.net.api_types import ClusterMember, ClusterStatus
 from cp.net.request_body import read_json, read_object
+from cp.net.responses import json_response
 from cp.pki.certificates.kept_certificate import kept_certificate
 from cp.problems import Problem, not_valid
 from cp.runtime.provenance import ACTOR
@@ -42,8 +42,8 @@ TITLE = "Could not change the cluster"
 ROLES = ("observer", "voter")
 TOKEN_VALID_FOR = "1h"
 _CHANGED = {
-    "200": json_response(ref("Cluster")),
-    "202": json_response(ref("Cluster"), "accepted; `pending` describes what is not complete"),
+    "200": describe_json(ref("Cluster")),
+    "202": describe_json(ref("Cluster"), "accepted; `pending` describes what is not complete"),
 }
 
 
@@ -199,7 +199,7 @@ async def take_snapshot(context: Context) -> Json:
     "GET /cluster/backup",
     right=Right.OPERATE,
     tag="cluster",
-    responses={"200": media_response("application/octet-stream", "the backup")},
+    responses={"200": describe_media("application/octet-stream", "the backup")},
 )
 async def download_backup(request: web.Request, context: Context) -> web.StreamResponse:
     """Download a backup of the whole state, secrets included.
@@ -243,7 +243,7 @@ async def _keep_certificate(context: Context) -> None:
 
 async def _status_after(context: Context, pending: str) -> web.Response:
     body = msgspec.to_builtins(await get_cluster(context))
-    return json_answer(body | {"pending": pending} if pending else body, status=202 if pending else 200)
+    return json_response(body | {"pending": pending} if pending else body, status=202 if pending else 200)
 
 
 def _operable(context: Context) -> Operable:

@@ -15,9 +15,9 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ref
 from cp.auth.rights import Right
 from cp.limits import WRITE_RACES_MAX
-from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
+from cp.net.responses import json_response
 from cp.problems import Problem, not_valid
 from cp.runtime.settings.federation import TOKEN, addresses_of
 from cp.write.checks import control_plane_of
@@ -94,7 +94,7 @@ async def leave_global(request: web.Request, context: Context) -> web.Response:
         return kept_on_leaving(view, control_plane_of(context.config, view))
 
     await _change(context, kept, origin_of(request, context).actor, "the zone has left Global")
-    return json_answer({})
+    return json_response({})
 
 
 async def _change(
@@ -112,7 +112,7 @@ async def _change(
 
 async def _write(request: web.Request, context: Context, operations: Sequence[Operation]) -> web.Response:
     written = await context.resources.write(operations, origin_of(request, context))
-    return json_answer({}, 200, {INDEX_HEADER: str(written.index)})
+    return json_response({}, 200, {INDEX_HEADER: str(written.index)})
 
 
 def _require_no_setting(context: Context) -> None:

@@ -20,7 +20,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.routing import GUI_PATH, gui_path, route
-from cp.api.schemas import media_response
+from cp.api.schemas import describe_media
 from cp.auth.rights import Right
 from cp.problems import not_found
 from cp.version import BASED_ON_KUMA, PRODUCT
@@ -43,7 +43,7 @@ DISABLED = """<!doctype html><html lang="en"><meta charset="utf-8"><title>raftme
 <p>The GUI is disabled. Enable it with <code>apiServer.gui.enabled: true</code> or the environment variable
 <code>KUMA_API_SERVER_GUI_ENABLED=true</code>.</p></html>
 """
-_PAGE = {"200": media_response("text/html", "the page")}
+_PAGE = {"200": describe_media("text/html", "the page")}
 
 
 @route(f"GET {GUI_PATH}", right=Right.NOTHING, responses=_PAGE)

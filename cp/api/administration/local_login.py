@@ -15,8 +15,8 @@ from cp.api.schemas import FLAG, NUMBER, TEXT, obj, query
 from cp.auth.login.local_admin import SESSION_PREFIX, SESSION_S, InvalidLink, is_local
 from cp.auth.login.local_token import NONCE_BYTES, proof
 from cp.auth.rights import Right
-from cp.net.answers import json_answer
 from cp.net.request_body import read_json
+from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
 
 TITLE = "Could not sign in"
@@ -66,7 +66,7 @@ async def create_sign_in_link(request: web.Request, context: Context) -> web.Res
         "" if is_local(token) else token, int(time.time()) + valid_s, is_reusable=reusable == "true"
     )
     path = f"{gui_path(context)}#/?sign-in={code}"
-    return json_answer({"path": path, "expiresInSeconds": valid_s}, with_keys=True)
+    return json_response({"path": path, "expiresInSeconds": valid_s}, with_keys=True)
 
 
 @route(
@@ -84,7 +84,7 @@ async def create_session(request: web.Request, context: Context) -> web.Response
         case _:
             raise bad_request("code: must be the code of a sign-in link", TITLE)
     try:
-        return json_answer({"token": context.local_admin.redeem(code, time.time())}, with_keys=True)
+        return json_response({"token": context.local_admin.redeem(code, time.time())}, with_keys=True)
     except InvalidLink as error:
         raise Problem(403, TITLE, f"{error}; run `raftmesh gui` for a new link") from None
     except OSError as error:

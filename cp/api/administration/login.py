@@ -18,13 +18,13 @@ from cp.api.administration.tokens import issued_token
 from cp.api.context import Context
 from cp.api.requests.quota import Quota
 from cp.api.routing import Json, route
-from cp.api.schemas import FLAG, NUMBER, TEXT, array, json_response, obj
+from cp.api.schemas import FLAG, NUMBER, TEXT, array, describe_json, obj
 from cp.auth.login.identity import LoginRefused
 from cp.auth.login.provider import Pending, Provider, ProviderFailed
 from cp.auth.rights import Right
 from cp.auth.tokens import LOGIN, USER, unverified_claims, user_claims
-from cp.net.answers import json_answer
 from cp.net.request_body import read_documents
+from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
 from cp.runtime.settings.schema import Oidc
 from raftstore.net.slots import network_of
@@ -101,10 +101,10 @@ async def begin_login(request: web.Request, context: Context) -> Json:
     right=Right.LOGIN,
     tag="tokens",
     responses={
-        "200": json_response(
+        "200": describe_json(
             obj({"token": TEXT, "name": TEXT, "groups": array(TEXT), "expiresInSeconds": NUMBER})
         ),
-        "202": json_response(obj({"slowDown": FLAG}), "not confirmed yet; ask again after the interval"),
+        "202": describe_json(obj({"slowDown": FLAG}), "not confirmed yet; ask again after the interval"),
     },
     body=obj({"deviceCode": TEXT}),
 )
@@ -115,7 +115,7 @@ async def finish_login(request: web.Request, context: Context) -> web.Response:
         with context.state(_Logins, context.config.api_server.authn.oidc).admit(request) as provider:
             user = await provider.finish(code)
     except Pending as pending:
-        return json_answer({"slowDown": pending.slow_down}, 202)
+        return json_response({"slowDown": pending.slow_down}, 202)
     claims = user_claims(user.name, user.groups) | {"iss": LOGIN}
     valid_s = context.config.api_server.authn.oidc.token_lifetime
     token = await issued_token(context, USER, claims, valid_s)
@@ -125,7 +125,7 @@ async def finish_login(request: web.Request, context: Context) -> web.Response:
         request.remote,
         unverified_claims(token)["jti"],
     )
-    return json_answer(
+    return json_response(
         {"token": token, "name": user.name, "groups": user.groups, "expiresInSeconds": int(valid_s)},
         with_keys=True,
     )

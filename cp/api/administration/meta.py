@@ -18,13 +18,13 @@ from cp.api.schemas import (
     TEXT,
     TIME,
     array,
-    json_response,
-    media_response,
+    describe_json,
+    describe_media,
     obj,
     one_of,
 )
 from cp.auth.rights import Right
-from cp.net.answers import json_answer
+from cp.net.responses import json_response
 from cp.runtime.metrics import CONTENT_TYPE
 from cp.runtime.settings.loader import redacted
 from cp.version import BASED_ON_KUMA, PRODUCT, version
@@ -107,7 +107,7 @@ async def get_liveness() -> Json:
     "GET /ready",
     right=Right.NOTHING,
     responses={
-        str(status): json_response(obj({"status": TEXT, "index": NUMBER, "writable": FLAG}))
+        str(status): describe_json(obj({"status": TEXT, "index": NUMBER, "writable": FLAG}))
         for status in (200, 503)
     },
 )
@@ -132,7 +132,7 @@ async def get_readiness(context: Context) -> web.Response:
         "current": not live.stale_reason,
         "writable": bool(status and status.has_quorum and status.leader and not status.read_only_reason),
     }
-    return json_answer(body) if ready else json_answer(body | {"reason": reason}, 503)
+    return json_response(body) if ready else json_response(body | {"reason": reason}, 503)
 
 
 @route(
@@ -149,10 +149,10 @@ async def check_consistency(context: Context) -> web.Response:
     try:
         report = await view_check.check()
     except StoreError as error:
-        return json_answer(
+        return json_response(
             {"status": "unknown", "detail": f"cannot compare the view with the store: {error}"}, 503
         )
-    return json_answer(
+    return json_response(
         {
             "status": "consistent" if report.consistent else "repaired",
             "index": report.index,
@@ -163,7 +163,7 @@ async def check_consistency(context: Context) -> web.Response:
 
 
 @route(
-    "GET /metrics", right=Right.READ, responses={"200": media_response("text/plain", "the exposition format")}
+    "GET /metrics", right=Right.READ, responses={"200": describe_media("text/plain", "the exposition format")}
 )
 async def get_metrics(context: Context) -> web.Response:
     """Metrics for Prometheus."""

@@ -21,8 +21,8 @@ from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right
 from cp.auth.tokens import LOGIN, SKEW_S, USER, ZONE, Keys, of_dataplanes, revoked, unverified_claims
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
-from cp.net.answers import json_answer
 from cp.net.request_body import read_object
+from cp.net.responses import json_response
 from cp.problems import Problem, bad_request
 from cp.runtime.settings.federation import is_federated
 from cp.write.operations import Expect, PutOp
@@ -115,7 +115,7 @@ async def log_out(request: web.Request, context: Context) -> web.Response:
         return known.with_id(str(claims["jti"]), int(claims["exp"]))
 
     await _change(request, context, USER, added_to, "logout")
-    return json_answer({"warnings": []})
+    return json_response({"warnings": []})
 
 
 async def _change(

@@ -13,15 +13,15 @@ from typing import Any
 from aiohttp import web
 
 from cp.api.context import Context
-from cp.api.requests.consistency import informed
+from cp.api.requests.consistency import synced_view
 from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, NUMBER, TEXT, array, obj
 from cp.auth.rights import Right
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
-from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents, read_object
+from cp.net.responses import json_response
 from cp.problems import Problem, not_valid
 from cp.write.operations import PutOp
 from kds.apply.lists import Message
@@ -49,11 +49,11 @@ async def set_cluster_id(request: web.Request, context: Context) -> web.Response
     _require_global(context)
     given = (await read_object(request)).get("id")
     if not isinstance(given, str) or not given.isprintable() or not 0 < len(given) <= ID_CHARS_MAX:
-        fault = FieldError("id", f"must be a string of 1 to {ID_CHARS_MAX} printable characters")
-        raise not_valid("Could not change the id", [fault])
+        error = FieldError("id", f"must be a string of 1 to {ID_CHARS_MAX} printable characters")
+        raise not_valid("Could not change the id", [error])
     document = CLUSTER_ID.document(given)
     written = await context.resources.write([PutOp(document)], origin_of(request, context))
-    return json_answer({"id": given}, 200, {INDEX_HEADER: str(written.index)})
+    return json_response({"id": given}, 200, {INDEX_HEADER: str(written.index)})
 
 
 @route(
@@ -70,7 +70,7 @@ async def store_copies(request: web.Request, context: Context, zone: str) -> Jso
     """
     _require_global(context)
     message, refused = _message(await read_documents(request, TRANSACTION_BYTES_MAX))
-    link = LINK_STATUS.get(informed(context).view, zone)
+    link = LINK_STATUS.get(synced_view(context).view, zone)
     if link is not None and link.connected:
         raise Problem(409, TITLE, f"zone {zone} is connected here, and sends its resources itself")
     origin = origin_of(request, context)
@@ -104,16 +104,16 @@ def _message(documents: list[Any]) -> tuple[Message, tuple[Refused, ...]]:
     body = documents[0] if len(documents) == 1 and isinstance(documents[0], dict) else {}
     kind = KINDS.get(str(body.get("kind")))
     given, removed = body.get("resources", []), body.get("removed", [])
-    faults = []
+    errors = []
     if kind is None or Kds.ZONE_TO_GLOBAL not in kind.kds:
-        faults.append(FieldError("kind", "must be a kind that zones send to Global"))
+        errors.append(FieldError("kind", "must be a kind that zones send to Global"))
     for name, items in (("resources", given), ("removed", removed)):
         if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
-            faults.append(FieldError(name, "must be a list of objects"))
+            errors.append(FieldError(name, "must be a list of objects"))
         elif len(items) > TRANSACTION_DOCUMENTS_MAX:
-            faults.append(FieldError(name, f"must have at most {TRANSACTION_DOCUMENTS_MAX} items"))
-    if faults or kind is None:
-        raise not_valid(TITLE, faults)
+            errors.append(FieldError(name, f"must have at most {TRANSACTION_DOCUMENTS_MAX} items"))
+    if errors or kind is None:
+        raise not_valid(TITLE, errors)
     copies, refused = [], []
     for document in given:
         copy = _decoded(kind, document)
@@ -129,7 +129,7 @@ def _decoded(kind: Kind, document: dict[str, Any]) -> Resource | Refused:
     try:
         return decode(document, kind=kind.name)
     except Invalid as invalid:
-        reason = "; ".join(f"{fault.field}: {fault.reason}" for fault in invalid.errors[:3])
+        reason = "; ".join(f"{error.field}: {error.reason}" for error in invalid.errors[:3])
     except BadRequest as refused:
         reason = refused.detail
     return Refused(kind.name, key.mesh, key.name, reason)

@@ -13,9 +13,9 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
-from cp.api.requests.consistency import informed
+from cp.api.requests.consistency import synced_view
 from cp.api.routing import Json, route
-from cp.api.schemas import DURATION, FLAG, TEXT, array, media_response, obj, one_of
+from cp.api.schemas import DURATION, FLAG, TEXT, array, describe_media, obj, one_of
 from cp.auth.proxy_binding import bound_claims, grants, services_of
 from cp.auth.proxy_claims import GATEWAY, IN_ZONE
 from cp.auth.ready_roles import group_errors, is_limited
@@ -64,7 +64,7 @@ DISABLED = Problem(400, TITLE, "issuing tokens using the control plane is disabl
 PROXY_TYPES = ("", *KIND_OF_TYPE, GATEWAY)
 CP_SCOPE = "cp"  # for a zone's control plane, not its proxies
 SCOPES = (*ZONE_PROXY_TYPES, CP_SCOPE)
-_TOKEN = media_response("text/plain", "the signed token")
+_TOKEN = describe_media("text/plain", "the signed token")
 
 
 @route(
@@ -270,7 +270,7 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
 
 def _require(feature: Feature, context: Context) -> None:
     """Raise Problem (409) while a replica may lack a feature."""
-    if reason := feature.refusal(informed(context).view):
+    if reason := feature.refusal(synced_view(context).view):
         raise Problem(409, TITLE, reason)
 
 
@@ -291,7 +291,7 @@ async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], val
 async def _wait_for_key(context: Context, keys: Keys) -> None:
     """Wait for the cluster's own keys, which are generated in its first seconds; a mesh is created with its key,
     but a zone generates its local one after it has received the mesh."""
-    live, clock = informed(context), asyncio.get_running_loop().time
+    live, clock = synced_view(context), asyncio.get_running_loop().time
     if keys != USER and is_federated(context.config, live.view):
         if not keys.shared_serials(live.view):
             return

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.requests.auth import user_of
-from cp.api.requests.consistency import informed
+from cp.api.requests.consistency import synced_view
 from cp.api.routing import Json, route
 from cp.api.schemas import NUMBER, TEXT, array, obj
 from cp.auth.rights import Right
@@ -65,7 +65,7 @@ async def discard_unreadable(request: web.Request, context: Context) -> Json:
 async def _begin(request: web.Request, context: Context) -> str:
     """Wait until the view has all that is committed, and return the user's name."""
     user = user_of(request, context)
-    if not await informed(context).wait_for(await context.store.read_index(), INDEX_WAIT_S):
+    if not await synced_view(context).wait_for(await context.store.read_index(), INDEX_WAIT_S):
         raise Problem(503, "Service unavailable", "this replica is behind; use another replica, or retry")
     return user.name
 

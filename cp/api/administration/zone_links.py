@@ -15,9 +15,9 @@ from cp.api.resources.crud import origin_of
 from cp.api.routing import Json, route
 from cp.api.schemas import READ, TEXT, array, obj, page, ref
 from cp.auth.rights import Right
-from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_object
+from cp.net.responses import json_response
 from cp.problems import Problem, not_found, not_valid
 from cp.runtime.settings.federation import is_federated
 from cp.runtime.settings.schema import Config
@@ -136,7 +136,7 @@ async def change_permissions(request: web.Request, context: Context) -> web.Resp
         operations.append(PutOp(ZONE_PERMISSIONS.document(written, zone), expect=expect))
         if written == after and ZONE_WITHOUT_TOKEN.stored(view, zone) is not None:
             operations.append(DeleteOp(ZONE_WITHOUT_TOKEN.key(zone)))
-    return await _write(request, context, *operations, answer=msgspec.to_builtins(after))
+    return await _write(request, context, *operations, document=msgspec.to_builtins(after))
 
 
 @route("PUT /zone-links/{zone}/takeover", right=Right.OPERATE, tag="zones")
@@ -170,12 +170,12 @@ def _zone_of_global(request: web.Request, context: Context) -> str:
 
 
 async def _write(
-    request: web.Request, context: Context, *operations: Operation, answer: Any = None
+    request: web.Request, context: Context, *operations: Operation, document: Any = None
 ) -> web.Response:
     if not operations:
-        return json_answer(answer or {})
+        return json_response(document or {})
     written = await context.resources.write(operations, origin_of(request, context))
-    return json_answer(answer or {}, 200, {INDEX_HEADER: str(written.index)})
+    return json_response(document or {}, 200, {INDEX_HEADER: str(written.index)})
 
 
 def _link(context: Context, view: View, zone: str) -> LinkStatus:

@@ -23,7 +23,7 @@ from cp.api.schemas import (
     PAGES,
     READ,
     TIME,
-    json_response,
+    describe_json,
     obj,
     page,
     ref,
@@ -61,7 +61,7 @@ async def list_mesh_insights(request: web.Request, context: Context) -> Json:
 @route(
     "GET /{plural:mesh-insights}/{name}",
     right=Right.READ_RESOURCES,
-    responses={"200": json_response(ref("MeshInsight")), "304": NOT_MODIFIED},
+    responses={"200": describe_json(ref("MeshInsight")), "304": NOT_MODIFIED},
     parameters=READ,
 )
 async def get_mesh_insight(request: web.Request, context: Context, name: str) -> Json:

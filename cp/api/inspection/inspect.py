@@ -21,7 +21,7 @@ from cp.api.resources.lists import filters_of, next_page, page_of
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, FILTERS, LABELS, NUMBER, PAGES, READ, SHADOW, TEXT, array, obj, page, ref
 from cp.auth.rights import Right
-from cp.net.answers import json_answer
+from cp.net.responses import json_response
 from cp.problems import Problem, bad_request, not_found, not_valid, too_many_rules
 from cp.runtime.costly_requests import within_budget
 from mesh.formats.go_templates import TemplateError
@@ -54,7 +54,7 @@ _ATTACHED = obj(
 async def _compute(document: Callable[[], Json]) -> web.Response:
     """Respond with a document that may be costly. Raises Problem."""
     try:
-        return json_answer(await within_budget(*_BUDGET, document))
+        return json_response(await within_budget(*_BUDGET, document))
     except TooManySubsets as error:
         raise too_many_rules(str(error)) from None
 
@@ -229,7 +229,7 @@ async def list_affected_dataplanes(request: web.Request, context: Context, plura
 async def list_attached_dataplanes(request: web.Request, context: Context, plural: str) -> web.Response:
     """The proxies that it selects, and where (older format)."""
     if removed_kind(plural):
-        return json_answer({"total": 0, "items": []})
+        return json_response({"total": 0, "items": []})
     kind = expect_kind(plural, "mesh", request.path)
     if not kind.is_policy:
         raise Problem(404, "Not Found", f"{kind.name} is not a policy and applies to no proxy")
@@ -302,7 +302,7 @@ def _page(request: web.Request, context: Context, dataplanes: Sequence[Resource]
     items = [documents.meta_json(item_of(each).meta) for each in found[offset : offset + size]]
     following = next_page(request, context, offset + size, len(found))
     more = {"next": following} if following else {}
-    return json_answer({"items": items, "total": len(found)} | more)
+    return json_response({"items": items, "total": len(found)} | more)
 
 
 async def _view(request: web.Request, context: Context) -> View:

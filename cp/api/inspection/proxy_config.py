@@ -16,7 +16,7 @@ from cp.api.requests.consistency import view_for
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, READ, SHADOW, TEXT, array, obj, one_of, query
 from cp.auth.rights import Right
-from cp.net.answers import json_answer
+from cp.net.responses import json_response
 from cp.pki.certificates.placeholders import Placeholders
 from cp.problems import Problem, bad_parameter, not_found
 from cp.runtime.settings.schema import Config
@@ -53,11 +53,11 @@ async def get_proxy_config(request: web.Request, context: Context, mesh: str, na
     view = effective(await view_for(request, context))
     node = _node(view, context, mesh, name)
     # In a thread: deriving a proxy of a large mesh must not block the event loop.
-    found = await asyncio.to_thread(_answer, view, node, context.config, shadow, "diff" in includes)
-    return json_answer(found, indented=True)
+    found = await asyncio.to_thread(_document, view, node, context.config, shadow, "diff" in includes)
+    return json_response(found, indented=True)
 
 
-def _answer(view: View, node: NodeInfo, config: Config, shadow: bool, with_diff: bool) -> Json:
+def _document(view: View, node: NodeInfo, config: Config, shadow: bool, with_diff: bool) -> Json:
     found = derived(view, node, config, shadow=shadow)
     if not with_diff:
         return {"xds": found}

@@ -29,8 +29,8 @@ USER = web.RequestKey("user", User)
 _OPEN = (Right.NOTHING, Right.JOIN_TOKEN, Right.SIGN_IN_CODE, Right.LOGIN)
 
 
-class Gate:
-    """Authorises every request before its handler runs."""
+class Authorizer:
+    """Authorizes every request before its handler runs."""
 
     def __init__(self, context: Context, cors: Cors) -> None:
         self._context = context

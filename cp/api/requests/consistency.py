@@ -25,7 +25,7 @@ _INDEX_MAX = 2**63
 INDEX = web.RequestKey("index", int)  # for the response header
 
 
-def informed(context: Context) -> LiveView:
+def synced_view(context: Context) -> LiveView:
     """The live view. Raises Problem (503) on a joining replica that has not received any state yet."""
     if not context.live.informed:
         detail = "this replica has not received the cluster's log yet; use another replica, or retry"
@@ -35,7 +35,7 @@ def informed(context: Context) -> LiveView:
 
 async def view_for(request: web.Request, context: Context) -> View:
     """The view for this read; records its index for the response header. Raises Problem."""
-    live = informed(context)
+    live = synced_view(context)
     wanted = min_index(request)
     consistency = request.query.get("consistency", "local")
     if consistency == "linearizable":
@@ -56,7 +56,7 @@ async def view_for(request: web.Request, context: Context) -> View:
 
 async def view_at(context: Context, index: int) -> View:
     """The view at an index, for which a replica that is behind waits. Raises Problem or Compacted."""
-    live = informed(context)
+    live = synced_view(context)
     if index > live.index and index > await context.store.read_index(timeout_s=INDEX_WAIT_S):
         raise bad_request(f"the log has no index {index} yet; the newest is {live.index}")
     await _reach(live, index)

@@ -30,11 +30,11 @@ class Cors:
         wanted = request.headers.get("Access-Control-Request-Method")
         if request.method != "OPTIONS" or wanted is None or not self._allows(request):
             return None
-        answer = web.Response(status=204)
-        answer.headers["Access-Control-Allow-Methods"] = _METHODS
-        answer.headers["Access-Control-Allow-Headers"] = _HEADERS
-        answer.headers["Access-Control-Max-Age"] = str(_MAX_AGE_S)
-        return answer
+        response = web.Response(status=204)
+        response.headers["Access-Control-Allow-Methods"] = _METHODS
+        response.headers["Access-Control-Allow-Headers"] = _HEADERS
+        response.headers["Access-Control-Max-Age"] = str(_MAX_AGE_S)
+        return response
 
     def mark(self, request: web.Request, response: web.StreamResponse) -> None:
         """Add the headers with which a page of an allowed origin may read the response."""

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 
 from aiohttp import web
 
-from cp.net.answers import error_answer
 from cp.net.headers import LEADER_HEADER, REQUEST_ID_HEADER
+from cp.net.responses import error_response
 from cp.problems import Problem, bad_request
 from mesh.errors import BadRequest
 from raftstore.errors import Compacted, Overloaded, StoreError, TooLarge, Unavailable, UnknownOutcome
@@ -27,7 +27,7 @@ REQUEST_ID = web.RequestKey("request_id", str)  # of a write: the client's, or a
 def to_response(error: Exception, request: web.Request) -> web.Response:
     """The response to a request that failed with `error`."""
     found = to_problem(error, request)
-    return error_answer(found.body(), found.status, found.headers)
+    return error_response(found.body(), found.status, found.headers)
 
 
 def to_problem(error: Exception, request: web.Request) -> Problem:

@@ -13,7 +13,7 @@ from aiohttp import web
 from cp.api.context import Context
 from cp.api.encoding.documents import with_failure
 from cp.api.requests.auth import user_of
-from cp.api.requests.consistency import informed, view_for
+from cp.api.requests.consistency import synced_view, view_for
 from cp.api.requests.failures import REQUEST_ID
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.resources.watch import wants_watch, watch
@@ -27,7 +27,7 @@ from cp.api.schemas import (
     TEXT,
     WATCH,
     WRITE,
-    json_response,
+    describe_json,
     obj,
     one_of,
     query,
@@ -35,9 +35,9 @@ from cp.api.schemas import (
 )
 from cp.auth.rights import Right
 from cp.limits import REASON_BYTES_MAX, REQUEST_ID_BYTES_MAX
-from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER, REASON_HEADER, REQUEST_ID_HEADER
 from cp.net.request_body import read_object
+from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter, not_found
 from cp.write.checks import check_target
 from cp.write.operations import DeleteOp, Expect, PutOp
@@ -58,7 +58,7 @@ _FORMAT = query("format", one_of("universal", "kubernetes", "k8s"), "kubernetes:
 
 
 def _describe_get(kind: Kind) -> Operation:
-    response = json_response({"anyOf": [ref(kind.name), _MANIFEST]}, headers=ETAG)
+    response = describe_json({"anyOf": [ref(kind.name), _MANIFEST]}, headers=ETAG)
     response["content"]["text/event-stream"] = {"schema": TEXT}
     return Operation(
         f"One {kind.name}",
@@ -84,7 +84,7 @@ async def get_resource(request: web.Request, context: Context) -> web.StreamResp
     "GET /_kri/{kri}",
     right=Right.READ_RESOURCES,
     tag="inspection",
-    responses={"200": json_response(obj({"type": TEXT, "name": TEXT})), "304": NOT_MODIFIED},
+    responses={"200": describe_json(obj({"type": TEXT, "name": TEXT})), "304": NOT_MODIFIED},
     parameters=(*READ, IF_NONE_MATCH),
 )
 async def get_by_kri(request: web.Request, context: Context, kri: str) -> web.Response:
@@ -100,8 +100,8 @@ def _describe_put(kind: Kind) -> Operation | bool:
     return not kind.read_only and Operation(
         f"Create or replace a {kind.name}",
         responses={
-            "200": json_response(ref("Written"), "replaced", ETAG),
-            "201": json_response(ref("Written"), "created", ETAG),
+            "200": describe_json(ref("Written"), "replaced", ETAG),
+            "201": describe_json(ref("Written"), "created", ETAG),
         },
         parameters=WRITE,
         body=ref(kind.name),
@@ -116,13 +116,15 @@ async def put_resource(request: web.Request, context: Context) -> web.Response:
     allowed = allowed_for(request, context)
     if kind.read_only and not context.config.api_server.read_only and await _states(request, key):
         allowed(kind, key)
-        return json_answer({"warnings": [f"{kind.name} has no effect: the control plane computes it itself"]})
+        return json_response(
+            {"warnings": [f"{kind.name} has no effect: the control plane computes it itself"]}
+        )
     origin = origin_of(request, context)
     await context.resources.judged(lambda view: check_target(view, context.config, key, allowed))
     operation = PutOp(await read_object(request), kind.name, key.mesh or None, key.name, expectation(request))
     written = await context.resources.write([operation], origin, allowed)
     result = written.results[0]
-    return json_answer(
+    return json_response(
         {"warnings": list(result.warnings)} if result.warnings else {},
         201 if result.created else 200,
         {INDEX_HEADER: str(written.index), "ETag": f'"{written.index}"'},
@@ -143,7 +145,7 @@ async def delete_resource(request: web.Request, context: Context) -> web.Respons
         origin_of(request, context),
         allowed_for(request, context),
     )
-    return json_answer({}, 200, {INDEX_HEADER: str(written.index)})
+    return json_response({}, 200, {INDEX_HEADER: str(written.index)})
 
 
 async def _states(request: web.Request, key: ResourceKey) -> bool:
@@ -205,7 +207,7 @@ def expectation(request: web.Request) -> Expect:
 
 def origin_of(request: web.Request, context: Context) -> Origin:
     """The user, reason and request id of a write. Raises Problem."""
-    informed(context)
+    synced_view(context)
     request_id = request.headers.get(REQUEST_ID_HEADER, "")
     # "#N" is appended for each attempt
     if len(request_id.encode(errors="replace")) > REQUEST_ID_BYTES_MAX - 4 or not request_id.isprintable():
@@ -231,7 +233,7 @@ def _resource_response(
     with_keys = sees_keys(request, context)(resource)
     if form in ("k8s", "kubernetes"):
         manifest = to_kubernetes(resource if with_keys else redacted(resource))
-        return json_answer(manifest, 200, {"ETag": etag}, with_keys=with_keys)
+        return json_response(manifest, 200, {"ETag": etag}, with_keys=with_keys)
     if form != "universal":
         raise bad_parameter("format", f"{form!r} is not allowed; allowed: universal, kubernetes, k8s")
     body = with_failure(context.documents.of(resource, with_keys=with_keys), failure)

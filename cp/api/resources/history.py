@@ -27,8 +27,8 @@ from cp.api.routing import route
 from cp.api.schemas import MOMENT, PAGES, READ, TEXT, WATCH, one_of, page, query, ref
 from cp.auth.rights import Right
 from cp.limits import HISTORY_CHUNK, HISTORY_SLICE
-from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER, OLDEST_HEADER
+from cp.net.responses import json_response
 from cp.problems import bad_parameter
 from mesh.registry import KINDS
 from mesh.resource import ResourceKey
@@ -109,7 +109,7 @@ async def _page(request: web.Request, context: Context, with_changes: bool) -> w
             found.append(_body(request, context, event, before, with_changes))
         total += 1
     following = next_page(request, context, offset + len(found), total, until=str(until))
-    return json_answer(
+    return json_response(
         {
             "total": total,
             "items": found,

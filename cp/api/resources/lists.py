@@ -13,10 +13,10 @@ from cp.api.requests.consistency import view_for
 from cp.api.requests.kinds import allowed_for, expect_kind, sees_keys
 from cp.api.resources.watch import wants_watch, watch
 from cp.api.routing import Operation, route
-from cp.api.schemas import FILTERS, PAGES, PROXY_FILTERS, READ, TEXT, WATCH, Spec, json_response, page, ref
+from cp.api.schemas import FILTERS, PAGES, PROXY_FILTERS, READ, TEXT, WATCH, Spec, describe_json, page, ref
 from cp.auth.rights import Right
 from cp.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
-from cp.net.answers import json_answer
+from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter, not_found, not_valid
 from mesh.errors import FieldError
 from mesh.health.failures import failures
@@ -39,7 +39,7 @@ def filter_parameters(kind: Kind) -> tuple[Spec, ...]:
 
 
 def _describe(kind: Kind) -> Operation:
-    response = json_response(page(ref(kind.name)))
+    response = describe_json(page(ref(kind.name)))
     response["content"]["text/event-stream"] = {"schema": TEXT}
     parameters = (*READ, *PAGES, *filter_parameters(kind), *WATCH)
     return Operation(f"List of {kind.name}", responses={"200": response}, parameters=parameters)
@@ -49,7 +49,7 @@ def _describe(kind: Kind) -> Operation:
 async def list_in_mesh(request: web.Request, context: Context, mesh: str, plural: str) -> web.StreamResponse:
     """The resources of a kind in one mesh."""
     if removed_kind(plural):
-        return json_answer(NONE)
+        return json_response(NONE)
     kind = expect_kind(plural, "mesh", request.path)
     allowed_for(request, context)(kind, ResourceKey(kind.name, mesh, ""))
     view = await view_for(request, context)
@@ -64,7 +64,7 @@ async def list_in_mesh(request: web.Request, context: Context, mesh: str, plural
 async def list_all(request: web.Request, context: Context, plural: str) -> web.StreamResponse:
     """The resources of a kind in all meshes, or those of global scope, such as the meshes themselves."""
     if removed_kind(plural):
-        return json_answer(NONE)
+        return json_response(NONE)
     kind = expect_kind_of_any_scope(plural, request.path)
     allowed_for(request, context)(kind, ResourceKey(kind.name, "", ""))
     view = await view_for(request, context)

@@ -21,7 +21,7 @@ from cp.api.routing import route
 from cp.api.schemas import ANYTHING, MOMENT, NUMBER, READ, SELECTION, TEXT, array, obj, query
 from cp.auth.rights import Right
 from cp.limits import TRANSACTION_DOCUMENTS_MAX
-from cp.net.answers import json_answer
+from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
 from mesh.documents.codec import to_document
 from mesh.records.record import RECORD_KIND
@@ -63,7 +63,7 @@ async def plan_rollback(request: web.Request, context: Context) -> web.Response:
         old = then.get(*key)
         shown = old if old is None or with_keys(old) else redacted(old)
         operations.append(_operation(key, shown, now.get(*key)))
-    return json_answer({"operations": operations, "warnings": warnings}, with_keys=True)
+    return json_response({"operations": operations, "warnings": warnings}, with_keys=True)
 
 
 Found = tuple[View, list[ResourceKey], list[str]]

@@ -27,9 +27,9 @@ from cp.api.routing import route
 from cp.api.schemas import ANYTHING, FLAG, MOMENT, NUMBER, TEXT, WRITE, array, obj, one_of, query
 from cp.auth.rights import Right
 from cp.limits import TRANSACTION_BYTES_MAX, TRANSACTION_DOCUMENTS_MAX
-from cp.net.answers import json_answer
 from cp.net.headers import INDEX_HEADER
 from cp.net.request_body import read_documents
+from cp.net.responses import json_response
 from cp.problems import Problem, not_valid
 from cp.write.hooks import with_warnings
 from cp.write.operations import DeleteOp, Expect, Operation, PutOp, Result
@@ -77,12 +77,12 @@ async def commit_transaction(request: web.Request, context: Context) -> web.Resp
         then = await view_at(context, moment(since, context.live, "ifUnchangedSince"))
         operations = [_if_unchanged(operation, then) for operation in operations]
     if dry:
-        return json_answer(await dry_run(request, context, operations))
+        return json_response(await dry_run(request, context, operations))
     written = await context.resources.write(
         operations, origin_of(request, context), allowed_for(request, context)
     )
     results = with_warnings(written.results, context.live.view)
-    return json_answer(
+    return json_response(
         {"index": written.index, "results": [_result(each) for each in results]},
         200,
         {INDEX_HEADER: str(written.index)},

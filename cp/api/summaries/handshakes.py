@@ -37,7 +37,7 @@ Failures = Mapping[str, int]
 
 
 class Sample(NamedTuple):
-    """troubles: by proxy. read: the proxies that answered, out of all `proxies` that could turn clients away."""
+    """diagnostics: by proxy. read: the proxies that responded, out of all `proxies` that could turn clients away."""
 
     diagnostics: Mapping[ResourceKey, Diagnostic] = {}
     read: Collection[ResourceKey] = ()
@@ -86,7 +86,7 @@ class HandshakeCheck:
         self._valid_until = time.monotonic() + self._reads / READS_PER_S
 
     async def _read(self, view: View, topology: Topology, key: ResourceKey) -> Failures | None:
-        """The counters of a proxy; None if it does not answer."""
+        """The counters of a proxy; None if it does not respond."""
         try:
             target = target_of(view, topology.sources[key][0])
             self._reads += 1

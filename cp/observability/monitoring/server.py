@@ -14,8 +14,8 @@ from typing import Any
 
 from aiohttp import web
 
-from cp.net.answers import error_answer
 from cp.net.request_body import read_json
+from cp.net.responses import error_response
 from cp.net.slow_clients import timed
 from cp.observability.monitoring.discovery import Discovery
 from cp.problems import Problem, bad_request
@@ -97,9 +97,9 @@ class MonitoringAssignments:
                     503, "Service Unavailable", f"{WAITING_MAX} clients wait already; ask again later"
                 )
         except TimeoutError:
-            return error_answer(_TOO_SLOW.body(), _TOO_SLOW.status)
+            return error_response(_TOO_SLOW.body(), _TOO_SLOW.status)
         except Problem as problem:
-            return error_answer(problem.body(), problem.status, problem.headers)
+            return error_response(problem.body(), problem.status, problem.headers)
         self._asked.set()
         self._waiting += 1
         try:

@@ -20,7 +20,7 @@ import click
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.doctor import patterns, proxies, replicas
-from raftmesh.cli.doctor.findings import Finding, Status, count, print_fitted, report
+from raftmesh.cli.doctor.results import CheckResult, Status, count, print_fitted, report
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
 from raftmesh.cli.output import Progress, is_terminal, show
@@ -109,7 +109,7 @@ def _check_arguments(part: str | None, name: str, mesh: str, config: Path | None
         raise CommandError(f"--mesh: does not apply to {part}; leave it out")
 
 
-def _of_proxy(connection: Connection, part: str, name: str, mesh: str, during_s: float) -> list[Finding]:
+def _of_proxy(connection: Connection, part: str, name: str, mesh: str, during_s: float) -> list[CheckResult]:
     client, mesh = connection.client(), (mesh or "default") if part == "dataplane" else ""
     try:
         stored = stored_name(client, kind_of(PROXIES[part]), mesh, name)
@@ -118,8 +118,10 @@ def _of_proxy(connection: Connection, part: str, name: str, mesh: str, during_s:
         return [_unanswered(name, "replicas", error)]
 
 
-def _of_cluster(connection: Connection, part: str | None, mesh: str, config: Path | None) -> list[Finding]:
-    control_plane, found = connection.control_plane(), list[Finding]()
+def _of_cluster(
+    connection: Connection, part: str | None, mesh: str, config: Path | None
+) -> list[CheckResult]:
+    control_plane, found = connection.control_plane(), list[CheckResult]()
     may_be_stopped = bool(config and not connection.cp_addresses)
     if config:
         own_address, found = _of_file(config)
@@ -130,7 +132,7 @@ def _of_cluster(connection: Connection, part: str | None, mesh: str, config: Pat
         client = connection.client(control_plane=replace(control_plane, addresses=(address,)))
         try:
             answered[client] = replicas.examine(client)
-            found += answered[client].findings
+            found += answered[client].results
         except CommandError as error:
             found.append(_unanswered(address, "replicas", error, "warning" if may_be_stopped else "error"))
     if answered and not may_be_stopped:
@@ -145,16 +147,16 @@ def _of_cluster(connection: Connection, part: str | None, mesh: str, config: Pat
     return found
 
 
-def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> Finding:
+def _unanswered(where: str, name: str, error: CommandError, status: Status = "error") -> CheckResult:
     remedy = ""
     if isinstance(error, Unreachable):
         remedy = "; start the replica, or correct its address in the context"
     elif error.status in (401, 403) and "local token" not in str(error):
         remedy = "; run this on the machine of a replica, or with the token of an administrator"
-    return Finding(where, name, status, f"{error}{remedy}")
+    return CheckResult(where, name, status, f"{error}{remedy}")
 
 
-def _of_file(path: Path) -> tuple[str, list[Finding]]:
+def _of_file(path: Path) -> tuple[str, list[CheckResult]]:
     """The URL of the API in a settings file ("" if it is invalid), and its checks. As for `raftmesh cp run`, the
     environment takes precedence. Imports are late, because they load most of the server."""
     from cp.api.administration.checks import checks_of_settings
@@ -165,10 +167,10 @@ def _of_file(path: Path) -> tuple[str, list[Finding]]:
     try:
         loaded = load(path, os.environ)
     except SettingsError as error:
-        return "", [Finding(str(path), "settings", "error", each) for each in error.problems]
-    found = [Finding(str(path), "settings", "warning", each) for each in loaded.warnings]
+        return "", [CheckResult(str(path), "settings", "error", each) for each in error.problems]
+    found = [CheckResult(str(path), "settings", "warning", each) for each in loaded.warnings]
     found += (
-        Finding(str(path), each.name, each.status, each.message)
+        CheckResult(str(path), each.name, each.status, each.message)
         for each in checks_of_settings(loaded.config, View.empty())
     )
     http = loaded.config.api_server.http

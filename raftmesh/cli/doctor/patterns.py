@@ -8,12 +8,12 @@ from mesh.documents.codec import decode
 from mesh.errors import BadRequest, Invalid
 from mesh.kinds.base import no_warnings
 from mesh.registry import POLICY_KINDS
-from raftmesh.cli.doctor.findings import Finding
+from raftmesh.cli.doctor.results import CheckResult
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client, path_of
 
 
-def of_policies(client: Client, mesh: str) -> Iterator[Finding]:
+def of_policies(client: Client, mesh: str) -> Iterator[CheckResult]:
     """Yield a warning for each invalid pattern in the policies that the caller may read.
 
     mesh: "" for all. Raises CommandError.
@@ -32,4 +32,4 @@ def of_policies(client: Client, mesh: str) -> Iterator[Finding]:
                 continue
             for warning in kind.pattern_warnings(policy):
                 where = f"{policy.mesh}/{policy.name}"
-                yield Finding(where, "invalid-regex", "warning", f"{kind.name} {policy.name}: {warning}")
+                yield CheckResult(where, "invalid-regex", "warning", f"{kind.name} {policy.name}: {warning}")

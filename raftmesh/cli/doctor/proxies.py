@@ -15,7 +15,7 @@ from mesh.proxies.layout import destinations_of, ports_of
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
-from raftmesh.cli.doctor.findings import Finding, Status, decode_response
+from raftmesh.cli.doctor.results import CheckResult, Status, decode_response
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client, path_of
 
@@ -26,7 +26,7 @@ FAILING_CALLS_MAX = 20
 _TOO_OLD = "the release of the replica is too old for this check; upgrade it"
 
 
-def of_meshes(client: Client, mesh: str) -> list[Finding]:
+def of_meshes(client: Client, mesh: str) -> list[CheckResult]:
     """Broken services and proxies, failing calls and handshakes. mesh: "" for all. Raises CommandError."""
     params = {"mesh": mesh} if mesh else {}
     if mesh:
@@ -35,7 +35,7 @@ def of_meshes(client: Client, mesh: str) -> list[Finding]:
     rows = [_row(each) for each in diagnostics.items if each.code not in _OF_REPLICAS]
     if more := diagnostics.total - len(diagnostics.items):
         rows.append(
-            Finding("meshes", "proxies", "warning", f"{more} more are not shown; mend the others first")
+            CheckResult("meshes", "proxies", "warning", f"{more} more are not shown; mend the others first")
         )
     rows += _failing_calls(client, params)
     response = client.call("GET", "/troubles/handshakes", params=params, missing_ok=True)
@@ -43,38 +43,40 @@ def of_meshes(client: Client, mesh: str) -> list[Finding]:
     if response.status != 404:
         sample = decode_response(response.body, SampledDiagnostics)
     rows += map(_row, sample.items)
-    rows = rows or [Finding(mesh or "meshes", "proxies", "ok", "no proxy or service is in trouble")]
+    rows = rows or [CheckResult(mesh or "meshes", "proxies", "ok", "no proxy or service is in trouble")]
     if sample.read < sample.proxies:
         message = f"{sample.read} of {sample.proxies} proxies told whether they turn away clients"
-        rows.append(Finding("meshes", "mTLS", "ok", f"{message}; a sample, of those that replicas can reach"))
+        rows.append(
+            CheckResult("meshes", "mTLS", "ok", f"{message}; a sample, of those that replicas can reach")
+        )
     return rows
 
 
-def _row(diagnostic: Diagnostic) -> Finding:
+def _row(diagnostic: Diagnostic) -> CheckResult:
     where = "/".join(filter(None, (diagnostic.mesh, diagnostic.name)))
     detail = f": {diagnostic.detail}" if diagnostic.detail else ""
     message = f"{diagnostic.type} {diagnostic.name} {diagnostic.message}{detail}; {diagnostic.remedy}"
-    return Finding(where, diagnostic.code, _status(diagnostic), message)
+    return CheckResult(where, diagnostic.code, _status(diagnostic), message)
 
 
 def _status(diagnostic: Diagnostic) -> Status:
     return "ok" if diagnostic.severity == "info" else diagnostic.severity
 
 
-def _failing_calls(client: Client, params: dict[str, str]) -> Iterator[Finding]:
+def _failing_calls(client: Client, params: dict[str, str]) -> Iterator[CheckResult]:
     traffic = client.call("GET", "/traffic", params=params | {"diagnostics": "true"}, missing_ok=True).body
     if "diagnostics" not in traffic:
         if traffic.get("edges"):
-            yield Finding("meshes", "calls", "warning", _TOO_OLD)
+            yield CheckResult("meshes", "calls", "warning", _TOO_OLD)
         return
     failing = [each for each in decode_response(traffic["diagnostics"], Diagnostics).items if each.caller]
     for each in failing[:FAILING_CALLS_MAX]:
         message = f"{each.error_rate:.2g} calls per second from {each.caller} to {each.name} failed in the last minute"
         remedy = f"run `raftmesh doctor dataplane` for a proxy of {each.caller}"
-        yield Finding(f"{each.caller_mesh}/{each.caller}", "calls", "warning", f"{message}; {remedy}")
+        yield CheckResult(f"{each.caller_mesh}/{each.caller}", "calls", "warning", f"{message}; {remedy}")
 
 
-def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -> list[Finding]:
+def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -> list[CheckResult]:
     """What the control plane and Envoy know about a proxy. Raises CommandError.
 
     mesh: "" for a zone proxy. during_s: count the failures of this time; 0: all since Envoy started.
@@ -84,7 +86,7 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
     resource = client.call("GET", path, missing_ok=True)
     if resource.status == 404:
         remedy = "check the name and --mesh; if its runner was started, the runner's log has the reason"
-        return [Finding(where, "connection", "error", f"there is no such {kind}; {remedy}")]
+        return [CheckResult(where, "connection", "error", f"there is no such {kind}; {remedy}")]
     topology = client.call("GET", "/topology").body
     own = (kind, mesh, name)
     found = [
@@ -101,28 +103,28 @@ def of_proxy(client: Client, kind: str, mesh: str, name: str, during_s: float) -
             f"is disconnected since {proxy['since']}" if proxy and proxy["since"] else "has never connected"
         )
         remedy = "start `raftmesh dp run`; its log names a wrong address, CA or token"
-        return [*found, Finding(where, "connection", "error", f"{state}; {remedy}")]
+        return [*found, CheckResult(where, "connection", "error", f"{state}; {remedy}")]
     versions = f"runner {proxy['version']}, Envoy {proxy['envoyVersion']}"
-    found.append(Finding(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
+    found.append(CheckResult(where, "connection", "ok", f"connected since {proxy['since']}; {versions}"))
     if proxy["certificateExpires"] and not any(each.name.startswith("certificate") for each in found):
-        found.append(Finding(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))
+        found.append(CheckResult(where, "certificate", "ok", f"valid until {proxy['certificateExpires']}"))
     return found + _of_envoy(client, path, where, during_s)
 
 
-def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[Finding]:
+def _token(client: Client, where: str, proxy: tuple[str, str, str]) -> Iterator[CheckResult]:
     """The time left of a proxy's token, if it is not announced by a diagnostic."""
     params = dict(zip(("type", "mesh", "name"), proxy, strict=True))
     for each in client.call("GET", "/expirations", params=params, missing_ok=True).body.get("items", ()):
         is_over = datetime.fromisoformat(each["expires"]).timestamp() <= time.time()
         renewal = "its runner renews it while it runs" if each["renews"] else "it does not renew itself"
-        yield Finding(where, "token", "error" if is_over else "ok", f"{each['message']}; {renewal}")
+        yield CheckResult(where, "token", "error" if is_over else "ok", f"{each['message']}; {renewal}")
 
 
 def _key(row: Json) -> tuple[str, str, str]:
     return row["type"], row["mesh"], row["name"]
 
 
-def _outbounds(client: Client, where: str, proxy: Resource) -> Iterator[Finding]:
+def _outbounds(client: Client, where: str, proxy: Resource) -> Iterator[CheckResult]:
     """An outbound whose backendRef names nothing gets no listener, so Envoy counts no failure of it."""
     outbounds = [each for each in proxy.spec.networking.outbound if each.backend_ref is not None]
     paths = {path_of(KINDS[each.backend_ref.kind], proxy.mesh) for each in outbounds}
@@ -137,7 +139,7 @@ def _outbounds(client: Client, where: str, proxy: Resource) -> Iterator[Finding]
         problem = f"there is no {what}; start that service, or"
         if services:
             problem = f"{what} has no port {ref.port}, only {', '.join(map(str, ports)) or 'none'};"
-        yield Finding(
+        yield CheckResult(
             where,
             "outbound",
             "error",
@@ -145,7 +147,7 @@ def _outbounds(client: Client, where: str, proxy: Resource) -> Iterator[Finding]
         )
 
 
-def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[Finding]:
+def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[CheckResult]:
     def read() -> list[Diagnostic]:
         body = client.call("GET", f"{path}/_diagnostics", params={"usedonly": "false"}).body
         return [each for each in decode_response(body, Diagnostics).items if each.severity != "info"]
@@ -156,24 +158,24 @@ def _of_envoy(client: Client, path: str, where: str, during_s: float) -> list[Fi
         now = read()
     except CommandError as error:
         if error.status == 404 and "unknown path" in str(error):
-            return [Finding(where, "requests", "warning", _TOO_OLD)]
+            return [CheckResult(where, "requests", "warning", _TOO_OLD)]
         remedy = (
             "" if error.status in (401, 403) else "; let the replicas reach the --admin-port of its runner"
         )
-        return [Finding(where, "requests", "error", f"cannot read Envoy's statistics: {error}{remedy}")]
+        return [CheckResult(where, "requests", "error", f"cannot read Envoy's statistics: {error}{remedy}")]
     failures, since = [each for each in now if each.counter], " since Envoy started"
     if before is not None:
         failures, since = list(increases(before, failures)), ""
     rows = [
-        Finding(where, each.code, _status(each), f"{each.message}; {each.remedy}")
+        CheckResult(where, each.code, _status(each), f"{each.message}; {each.remedy}")
         for each in now
         if not each.counter
     ]
     rows += (
-        Finding(where, each.code, _status(each), f"{each.count} {each.message}{since}; {each.remedy}")
+        CheckResult(where, each.code, _status(each), f"{each.count} {each.message}{since}; {each.remedy}")
         for each in failures
     )
     if not failures:
         period = f"in {during_s:g} s" if during_s else "since it started"
-        rows.append(Finding(where, "requests", "ok", f"Envoy counted no failure {period}"))
+        rows.append(CheckResult(where, "requests", "ok", f"Envoy counted no failure {period}"))
     return rows

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from cp.net.api_types import ClusterMember, ClusterStatus, ReplicaChecks
-from raftmesh.cli.doctor.findings import Finding, decode_response
+from raftmesh.cli.doctor.results import CheckResult, decode_response
 from raftmesh.cli.errors import CommandError
 from raftmesh.client.client import Client
 
@@ -24,7 +24,7 @@ class Replica(NamedTuple):
     version: str
     status: ClusterStatus
     settings: Mapping[str, Any] | None
-    findings: Sequence[Finding] = ()
+    results: Sequence[CheckResult] = ()
 
 
 def examine(client: Client) -> Replica:
@@ -38,7 +38,7 @@ def examine(client: Client) -> Replica:
             raise
         return _without_checks(client, status)
     where = response.id
-    found = [Finding(where, each.name, each.status, each.message) for each in response.checks]
+    found = [CheckResult(where, each.name, each.status, each.message) for each in response.checks]
     found.append(clock_check(response, before_s, time.time()))
     if status.has_quorum:
         found.append(_log_check(client, where))
@@ -48,53 +48,53 @@ def examine(client: Client) -> Replica:
 def _without_checks(client: Client, status: ClusterStatus) -> Replica:
     """What can be found out about a replica whose release has no checks of its own."""
     where = status.id
-    found = [Finding(where, "replicas", "warning", "its release is too old for most checks; upgrade it")]
+    found = [CheckResult(where, "replicas", "warning", "its release is too old for most checks; upgrade it")]
     if status.has_quorum:
         found.append(_log_check(client, where))
     else:
-        found.append(Finding(where, "replicas", "error", "there is no quorum; start more voters"))
+        found.append(CheckResult(where, "replicas", "error", "there is no quorum; start more voters"))
     return Replica(where, "an older release", status, None, found)
 
 
-def _log_check(client: Client, where: str) -> Finding:
+def _log_check(client: Client, where: str) -> CheckResult:
     """A linearizable read is answered only when the replica has applied all that the leader has committed."""
     try:
         client.call("GET", "/meshes", params={"consistency": "linearizable", "size": "1"})
     except CommandError as error:
         remedy = "give it time to catch up; if this lasts, check its disk and its network"
-        return Finding(where, "log", "error", f"cannot read the newest writes: {error}; {remedy}")
-    return Finding(where, "log", "ok", "has applied all committed writes")
+        return CheckResult(where, "log", "error", f"cannot read the newest writes: {error}; {remedy}")
+    return CheckResult(where, "log", "ok", "has applied all committed writes")
 
 
-def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> Finding:
+def clock_check(response: ReplicaChecks, before_s: float, after_s: float) -> CheckResult:
     """Whether the replica's clock agrees with this machine's. before_s, after_s: when it was asked, and answered."""
     where, then_s = response.id, datetime.fromisoformat(response.time).timestamp()
     difference_s = max(before_s - then_s, then_s - after_s, 0.0)
     if difference_s <= CLOCK_DIFFERENCE_MAX_S:
-        return Finding(where, "clock", "ok", "agrees with this machine's")
+        return CheckResult(where, "clock", "ok", "agrees with this machine's")
     remedy = "synchronise both, or certificates and tokens may be refused"
-    return Finding(
+    return CheckResult(
         where, "clock", "warning", f"differs from this machine's by {difference_s:.0f} s; {remedy}"
     )
 
 
-def compare(replicas: Sequence[Replica]) -> Iterator[Finding]:
+def compare(replicas: Sequence[Replica]) -> Iterator[CheckResult]:
     """What no replica can find alone. Needs at least one. Pure."""
     if clusters := _differences([(each.id, each.status.cluster_id) for each in replicas]):
         remedy = "correct the addresses of the context; after a restore, stop the replicas of the old cluster"
-        yield Finding(CLUSTER, "members", "error", f"these are different clusters: {clusters}; {remedy}")
+        yield CheckResult(CLUSTER, "members", "error", f"these are different clusters: {clusters}; {remedy}")
         return
     if versions := _differences([(each.id, each.version) for each in replicas]):
-        yield Finding(
+        yield CheckResult(
             CLUSTER, "versions", "warning", f"{versions}; finish the upgrade: docs/howto/upgrade.md"
         )
     else:
-        yield Finding(CLUSTER, "versions", "ok", f"raftmesh {replicas[0].version}")
+        yield CheckResult(CLUSTER, "versions", "ok", f"raftmesh {replicas[0].version}")
     told = [(each.id, each.settings) for each in replicas if each.settings is not None]
     for path in sorted({path for _, settings in told for path in settings}):
         if values := _differences([(name, settings.get(path, "the default")) for name, settings in told]):
             remedy = "give all replicas the same value, and restart those that change"
-            yield Finding(CLUSTER, "settings", "warning", f"{path} differs: {values}; {remedy}")
+            yield CheckResult(CLUSTER, "settings", "warning", f"{path} differs: {values}; {remedy}")
     newest = max(replicas, key=lambda each: each.status.applied_index)
     yield from _members(newest.status.members, {each.status.id for each in replicas})
 
@@ -106,17 +106,19 @@ def _differences(values: Sequence[tuple[str, object]]) -> str:
     return ", ".join(f"{replica} has {value}" for replica, value in values)
 
 
-def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[Finding]:
+def _members(members: Sequence[ClusterMember], asked: set[str]) -> Iterator[CheckResult]:
     voters = sum(each.role not in ("observer", "removed") for each in members)
     pending = [each.id for each in members if each.wanted in ("voter", "removed")]
     if pending:
         remedy = "start the new replica, or give it up with `raftmesh cluster remove`"
-        yield Finding(CLUSTER, "members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}")
+        yield CheckResult(
+            CLUSTER, "members", "warning", f"a change of {', '.join(pending)} is pending; {remedy}"
+        )
     elif voters and voters % 2 == 0:
         message = f"{voters} voters tolerate no more failures than {voters - 1}"
-        yield Finding(
+        yield CheckResult(
             CLUSTER, "members", "warning", f"{message}; add one with `raftmesh cluster token --voter`"
         )
     if others := [each.id for each in members if each.connected and each.id not in asked]:
         remedy = "name their APIs in the context, or with --cp-address"
-        yield Finding(CLUSTER, "members", "warning", f"not checked: {', '.join(others)}; {remedy}")
+        yield CheckResult(CLUSTER, "members", "warning", f"not checked: {', '.join(others)}; {remedy}")

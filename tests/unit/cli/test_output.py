@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from raftmesh.cli import main
-from raftmesh.cli.doctor.findings import Finding, print_fitted
+from raftmesh.cli.doctor.results import CheckResult, print_fitted
 from raftmesh.cli.output import Progress, filtered_output, print_coloured, render
 from raftmesh.cli.tables import table
 from raftmesh.cli.version import print_version
@@ -104,12 +104,12 @@ def test_documents_keep_their_values(value: str, capsys: pytest.CaptureFixture[s
 def test_doctor_fits_a_terminal(terminal: tuple[TextIO, int]) -> None:
     stream, seen = terminal
     message = "cp-1 does not reach cp-3; " + "check its process and the network " * 6
-    findings = [
-        Finding("cp-1", "replicas", "error", message),
-        *(Finding("cp-1", name, "ok", "all is well " * 30) for name in ("disk", "clock")),
+    results = [
+        CheckResult("cp-1", "replicas", "error", message),
+        *(CheckResult("cp-1", name, "ok", "all is well " * 30) for name in ("disk", "clock")),
     ]
     with contextlib.redirect_stdout(stream), filtered_output():
-        print_fitted(findings, 100, folds_ok=True)
+        print_fitted(results, 100, folds_ok=True)
     stream.flush()
     shown = b""
     while not shown.endswith(b"warnings\r\n"):

@@ -63,7 +63,7 @@ def test_a_replica_without_checks_is_no_error() -> None:
         return SimpleNamespace(body=msgspec.to_builtins(b.status))
 
     older = examine(cast(Client, SimpleNamespace(call=call)))
-    assert [each.status for each in older.findings] == ["warning", "ok"]
+    assert [each.status for each in older.results] == ["warning", "ok"]
     assert faults(a._replace(settings={"mode": "global"}), older) == [
         "a has 1.0, b has an older release",
         "not checked: c",

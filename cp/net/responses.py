@@ -12,7 +12,7 @@ from aiohttp import web
 from mesh.redaction import without_keys
 
 
-def json_answer(
+def json_response(
     body: Any,
     status: int = 200,
     headers: Mapping[str, str] | None = None,
@@ -38,7 +38,7 @@ def json_answer(
 _GO_ESCAPES = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"})
 
 
-def error_answer(body: Any, status: int, headers: Mapping[str, str] | None = None) -> web.Response:
+def error_response(body: Any, status: int, headers: Mapping[str, str] | None = None) -> web.Response:
     """The body of an error, formatted exactly as by Kuma, because scripts search for its text."""
     text = json.dumps(body, indent=1, ensure_ascii=False).translate(_GO_ESCAPES) + "\n"
     return web.Response(

@@ -19,7 +19,7 @@ _COLOURS = {"ok": "green", "warning": "yellow", "error": "red"}
 _INDENT = " " * 9
 
 
-class Finding(NamedTuple):
+class CheckResult(NamedTuple):
     """where: a replica, file, mesh or proxy. name: what was checked. message: unless it is ok, with the remedy."""
 
     where: str
@@ -28,32 +28,34 @@ class Finding(NamedTuple):
     message: str
 
 
-def count(findings: Sequence[Finding], status: Status) -> int:
-    """The number of findings with a status."""
-    return sum(each.status == status for each in findings)
+def count(results: Sequence[CheckResult], status: Status) -> int:
+    """The number of results with a status."""
+    return sum(each.status == status for each in results)
 
 
-def report(findings: Sequence[Finding]) -> str:
+def report(results: Sequence[CheckResult]) -> str:
     """A table and a line with the totals. Errors come last, where a terminal still shows them."""
     rows = [
         [each.status, each.where, each.name, " ".join(each.message.split())]
-        for each in sorted(findings, key=lambda each: _ORDER.index(each.status))
+        for each in sorted(results, key=lambda each: _ORDER.index(each.status))
     ]
     text = table(["STATUS", "WHERE", "CHECK", "MESSAGE"], rows) if rows else ""
-    return text + _totals(findings)
+    return text + _totals(results)
 
 
-def print_fitted(findings: Sequence[Finding], columns: int, *, folds_ok: bool) -> None:
+def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool) -> None:
     """Print the report for a terminal: coloured, and with each message wrapped below its heading.
 
     folds_ok: name the checks that are ok in one entry for each place, without their messages.
     """
     passed: dict[str, list[str]] = {}
-    for each in findings:
+    for each in results:
         if folds_ok and each.status == "ok":
             passed.setdefault(each.where, []).append(each.name)
-    folded = [Finding(where, ", ".join(dict.fromkeys(names)), "ok", "") for where, names in passed.items()]
-    others = (each for each in findings if not folds_ok or each.status != "ok")
+    folded = [
+        CheckResult(where, ", ".join(dict.fromkeys(names)), "ok", "") for where, names in passed.items()
+    ]
+    others = (each for each in results if not folds_ok or each.status != "ok")
     wrapper = textwrap.TextWrapper(
         max(columns, 40), _INDENT, _INDENT, break_long_words=False, break_on_hyphens=False
     )
@@ -61,11 +63,11 @@ def print_fitted(findings: Sequence[Finding], columns: int, *, folds_ok: bool) -
         texts = (f"{each.where}: {each.name}", " ".join(each.message.split()))
         lines = [line for text in texts for line in wrapper.wrap(printable(text))]
         write_raw(styled(each.status, _COLOURS[each.status]) + "\n".join(lines)[len(each.status) :] + "\n")
-    print(_totals(findings), end="")
+    print(_totals(results), end="")
 
 
-def _totals(findings: Sequence[Finding]) -> str:
-    return f"{count(findings, 'error')} errors, {count(findings, 'warning')} warnings\n"
+def _totals(results: Sequence[CheckResult]) -> str:
+    return f"{count(results, 'error')} errors, {count(results, 'warning')} warnings\n"
 
 
 def decode_response(body: object, struct: type[T]) -> T:
