@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from msgspec import structs
 
 from chaos.memory.store import MemoryStore
-from chaos.minimal_settings import LOOPBACK, NO_KEYS
+from chaos.minimal_settings import LOOPBACK, NO_KEYS, TAGGED_SERVICES
 from chaos.workload.history import KIND, told_by_log
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
@@ -25,7 +25,7 @@ from raftstore.port import Checksum, Status, Store
 from raftstore.state.records import Requests
 from raftstore.types import Bookmark, Commit, FeedItem, Outcome, Put, Txn
 
-ENVIRON = LOOPBACK | NO_KEYS
+ENVIRON = LOOPBACK | NO_KEYS | TAGGED_SERVICES
 REPLICAS = ("r1", "r2", "r3")
 LAG_S = 0.02
 EACH = 10  # one of so many writes is processed incorrectly

@@ -72,28 +72,31 @@ x-dataplanes:
     type: Dataplane
     mesh: default
     name: backend-1
+    labels: {app: backend, version: v1}
     networking:
       address: ${RAFTMESH_SUBNET:-10.89.7}.211
       inbound:
         - port: 10000
           servicePort: 8080
           serviceAddress: 127.0.0.1
-          tags: {kuma.io/service: backend, kuma.io/protocol: http, version: v1}
+          tags: {kuma.io/service: backend, kuma.io/protocol: http}
   - &backend-2 |
     type: Dataplane
     mesh: default
     name: backend-2
+    labels: {app: backend, version: v2}
     networking:
       address: ${RAFTMESH_SUBNET:-10.89.7}.212
       inbound:
         - port: 10000
           servicePort: 8080
           serviceAddress: 127.0.0.1
-          tags: {kuma.io/service: backend, kuma.io/protocol: http, version: v2}
+          tags: {kuma.io/service: backend, kuma.io/protocol: http}
   - &web |
     type: Dataplane
     mesh: default
     name: web
+    labels: {app: web}
     networking:
       address: ${RAFTMESH_SUBNET:-10.89.7}.210
       inbound:
@@ -103,7 +106,7 @@ x-dataplanes:
           tags: {kuma.io/service: web, kuma.io/protocol: http}
       outbound:
         - port: 10001
-          tags: {kuma.io/service: backend}
+          backendRef: {kind: MeshService, name: backend, port: 10000}
 
 services:
   certificates:

@@ -67,6 +67,7 @@ x-dataplanes:
     type: Dataplane
     mesh: default
     name: web
+    labels: {app: web}
     networking:
       address: ${RAFTMESH_SUBNET:-10.89.7}.72
       inbound:
@@ -76,18 +77,22 @@ x-dataplanes:
           tags: {kuma.io/service: web, kuma.io/protocol: http}
       outbound:
         - port: 10001
-          tags: {kuma.io/service: backend}
+          backendRef:
+            kind: MeshService
+            labels: {kuma.io/display-name: backend, kuma.io/zone: zone-2}
+            port: 10000
   - &backend |
     type: Dataplane
     mesh: default
     name: backend
+    labels: {app: backend}
     networking:
       address: ${RAFTMESH_SUBNET:-10.89.7}.136
       inbound:
         - port: 10000
           servicePort: 8080
           serviceAddress: 127.0.0.1
-          tags: {kuma.io/service: backend, kuma.io/protocol: http, version: zone-2}
+          tags: {kuma.io/service: backend, kuma.io/protocol: http}
 
 services:
   certificates:
@@ -167,6 +172,7 @@ services:
         cat >/tmp/mesh.yaml <<END
         type: Mesh
         name: default
+        meshServices: {mode: Exclusive}
         mtls: {enabledBackend: ca, backends: [{name: ca, type: builtin}]}
         routing: {zoneEgress: true}
         ---
@@ -174,8 +180,7 @@ services:
         mesh: default
         name: allow-all
         spec:
-          targetRef: {kind: Mesh}
-          from: [{targetRef: {kind: Mesh}, default: {action: Allow}}]
+          rules: [{default: {allow: [{spiffeID: {type: Prefix, value: "spiffe://default/"}}]}}]
         ---
         # Without it, proxies do not notice a network that drops packets, and each request waits for its timeout.
         type: MeshHealthCheck
@@ -184,7 +189,7 @@ services:
         spec:
           targetRef: {kind: Mesh}
           to:
-            - targetRef: {kind: MeshService, name: backend}
+            - targetRef: {kind: MeshService, labels: {kuma.io/display-name: backend}}
               default:
                 interval: 1s
                 noTrafficInterval: 1s

@@ -17,12 +17,12 @@ import uvloop
 from aiohttp import web
 
 from chaos.memory.store import MemoryStore
-from chaos.minimal_settings import LOOPBACK
+from chaos.minimal_settings import LOOPBACK, TAGGED_SERVICES
 from chaos.stored_resources import transaction_of
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 
-ENVIRON = LOOPBACK
+ENVIRON = LOOPBACK | TAGGED_SERVICES
 BATCH = 500
 
 

@@ -30,12 +30,12 @@ import yaml
 
 from bench.harness import Report, fdatasync_s, percentile, scratch_directory, tls_round_trip_s
 from bench.xds.tap import Tap
+from chaos.tagged_demo import LocalMesh, dataplane
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
-from raftmesh.demo.proxies import MESH, dataplane
+from raftmesh.demo.proxies import MESH
 from raftmesh.demo.scenario import until
 from xds.types import ENDPOINT, ROUTE
 

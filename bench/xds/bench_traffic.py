@@ -21,11 +21,12 @@ import grpc
 import uvloop
 
 from bench.harness import Report, cpu_s, scratch_directory
+from chaos.tagged_demo import Cluster
 from cp.observability.traffic.counts import Counts, Sample
 from cp.observability.traffic.limits import STEP_S, STEPS
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import Cluster, Replica
+from raftmesh.demo.cluster import Replica
 from raftmesh.demo.scenario import until
 from xds.limits import KEEPALIVE_INTERVAL_S
 from xds.proto import msg, parse, serialize

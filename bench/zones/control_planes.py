@@ -21,6 +21,7 @@ from typing import Any
 
 from bench.harness import cpu_s
 from chaos.commands import cli_module
+from chaos.minimal_settings import TAGGED_SERVICES
 from dp.ports import free_ports
 from tests.support.zones.postgres import Postgres, binary
 
@@ -37,6 +38,7 @@ _PORTS = (
     "INTER_CP_SERVER",
 )
 _COMMON = {
+    **TAGGED_SERVICES,
     "KUMA_API_SERVER_HTTP_INTERFACE": HOST,
     "KUMA_API_SERVER_HTTPS_INTERFACE": HOST,
     "KUMA_INTER_CP_CATALOG_INSTANCE_ADDRESS": HOST,

@@ -150,6 +150,7 @@ class Rig:
                 "https": {"port": ports["https"]},
                 "authn": {"tokens": {"validator": {"publicKeys": keys}}},
             },
+            "defaults": {"meshServicesMode": "Disabled"},
             "dpServer": {"port": ports["proxies"]},
             "multizone": {"global": {"kds": {"grpcPort": ports["zones"]}}},
             "diagnostics": {"serverPort": ports["diagnostics"]},

@@ -76,6 +76,7 @@ class Replica:
                     }
                 },
             },
+            "defaults": {"meshServicesMode": "Disabled"},
             "dpServer": {
                 "interface": address,
                 "tlsCertFile": str(certs / f"{self.name}.pem"),

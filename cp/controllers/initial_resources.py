@@ -67,7 +67,9 @@ def initial_documents(config: Config) -> Iterator[dict[str, Any]]:
     if config.mode == "zone":
         yield {"type": "Zone", "name": config.multizone.zone.name}
     if not defaults.skip_mesh_creation:
-        yield to_document(default_mesh())
+        # A mesh of Kuma 3.0 has only MeshServices without saying so.
+        mode = "Disabled" if defaults.compatibility == "3.0" else defaults.mesh_services_mode
+        yield to_document(default_mesh(mode=mode))
     if not defaults.skip_hostname_generators:
         for generator in hostname_generators(config.mode):
             yield to_document(generator) | {"labels": {ORIGIN: config.mode}}

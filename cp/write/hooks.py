@@ -31,7 +31,7 @@ from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
 from mesh.admission.validation import validate_delete
 from mesh.errors import FieldError
-from mesh.health import permissions, protocols, service_ports
+from mesh.health import permissions, protocols, service_modes, service_ports
 from mesh.health.diagnostic import CODES
 from mesh.health.log_files import log_file_warnings
 from mesh.health.outbounds import unreachable_outbounds
@@ -145,6 +145,11 @@ def _port_advice(proxy: Resource, after: View) -> Iterator[str]:
         yield service_ports.warning(name, text, CODES[code][1])
 
 
+def _mode_advice(resource: Resource, after: View) -> Iterator[str]:
+    for code, text in service_modes.problems_of(after, resource):
+        yield f'{resource.kind} "{resource.display_name}" {text}; {CODES[code][1]}'
+
+
 def with_warnings(results: Iterable[Result], after: View) -> Iterator[Result]:
     """Return the results with the warnings of ADVISE, and one for each mesh that now denies all traffic.
 
@@ -203,4 +208,5 @@ ADVISE: Hooks[Callable[[Resource, View], Iterable[str]]] = Hooks(
     ("MeshTrust", lost_identities.trust_advice),
     ("MeshExternalService", _egress_advice),
     ("Dataplane", _port_advice),
+    (service_modes.KINDS, _mode_advice),
 )

@@ -10,7 +10,7 @@ from typing import Any, get_args
 
 from mesh.admission.labels import Mode
 from mesh.documents.codec import DEFAULT_MESH, decode
-from mesh.kinds.mesh import Mesh
+from mesh.kinds.mesh import Mesh, MeshServicesMode
 from mesh.kinds.security.accessrole import AccessKind
 from mesh.records import ADMINISTRATORS_BOUND
 from mesh.resource import Resource
@@ -18,9 +18,10 @@ from mesh.resource import Resource
 ALL_POLICIES = "*"
 
 
-def default_mesh(name: str = DEFAULT_MESH) -> Resource:
-    """The mesh that is created at the first start, unless disabled."""
-    return decode({"type": "Mesh", "name": name})
+def default_mesh(name: str = DEFAULT_MESH, mode: MeshServicesMode = "Disabled") -> Resource:
+    """The mesh that is created at the first start. With the mode Disabled it has no `meshServices`, as in Kuma."""
+    services = {} if mode == "Disabled" else {"meshServices": {"mode": mode}}
+    return decode({"type": "Mesh", "name": name, **services})
 
 
 def default_policies(mesh: Resource[Mesh]) -> list[Resource]:

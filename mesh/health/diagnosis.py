@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
-from mesh.health import protocols
+from mesh.health import protocols, service_modes
 from mesh.health.diagnostic import Diagnostic, diagnostic
 from mesh.health.failures import failures
 from mesh.health.permissions import mismatches
@@ -105,6 +105,15 @@ def unreachable_external_services(reader: Reader) -> Iterator[Diagnostic]:
                 yield diagnostic(
                     "no-egress", (*service.key, service.zone), "is unreachable: it has no egress"
                 )
+
+
+def mismatched_references(reader: Reader) -> Iterator[Diagnostic]:
+    """The resources whose references to services do not fit `meshServices.mode` of their mesh."""
+    for kind in service_modes.KINDS:
+        for resource in reader.list(kind):
+            mesh = resource.mesh or resource.name
+            for code, message in service_modes.problems_of(reader, resource):
+                yield diagnostic(code, (kind, mesh, resource.name, resource.zone), message)
 
 
 def unserved_inbounds(reader: Reader) -> Iterator[Diagnostic]:

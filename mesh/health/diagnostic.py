@@ -161,6 +161,10 @@ CODES: dict[str, tuple[Severity, str]] = {
         "use at most 63 lower-case letters, digits and hyphens, starting with a letter, or write a MeshService "
         "that selects it",
     ),
+    "mesh-services-disabled": ("warning", "set `meshServices: {mode: Exclusive}` in the Mesh"),
+    "reachable-services-ignored": ("warning", "list them in reachableBackends instead"),
+    "tags-between-zones": ("warning", "use a backendRef to a MeshService or MeshMultiZoneService instead"),
+    "name-of-zone-service": ("warning", "select it with `labels: {kuma.io/display-name: NAME}` instead"),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
     "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),

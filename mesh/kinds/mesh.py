@@ -126,10 +126,13 @@ class Constraints(Model):
     dataplane_proxy: DataplaneProxyConstraints | None = None
 
 
+MeshServicesMode = Literal["Disabled", "Everywhere", "ReachableBackends", "Exclusive"]
+
+
 class MeshServices(Model):
     """mode: whether services are tags (`Disabled`), MeshServices (`Exclusive`), or both."""
 
-    mode: Literal["Disabled", "Everywhere", "ReachableBackends", "Exclusive"] = "Disabled"
+    mode: MeshServicesMode = "Disabled"
 
 
 KumaLine = Literal["2.14", "3.0"]

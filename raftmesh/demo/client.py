@@ -90,15 +90,25 @@ class Api:
         return replica + str((await self.post(replica, "/login/links?reusable=true", {}))["path"])
 
     async def dataplane_token(self, replica: str, mesh: str, name: str, **fields: Any) -> str:
-        """A token for one proxy. fields: of the request, such as `dataplane` in place of the name.
-
-        Retries after a 404: a cluster that has just started may not have its default mesh yet.
-        """
+        """A token for one proxy. fields: of the request, such as `dataplane` in place of the name."""
         body = {"mesh": mesh, "name": name, "validFor": "24h", **fields}
+        return str(await self._once_present("POST", replica, "/tokens/dataplane", body))
+
+    async def apply(self, replica: str, mesh: str, documents: Sequence[Mapping[str, Any]]) -> None:
+        """Write resources in one transaction, once the replica has their mesh."""
+        await self._once_present("GET", replica, f"/meshes/{mesh}")
+        await self.post(
+            replica, "/transactions", {"operations": [{"op": "put", "resource": each} for each in documents]}
+        )
+
+    async def _once_present(
+        self, method: str, replica: str, path: str, body: Mapping[str, Any] | None = None
+    ) -> Any:
+        """Retry after a 404: a cluster that has just started may not have its mesh yet."""
         deadline = time.monotonic() + TIMEOUT_S
         while True:
             try:
-                return str(await self.post(replica, "/tokens/dataplane", body))
+                return (await self._ask(method, replica, path, body)).body
             except ApiError as error:
                 if error.status != 404 or time.monotonic() > deadline:
                     raise

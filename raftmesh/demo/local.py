@@ -9,10 +9,12 @@ import socket
 from collections.abc import Sequence
 from pathlib import Path
 
+import yaml
+
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST, ZONE_PORTS, Cluster, Replica
 from raftmesh.demo.processes import Process, stop_all
-from raftmesh.demo.proxies import Service, make_service
+from raftmesh.demo.proxies import MESH, Service, make_service, mesh_service
 
 
 class UpError(Exception):
@@ -86,6 +88,13 @@ class LocalMesh:
 
     def _of_services(self) -> list[Process]:
         return [process for service in self.services for process in (service.process, service.proxy)]
+
+    async def declare_services(self, api: Api) -> None:
+        """Create the MeshServices of `backend` and of each of its versions, and save them in services.yaml."""
+        versions = [mesh_service(f"backend-{each}", app="backend", version=each) for each in ("v1", "v2")]
+        documents = [mesh_service("backend", app="backend"), *versions]
+        (self.directory / "services.yaml").write_text(yaml.safe_dump_all(documents, sort_keys=False))
+        await api.apply(self.running_replicas()[0].api, MESH, documents)
 
     async def start_service(self, service: Service, api: Api) -> None:
         """Start a service and its proxy, with a token for that proxy."""

@@ -6,7 +6,7 @@ DIR/NAME.token              the token of its proxy
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,8 @@ from raftmesh.demo.processes import Process, python
 from raftstore.private_files import write_private
 
 MESH = "default"
+SERVICE_PORT = 80
+BACKEND = {"kind": "MeshService", "name": "backend", "port": SERVICE_PORT}
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,15 +62,33 @@ class Service:
 
 
 def dataplane(
-    name: str, service: str, version: str, inbound: int, port: int, outbound: int | None
+    name: str,
+    service: str,
+    version: str,
+    inbound: int,
+    port: int,
+    outbound: int | None,
+    backend: Mapping[str, Any] = BACKEND,
 ) -> dict[str, Any]:
-    """The Dataplane of a proxy: an inbound for its service, and an outbound for `backend`."""
-    tags = {"kuma.io/service": service, "kuma.io/protocol": "http", "version": version}
-    inbounds = [{"port": inbound, "servicePort": port, "serviceAddress": HOST, "tags": tags}]
+    """The Dataplane of a proxy: an inbound for its service, and an outbound for the backendRef `backend`."""
+    tags = {"kuma.io/service": service, "kuma.io/protocol": "http"}
+    inbounds = [{"name": "http", "port": inbound, "servicePort": port, "serviceAddress": HOST, "tags": tags}]
     networking: dict[str, Any] = {"address": HOST, "inbound": inbounds}
     if outbound is not None:
-        networking["outbound"] = [{"port": outbound, "tags": {"kuma.io/service": "backend"}}]
-    return {"type": "Dataplane", "mesh": MESH, "name": name, "networking": networking}
+        networking["outbound"] = [{"port": outbound, "backendRef": dict(backend)}]
+    labels = {"app": service, "version": version}
+    return {"type": "Dataplane", "mesh": MESH, "name": name, "labels": labels, "networking": networking}
+
+
+def mesh_service(name: str, **labels: str) -> dict[str, Any]:
+    """A MeshService for the Dataplanes with these labels.
+
+    A generated one requires the same inbound port at all instances, which those on one machine cannot have. So this
+    one refers to the inbounds by name.
+    """
+    ports = [{"port": SERVICE_PORT, "targetPort": "http", "appProtocol": "http"}]
+    spec = {"selector": {"dataplaneLabels": {"matchLabels": labels}}, "ports": ports}
+    return {"type": "MeshService", "mesh": MESH, "name": name, "spec": spec}
 
 
 def make_proxy(
@@ -95,6 +115,7 @@ def make_service(
     version: str,
     ports: Sequence[int],
     outbound: int | None,
+    backend: Mapping[str, Any] = BACKEND,
 ) -> Service:
     """A service and its proxy. ports: of the proxy's inbound, and of the service. outbound: where the proxy accepts
     requests of the service for `backend`; None if it sends none."""
@@ -102,7 +123,7 @@ def make_service(
     command = python("raftmesh.demo.service", "--name", service, "--version", version, "--port", str(port))
     if outbound is not None:
         command += ["--upstream", f"http://{HOST}:{outbound}"]
-    document = dataplane(name, service, version, inbound, port, outbound)
+    document = dataplane(name, service, version, inbound, port, outbound, backend)
     proxy = make_proxy(directory, control_plane, document, inbound)
     process = Process(name, command, directory / "logs" / f"{name}.log")
     return Service(name, process, proxy.process, port, inbound, proxy.token_path)

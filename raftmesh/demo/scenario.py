@@ -16,6 +16,7 @@ import aiohttp
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.proxies import SERVICE_PORT
 from raftmesh.demo.traffic import Traffic
 
 STEP_TIMEOUT_S = 120.0  # seven replicas start at once, perhaps beside other work
@@ -31,7 +32,7 @@ class ScenarioFailed(Exception):
 
 def route_to(version: str) -> dict[str, Any]:
     """A MeshHTTPRoute that sends every request for `backend` to one version of it."""
-    backend = {"kind": "MeshServiceSubset", "name": "backend", "tags": {"version": version}, "weight": 100}
+    backend = {"kind": "MeshService", "name": f"backend-{version}", "port": SERVICE_PORT, "weight": 100}
     rule = {
         "matches": [{"path": {"type": "PathPrefix", "value": "/"}}],
         "default": {"backendRefs": [backend]},

@@ -30,7 +30,7 @@ LASTING = ("Mesh", "MeshTrafficPermission", KIND, "Dataplane", "ZoneIngress", "Z
 
 def policy(number: int) -> dict[str, Any]:
     """The policy that the write with this number changes."""
-    nobody = {"kind": "MeshSubset", "tags": {"team": "nobody"}}
+    nobody = {"kind": "Dataplane", "labels": {"team": "nobody"}}
     default = {"connectionTimeout": f"{number + 1}ms"}
     spec = {"targetRef": nobody, "to": [{"targetRef": {"kind": "Mesh"}, "default": default}]}
     return {"type": KIND, "mesh": MESH, "name": f"{PREFIX}{number % POLICIES}", "spec": spec}

@@ -20,7 +20,7 @@ from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import GLOBAL_PORTS, HOST, ZONE_PORTS, Cluster, Replica
 from raftmesh.demo.local import make_directory
 from raftmesh.demo.processes import Process, stop_all
-from raftmesh.demo.proxies import MESH, Proxy, Service, make_proxy, make_service
+from raftmesh.demo.proxies import MESH, SERVICE_PORT, Proxy, Service, make_proxy, make_service, mesh_service
 from raftstore.private_files import write_private
 
 GLOBAL_REPLICAS = 3
@@ -31,6 +31,7 @@ TOKEN = "zone.token"
 MESH_DOCUMENT: dict[str, Any] = {
     "type": "Mesh",
     "name": MESH,
+    "meshServices": {"mode": "Exclusive"},
     "mtls": {"enabledBackend": "ca", "backends": [{"name": "ca", "type": "builtin"}]},
     "routing": {"zoneEgress": True},
 }
@@ -39,9 +40,23 @@ PERMISSION: dict[str, Any] = {
     "mesh": MESH,
     "name": "allow-all",
     "spec": {
-        "targetRef": {"kind": "Mesh"},
-        "from": [{"targetRef": {"kind": "Mesh"}, "default": {"action": "Allow"}}],
+        "rules": [{"default": {"allow": [{"spiffeID": {"type": "Prefix", "value": f"spiffe://{MESH}/"}}]}}]
     },
+}
+# `web` calls the MeshServices `backend` of all zones as one service.
+MULTI_ZONE_SERVICE: dict[str, Any] = {
+    "type": "MeshMultiZoneService",
+    "mesh": MESH,
+    "name": "backend",
+    "spec": {
+        "selector": {"meshService": {"matchLabels": {"kuma.io/display-name": "backend"}}},
+        "ports": [{"port": SERVICE_PORT, "appProtocol": "http"}],
+    },
+}
+BACKEND = {
+    "kind": "MeshMultiZoneService",
+    "labels": {"kuma.io/display-name": "backend"},
+    "port": SERVICE_PORT,
 }
 
 
@@ -69,6 +84,8 @@ class LocalZone:
 
 class LocalZones:
     """Creates the files and the processes of all clusters, which the caller starts."""
+
+    DOCUMENTS: Sequence[dict[str, Any]] = (MESH_DOCUMENT, PERMISSION)
 
     def __init__(
         self, directory: Path, *, ports: Sequence[int], zones: int = 2, zone_replicas: int = ZONE_REPLICAS
@@ -103,12 +120,20 @@ class LocalZones:
     async def admit_zones(self, api: Api) -> None:
         """Create the mesh on Global, and the token with which each zone connects."""
         issuer = self.issuer().api
-        await api.put(issuer, f"/meshes/{MESH}", MESH_DOCUMENT)
-        await api.put(issuer, f"/meshes/{MESH}/meshtrafficpermissions/{PERMISSION['name']}", PERMISSION)
+        mesh, *policies = self.DOCUMENTS
+        await api.put(issuer, f"/meshes/{MESH}", mesh)
+        await api.apply(issuer, MESH, policies)
         for zone in self.zones:
             body = {"zone": zone.name, "scope": ["cp"], "validFor": "24h"}
             token = str(await api.post(issuer, "/tokens/zone", body))
             write_private(zone.token_path, token.encode(), durable=False)
+
+    async def declare_services(self, api: Api) -> None:
+        """Create the MeshService `backend` in each zone that runs it, and their MeshMultiZoneService on Global."""
+        await api.apply(self.issuer().api, MESH, [MULTI_ZONE_SERVICE])
+        backend = mesh_service("backend", app="backend") | {"labels": {"kuma.io/origin": "zone"}}
+        for zone in self.zones[1:]:
+            await api.apply(zone.cluster.replicas[0].api, MESH, [backend])
 
     async def start_proxies(self, zone: LocalZone, api: Api) -> None:
         """Start the service and the proxies of a zone, with tokens of Global."""
@@ -159,6 +184,7 @@ def _zone(cluster: Cluster, free: Iterator[int], *, calls: bool) -> LocalZone:
         name,
         (inbound, port),
         outbound if calls else None,
+        BACKEND,
     )
     return LocalZone(name, cluster, made, border[0], border[1], directory / TOKEN)
 

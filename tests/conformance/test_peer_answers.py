@@ -47,9 +47,10 @@ RAFTMESH = str(Path(sys.executable).with_name("raftmesh"))
 
 def test_answers(tmp_path: Path) -> None:
     cases = suite_folder("answers")
-    # The script passes no settings on. As in Kuma, policies may write log files anywhere.
+    # The script passes no settings on. As in Kuma, policies may write log files anywhere, and services are tags.
     program = tmp_path / "raftmesh"
-    program.write_text(f'#!/bin/sh\nRAFTMESH_DEFAULTS_ACCESS_LOG_DIRS=/ exec {shlex.quote(RAFTMESH)} "$@"\n')
+    settings = "RAFTMESH_DEFAULTS_ACCESS_LOG_DIRS=/ RAFTMESH_DEFAULTS_MESH_SERVICES_MODE=Disabled"
+    program.write_text(f'#!/bin/sh\n{settings} exec {shlex.quote(RAFTMESH)} "$@"\n')
     program.chmod(0o755)
     environ = {
         "RAFTMESH": str(program),

@@ -33,6 +33,7 @@ from mesh.health.diagnosis import (
     diagnose_topology,
     failed_resources,
     held_removals,
+    mismatched_references,
     missing_identities,
     unenforced_policies,
     unreachable_external_services,
@@ -179,6 +180,7 @@ def _diagnose(context: Context, view: View, topology: Topology, time_ms: int) ->
             *diagnose_expirations(of_resources(context, view), now_s),
             *unreachable_external_services(view),
             *unserved_inbounds(view),
+            *mismatched_references(view),
             *_of_cluster(config, view),
         ]
     )

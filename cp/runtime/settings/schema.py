@@ -131,7 +131,8 @@ class MetricSettings(Section, frozen=True):
 class Defaults(Section, frozen=True):
     """`compatibility`: the line of Kuma of new meshes. `restrict_outbound`: whether a transparent proxy without
     `reachableBackends` reaches nothing; null: as in the line of its mesh (3.0: nothing, 2.14: everything).
-    skip_mesh_creation: do not create the mesh `default`. skip_hostname_generators: do not create the default
+    skip_mesh_creation: do not create the mesh `default`. mesh_services_mode: its `meshServices.mode` when it is
+    created with `compatibility` 2.14; Kuma's is `Disabled`. skip_hostname_generators: do not create the default
     HostnameGenerators. access_log_dirs: the directories in which policies may write logs on the hosts of proxies whose
     runner names none, such as kuma-dp; `/` allows every file, as in Kuma."""
 
@@ -139,6 +140,7 @@ class Defaults(Section, frozen=True):
     restrict_outbound: bool | None = None
     access_log_dirs: tuple[str, ...] = ()
     skip_mesh_creation: bool = False
+    mesh_services_mode: Literal["Disabled", "Everywhere", "ReachableBackends", "Exclusive"] = "Exclusive"
     skip_hostname_generators: bool = False
 
 

@@ -6,8 +6,8 @@ const EXAMPLES = {
   "A timeout": ({ to }) => ["MeshTimeout", to({ default: { http: { requestTimeout: "5s" } } })],
   Retries: ({ to }) => ["MeshRetry", to({ default: { http: { numRetries: 3 } } })],
   "A circuit breaker": ({ to }) => ["MeshCircuitBreaker", to({ default: { connectionLimits: { maxRequests: 100 } } })],
-  "A split of traffic": ({ to, service }) => {
-    const backend = (name, weight) => ({ kind: "MeshService", name, port: 80, weight });
+  "A split of traffic": ({ to, service, port }) => {
+    const backend = (name, weight) => ({ kind: "MeshService", name, ...(port && { port }), weight });
     const backendRefs = [backend(service, 90), backend(`${service}-v2`, 10)];
     const rule = { matches: [{ path: { type: "PathPrefix", value: "/" } }], default: { backendRefs } };
     return ["MeshHTTPRoute", to({ rules: [rule] })];
@@ -29,7 +29,8 @@ export const EXAMPLE_TITLES = [...Object.keys(EXAMPLES), SUGGESTED];
 export async function example(title, mesh) {
   if (title === SUGGESTED) return await suggestedPermissions(mesh.name);
   if (!EXAMPLE_TITLES.includes(title)) return "";
-  const { name: service = "backend", type: declared } = mesh.services.find((each) => each.role === "service") ?? {};
+  const found = mesh.services.find((each) => each.role === "service");
+  const { name: service = "backend", type: declared } = found ?? {};
   const destination = declared ? { labels: { "kuma.io/display-name": service } } : { name: service };
   const to = (rule) => ({
     targetRef: { kind: "Mesh" },
@@ -39,8 +40,16 @@ export async function example(title, mesh) {
     targetRef: { kind: "Dataplane", labels: { app: service } },
     rules: [{ default: values }],
   });
-  const [type, spec] = EXAMPLES[title]({ to, inbound, service, mesh: mesh.name });
+  const port = found ? await firstPort(found) : 80;
+  const [type, spec] = EXAMPLES[title]({ to, inbound, service, port, mesh: mesh.name });
   return `${toYaml({ type, mesh: mesh.name, name: "example", spec })}\n`;
+}
+
+/** The first port of a MeshService. A service by tags has none: a port in its backendRef would match nothing. */
+async function firstPort({ type, mesh, resource }) {
+  if (type !== "MeshService") return undefined;
+  const { spec } = await call(`/meshes/${encodeURIComponent(mesh)}/meshservices/${encodeURIComponent(resource)}`);
+  return spec.ports?.[0]?.port;
 }
 
 async function suggestedPermissions(mesh) {

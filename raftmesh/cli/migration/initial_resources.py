@@ -43,7 +43,7 @@ def _is_stored(target: Client, resource: Resource) -> bool:
 def _spec(resource: Resource) -> Any:
     """The spec, without what a control plane adds when it creates a mesh."""
     if MESH.owns(resource):
-        return msgspec.structs.replace(resource.spec, compatibility=None)
+        return msgspec.structs.replace(resource.spec, compatibility=None, mesh_services=None)
     return resource.spec
 
 

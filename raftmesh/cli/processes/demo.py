@@ -10,12 +10,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
+import yaml
+
 from raftmesh.cli.output import write_raw
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
 from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process
-from raftmesh.demo.scenario import Scenario, ScenarioFailed, until
+from raftmesh.demo.scenario import Scenario, ScenarioFailed, route_to, until
 from raftmesh.demo.traffic import Traffic
 
 LINE_EVERY_S = 1.0
@@ -58,6 +60,7 @@ async def _start(mesh: LocalMesh, api: Api) -> None:
     await start_replicas(mesh.replicas)
     await all_ready(mesh.replicas, api)
     print(f"{await api.leader([replica.api for replica in mesh.replicas])} is the leader", flush=True)
+    await mesh.declare_services(api)
     for service in mesh.services:
         await mesh.start_service(service, api)
         print(
@@ -134,12 +137,7 @@ def hints(mesh: LocalMesh, link: str) -> str:
     """Commands to try, ready to paste. link: to the page of the second replica."""
     first, second = mesh.replicas[0], mesh.replicas[1]
     route = mesh.directory / "route.yaml"
-    route.write_text(
-        "type: MeshHTTPRoute\nmesh: default\nname: backend-version\nspec:\n  targetRef: {kind: Mesh}\n  to:\n"
-        "  - targetRef: {kind: MeshService, name: backend}\n    rules:\n"
-        "    - matches: [{path: {type: PathPrefix, value: /}}]\n      default:\n        backendRefs:\n"
-        "        - {kind: MeshServiceSubset, name: backend, tags: {version: v2}, weight: 100}\n"
-    )
+    route.write_text(yaml.safe_dump(route_to("v2"), sort_keys=False))
     return (
         f"\nSee the mesh at {link}\n"
         "\nTry, in another terminal:\n"

@@ -62,6 +62,7 @@ async def _start(mesh: LocalZones, api: Api) -> None:
 
     print("waiting until the zones are connected with Global", flush=True)
     await until("all zones are connected", connected)
+    await mesh.declare_services(api)
     for zone in mesh.zones:
         await mesh.start_proxies(zone, api)
         ports = f"ingress {zone.ingress.port}, egress {zone.egress.port}"

@@ -10,7 +10,8 @@ import pytest
 import pytest_asyncio
 from playwright.async_api import Browser, expect
 
-from raftmesh.demo.scenario import route_to, until
+from chaos.tagged_demo import route_to
+from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.gui.chromium import chromium
 from tests.support.gui.shop import DENIAL, FAULT, NEVER_STARTED, REJECTED, TIMEOUT, Shop, running_shop

@@ -83,7 +83,8 @@ class Site:
         self.directory = directory
         self.client = client
         self.server = server
-        (directory / "cp.yaml").write_text(yaml.safe_dump({"raft": {"dataDir": str(directory / "data")}}))
+        config = {"raft": {"dataDir": str(directory / "data")}, "defaults": {"meshServicesMode": "Disabled"}}
+        (directory / "cp.yaml").write_text(yaml.safe_dump(config))
         command = python("raftmesh.cli", "cp", "run", "--config", str(directory / "cp.yaml"))
         self.control_plane = Process("cp", command, directory / "cp.log")
         service = python("raftmesh.demo.service", "--name", "backend", "--host", "0.0.0.0", "--port", "8080")

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from chaos.tagged_demo import LocalMesh
 from cp.write.denied_traffic import allow_all
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.identity.documents import MTLS, mesh

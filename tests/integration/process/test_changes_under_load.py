@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 import pytest
 import yaml
 
+from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.changes_under_load import ALLOWED, MESH, Changes

@@ -9,9 +9,9 @@ import signal
 import aiohttp
 import pytest
 
+from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
-from raftmesh.demo.local import LocalMesh
 from tests.support.cp.process.run import store_of
 from tests.support.waiting import eventually
 

@@ -14,14 +14,14 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.tagged_demo import Cluster, LocalMesh
 from cp.api.routing import all_routes
 from cp.net.api_client import FAILURES, ApiClient
 from cp.pki.encryption.master_keys import new_master_key
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Cluster, Replica
-from raftmesh.demo.local import LocalMesh
+from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.processes import stop_all
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic

@@ -8,10 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from chaos.tagged_demo import Cluster, LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import Cluster
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import add_probe, ready

@@ -16,10 +16,10 @@ import aiohttp
 import pytest
 import yaml
 
+from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import HOST, Replica
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
 from raftstore.service.backup import read_backup

@@ -11,9 +11,9 @@ import pytest
 import yaml
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.tagged_demo import LocalMesh
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import Replica
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.scenario import until
 from tests.support.cp.proxies.world import node
 from tests.support.process.fixtures import default_mesh, ready

@@ -16,13 +16,13 @@ from typing import Any
 import pytest
 import yaml
 
+from chaos.tagged_demo import LocalMesh
 from cp.auth.tokens import SKEW_S
 from dp.envoy.adoption import left_running
 from dp.http.client import Address, Failed, requested
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic

@@ -11,10 +11,10 @@ import grpc.aio
 import pytest
 
 from chaos.fake_envoy import Connection, FakeEnvoy
+from chaos.tagged_demo import LocalMesh, dataplane
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
-from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.proxies import MESH, dataplane
+from raftmesh.demo.proxies import MESH
 from raftmesh.demo.scenario import until
 from tests.support.process.fixtures import ready
 from xds.proto import msg

@@ -14,12 +14,12 @@ from functools import partial
 import pytest
 import yaml
 
+from chaos.tagged_demo import LocalMesh
 from dp.envoy.admin import Admin
 from dp.http.client import Address
 from mesh.health.counters import diagnose_counters, parse_statistics
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.proxies import Service
 from raftmesh.demo.scenario import until

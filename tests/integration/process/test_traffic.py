@@ -19,10 +19,11 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from chaos.tagged_demo import Cluster
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
-from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.cluster import HOST
 from raftmesh.demo.processes import python
 from raftmesh.demo.proxies import make_proxy
 from raftmesh.demo.scenario import until

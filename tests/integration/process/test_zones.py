@@ -17,15 +17,15 @@ import pytest_asyncio
 import yaml
 
 from chaos.fault_proxy import FaultProxy
+from chaos.tagged_demo import Cluster, LocalZones
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Cluster, Replica
+from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zone_changes import KIND, history, policy
 from raftmesh.demo.zone_scenario import linked
-from raftmesh.demo.zones import LocalZones
 from tests.support.process.fixtures import ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]

@@ -12,7 +12,7 @@ import orjson
 import pytest
 
 from chaos.memory.store import MemoryStore
-from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS
+from chaos.minimal_settings import LOOPBACK, NO_DEFAULTS, NO_KEYS, TAGGED_SERVICES
 from chaos.stored_resources import resource, value_of
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
@@ -22,7 +22,7 @@ from mesh.records.values import Epoch
 from raftstore.types import Key, Record
 
 # No other port than the API's, no default mesh: a test starts from nothing unless it says otherwise.
-ENVIRON = LOOPBACK | NO_KEYS | NO_DEFAULTS
+ENVIRON = LOOPBACK | NO_KEYS | NO_DEFAULTS | TAGGED_SERVICES
 OPEN = {"RAFTMESH_API_SERVER_AUTHN_OPEN_TO_NETWORK": "true"}
 
 

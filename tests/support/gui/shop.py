@@ -16,11 +16,11 @@ import aiohttp
 import pytest
 import yaml
 
+from chaos.tagged_demo import LocalMesh, make_service
 from dp.ports import free_ports
 from raftmesh.cli.processes.demo import all_ready, first_response, start_replicas
 from raftmesh.demo.client import Api
-from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.proxies import make_proxy, make_service
+from raftmesh.demo.proxies import make_proxy
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 

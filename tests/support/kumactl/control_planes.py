@@ -12,6 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from chaos.minimal_settings import TAGGED_SERVICES
 from dp.ports import free_ports
 
 START_TIMEOUT_S = 60.0
@@ -50,7 +51,7 @@ def raftmesh_command(home: Path) -> tuple[list[str], dict[str, str]]:
         "RAFTMESH_RAFT_LISTEN": f"127.0.0.1:{port}",
         "RAFTMESH_DP_SERVER_INTERFACE": "127.0.0.1",
     }
-    return [sys.executable, "-m", "raftmesh.cli", "cp", "run"], settings
+    return [sys.executable, "-m", "raftmesh.cli", "cp", "run"], settings | TAGGED_SERVICES
 
 
 @asynccontextmanager

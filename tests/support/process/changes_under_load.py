@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import Any
 
+from chaos.tagged_demo import LocalMesh, route_to
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
-from raftmesh.demo.local import LocalMesh
-from raftmesh.demo.scenario import ROUTE_PATH, route_to, until
+from raftmesh.demo.scenario import ROUTE_PATH, until
 from raftmesh.demo.traffic import Traffic
 from tests.support.process.fixtures import ready
 

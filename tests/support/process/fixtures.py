@@ -10,10 +10,10 @@ import aiohttp
 import pytest
 import yaml
 
+from chaos.tagged_demo import LocalMesh
 from dp.ports import free_ports
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.cluster import Replica
-from raftmesh.demo.local import LocalMesh
 from raftmesh.demo.proxies import Service
 from raftmesh.demo.scenario import until
 

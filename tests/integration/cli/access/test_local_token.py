@@ -18,12 +18,12 @@ import pytest_asyncio
 import yaml
 from aiohttp import web
 
+from chaos.tagged_demo import Cluster
 from cp.auth.login import local_token
 from cp.auth.login.local_admin import SESSION_S, InvalidLink, LocalAdmin, write_token
 from dp.ports import free_ports
 from raftmesh.cli.common import Connection
 from raftmesh.demo import client
-from raftmesh.demo.cluster import Cluster
 from raftmesh.demo.processes import Process, python
 from raftmesh.demo.scenario import until
 from tests.support.cli.arguments import parse_flags

@@ -90,6 +90,14 @@ async def test_what_was_deleted_there_does_not_come_here(source: Api, target: Ap
     assert (await target.get("/meshes/default/meshtimeouts/t1")).status == 200
 
 
+async def test_the_default_mesh_takes_the_mode_of_the_source(source: Api, target: Api, cli: Cli) -> None:
+    await target.put(
+        "/meshes/default", {"type": "Mesh", "name": "default", "meshServices": {"mode": "Exclusive"}}
+    )
+    await cli("migrate", "kuma", "--address", source.base, "--yes", api=target)
+    assert "meshServices" not in (await target.get("/meshes/default")).json
+
+
 async def test_a_global_is_no_place_for_a_zone(source: Api, make_api: ApiFactory, cli: Cli) -> None:
     above = await make_api(KUMA_MODE="global")
     ran = await cli("migrate", "kuma", "--address", source.base, api=above)

@@ -37,6 +37,10 @@ SERVICE = {
 
 
 DELETED_HERE = {"type": "GlobalSecret", "name": "deleted-here", "data": "YQ=="}
+NEW_INSTALLATION = {
+    "RAFTMESH_DEFAULTS_SKIP_MESH_CREATION": "false",
+    "RAFTMESH_DEFAULTS_MESH_SERVICES_MODE": "Exclusive",
+}
 
 
 @pytest.fixture
@@ -111,13 +115,28 @@ async def test_a_zone_that_has_moved_is_the_only_source_of_its_resources(
 async def test_what_the_source_has_deleted_of_the_defaults_does_not_reach_the_zones(
     make_api: ApiFactory, serve: Serve, cli: Cli
 ) -> None:
-    target = await make_api(KUMA_MODE="global", RAFTMESH_DEFAULTS_SKIP_MESH_CREATION="false")
+    target = await make_api(KUMA_MODE="global", **NEW_INSTALLATION)
     retry, live = "/meshes/default/meshretries/mesh-retry-all-default", target.worker.live
     while live.view.get("MeshRetry", "default", "mesh-retry-all-default") is None:
         assert await live.wait_for(live.index + 1, 60.0)
     ran = await cli("migrate", "kuma", "--global", "--address", await kuma(serve), "--yes", api=target)
     assert "delete MeshRetry default/mesh-retry-all-default: " in ran.out, ran.err
     assert (await target.get(retry)).status == 404
+    assert "meshServices" not in (await target.get("/meshes/default")).json
+
+
+async def test_the_default_mesh_gives_way_if_the_source_has_none(
+    make_api: ApiFactory, serve: Serve, cli: Cli
+) -> None:
+    target = await make_api(KUMA_MODE="global", **NEW_INSTALLATION)
+    live = target.worker.live
+    while live.view.get("MeshRetry", "default", "mesh-retry-all-default") is None:
+        assert await live.wait_for(live.index + 1, 60.0)
+    source = await kuma(serve, Mesh=[{"type": "Mesh", "name": "shop"}])
+    ran = await cli("migrate", "kuma", "--global", "--address", source, "--yes", api=target)
+    assert [each["name"] for each in (await target.get("/meshes")).json["items"]] == ["shop"], (
+        ran.out + ran.err
+    )
 
 
 async def test_what_a_zone_has_deleted_since_is_deleted_here(target: Api, serve: Serve, cli: Cli) -> None:

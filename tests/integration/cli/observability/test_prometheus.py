@@ -18,13 +18,13 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
+from chaos.tagged_demo import Cluster, make_service
 from cp.net.api_client import FAILURES
 from dp.ports import free_ports
 from raftmesh.cli import main
 from raftmesh.demo.client import Api, ApiError
-from raftmesh.demo.cluster import HOST, Cluster
+from raftmesh.demo.cluster import HOST
 from raftmesh.demo.processes import Process
-from raftmesh.demo.proxies import make_service
 from raftmesh.demo.scenario import ScenarioFailed, until
 from tests.support.cp.auth.endpoints import store
 from tests.support.cp.pki.external.servers import environ_with, mesh_with
