@@ -36,7 +36,7 @@ from kds.kuma.messages import (
     serialize,
 )
 from mesh.naming import hashed_name
-from tests.support.kds.recordings import Line, story, to_wire  # type: ignore[attr-defined]  # mypy finds the folder
+from tests.support.kds.recordings import Line, story, to_wire
 
 RECORDED_ZONE = "east"
 TIMEOUT_S = 300.0  # a busy machine

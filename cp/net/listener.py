@@ -32,7 +32,7 @@ from cp.net import strangers
 from cp.net.address_limit import PerAddress, descriptors
 from cp.net.relayed_address import name_of, socket_name
 from cp.net.slow_clients import ClientTimeouts, Connection, address_of, timed
-from cp.net.tls_server import TlsServer
+from cp.net.tls.server import TlsServer
 from xds.server.addresses import plain_address
 from xds.server.budgets import CpuBudget
 

@@ -24,7 +24,7 @@ from aiohttp import web
 
 from cp.limits import HANDSHAKE_S, HTTP_UNAUTHENTICATED_BYTES_MAX, HTTP_UNAUTHENTICATED_BYTES_PER_ADDRESS_MAX
 from cp.net.address_limit import PerAddress
-from cp.net.tls_server import TlsServer
+from cp.net.tls.server import TlsServer
 from xds.limits import CALL_CPU_S, HANDSHAKE_CPU_S, PARSED_BYTE_CPU_S
 from xds.server.addresses import network_of
 from xds.server.budgets import CpuBudget, MemoryBudget

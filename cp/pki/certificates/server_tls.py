@@ -14,7 +14,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from cp.net.tls_alerts import AlertingContext
+from cp.net.tls.alerts import AlertingContext
 from cp.pki.certificates.own_names import own_names
 from cp.pki.certificates.x509 import Pair, host_names, is_issued_by, self_signed
 from cp.runtime.settings.ports import Unusable

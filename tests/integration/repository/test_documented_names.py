@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import ast
 import re
+import tempfile
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from cp.runtime.settings.kuma_names import WITHOUT_EFFECT
 from cp.runtime.settings.loader import load, redacted
 from cp.runtime.settings.schema import Config
+from tests.support.documents import for_each
 from tests.support.paths import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)
@@ -54,23 +54,23 @@ def constants() -> str:
     return "\n".join(found)
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+@for_each(DOCUMENTS)
 def test_settings_that_a_document_names_exist(document: Path) -> None:
     known = {*names(redacted(Config())), *WITHOUT_EFFECT}
     named = {name for name in quoted(document) if re.fullmatch(r"[a-z]\w*(\.[a-z]\w*)+", name)}
     assert {name for name in named if name.split(".")[0] in SECTIONS} <= known
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
-def test_settings_in_examples_are_accepted(document: Path, tmp_path: Path) -> None:
-    file = tmp_path / "settings.yaml"
+@for_each(DOCUMENTS)
+def test_settings_in_examples_are_accepted(document: Path) -> None:
     for example in re.findall(r"^```yaml\n(.*?)^```", document.read_text(), re.MULTILINE | re.DOTALL):
         if example.split(":")[0] in SECTIONS:
-            file.write_text(example)
-            load(file, {})
+            with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
+                print(example, file=file, flush=True)
+                load(Path(file.name), {})
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+@for_each(DOCUMENTS)
 def test_metrics_and_messages_that_a_document_quotes_exist(document: Path) -> None:
     missing = []
     for text in quoted(document):

@@ -10,8 +10,6 @@ import re
 from functools import cache
 from pathlib import Path
 
-import pytest
-
 from chaos import guarantees
 from chaos.containers import faults as container_faults
 from chaos.hostile import broken_builds as insecure
@@ -25,6 +23,7 @@ from chaos.sim.world import invariants
 from chaos.workload import linearizability
 from chaos.wrong_servers import WRONG
 from chaos.zones import broken_links
+from tests.support.documents import for_each
 from tests.support.paths import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md")], key=str)
@@ -90,7 +89,7 @@ def rows(document: Path, heading: str) -> dict[str, str]:
     return found
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+@for_each(DOCUMENTS)
 def test_files_and_tests_that_a_document_names_exist(document: Path) -> None:
     missing = []
     for name in quoted(document):
@@ -124,7 +123,7 @@ def test_files_and_decisions_that_comments_name_exist() -> None:
     assert missing == set()
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+@for_each(DOCUMENTS)
 def test_links_lead_somewhere(document: Path) -> None:
     links = re.findall(r"\]\(([^)#\s]+)(?:#[^)\s]*)?\)", document.read_text())
     dead = [link for link in links if "://" not in link and not (document.parent / link).exists()]

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from mesh.formats.urls import is_confidential
+from tests.support.documents import for_each
 from tests.support.paths import ROOT
 
 COMPOSE = sorted((ROOT / "compose").glob("*.yml"))
@@ -51,7 +52,7 @@ def problem(command: str) -> str:
     return "a protection is switched off" if _UNSAFE.search(command) else ""
 
 
-@pytest.mark.parametrize("source", SOURCES, ids=lambda path: str(path.relative_to(ROOT)))
+@for_each(SOURCES)
 def test_recipes_use_bound_tokens_and_tls(source: Path) -> None:
     found = commands(source.read_text(), is_page=source.suffix == ".md")
     assert {command: problem(command) for command in found if problem(command)} == {}

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.support.zones.changes import mesh_document, timeout
 from tests.support.zones.peers import Linked, linked
 from tests.support.zones.stores import until_equal
-from tests.support.zones.stories import both_ends, pytestmark
+from tests.support.zones.stories import both_ends
 
-__all__ = ["pytestmark"]
+pytestmark = pytest.mark.process
 
 
 @both_ends

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from chaos.hostile.samples import WRITTEN, sample
 from kds.rules.receiver import Withheld
 from kds.rules.rewriting import rewritten
@@ -13,9 +15,9 @@ from tests.support.kds.rules.clusters import kuma_3_0
 from tests.support.zones.changes import mesh_document
 from tests.support.zones.peers import ControlPlane, linked
 from tests.support.zones.stores import until_equal
-from tests.support.zones.stories import both_ends, pytestmark
+from tests.support.zones.stories import both_ends
 
-__all__ = ["pytestmark"]
+pytestmark = pytest.mark.process
 OF_GLOBAL = [kind for kind in WRITTEN if Kds.GLOBAL_TO_ZONES in kind.kds and kind.name != "Mesh"]
 OF_ZONES = [kind for kind in WRITTEN if Kds.ZONE_TO_GLOBAL in kind.kds]
 

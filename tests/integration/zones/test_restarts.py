@@ -8,13 +8,15 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from raftmesh.demo.scenario import until
 from tests.support.zones.changes import dataplane, mesh_document, timeout
 from tests.support.zones.peers import RAFTMESH, STEP_S, ControlPlane, Linked, linked
 from tests.support.zones.stores import until_equal
-from tests.support.zones.stories import both_ends, pytestmark
+from tests.support.zones.stories import both_ends
 
-__all__ = ["pytestmark"]
+pytestmark = pytest.mark.process
 POLICIES = tuple(f"t{number}" for number in range(4))
 PROXIES = tuple(f"dp-{number}" for number in range(4))
 

@@ -20,12 +20,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from raftmesh.demo.client import ApiError
 from raftmesh.demo.scenario import until
 from tests.support.zones.changes import dataplane, mesh_document, secret, timeout
 from tests.support.zones.peers import STEP_S, ControlPlane, Linked, linked
 from tests.support.zones.stores import until_equal
 from tests.support.zones.stories import both_ends
+
+pytestmark = pytest.mark.process
 
 
 def has_ingresses(world: Linked) -> bool:

@@ -14,6 +14,7 @@ import pytest
 
 from raftmesh.cli import COMMANDS
 from tests.support.cli.documented import _ENDS, arguments, fault
+from tests.support.documents import for_each
 from tests.support.paths import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str)
@@ -40,7 +41,7 @@ def shown(document: Path) -> Iterator[tuple[str, bool]]:
             yield from ((each.replace("\\|", "|"), False) for each in _INLINE.findall(line))
 
 
-@pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: str(path.relative_to(ROOT)))
+@for_each(DOCUMENTS)
 def test_command_lines_are_understood(document: Path) -> None:
     faults = {}
     for command, is_whole in shown(document):

@@ -11,8 +11,8 @@ import pytest
 import uvloop
 
 from cp.net.address_limit import PerAddress
-from cp.net.tls_alerts import AlertingContext
-from cp.net.tls_server import TlsServer
+from cp.net.tls.alerts import AlertingContext
+from cp.net.tls.server import TlsServer
 from raftstore.net.certificates import create_ca, issue
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cp.net.tls_socket import TlsTransport, handshake
+from cp.net.tls.sockets import TlsTransport, handshake
 from tests.support.certificates import make_certificate
 
 DATA = random.Random(1).randbytes(3 << 20)

@@ -14,8 +14,8 @@ import time
 from collections.abc import Callable
 
 from cp.net.address_limit import PerAddress
-from cp.net.tls_alerts import CONNECTION
-from cp.net.tls_socket import TlsTransport, handshake
+from cp.net.tls.alerts import CONNECTION
+from cp.net.tls.sockets import TlsTransport, handshake
 from cp.runtime.background_tasks import BackgroundTasks
 from raftstore.net.throttled_log import ThrottledLog
 from xds.limits import HANDSHAKE_CPU_S

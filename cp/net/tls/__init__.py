@@ -1,0 +1,1 @@
+"""TLS for servers: handshakes within limits, and the reasons of those that fail."""
