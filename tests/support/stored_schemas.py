@@ -17,7 +17,9 @@ from mesh.registry import KINDS
 
 ROOT = Path(mesh.__file__).parents[1]
 # A module that mentions one of these may keep its structs as JSON in a Secret, in a token, or in a record of the store.
-_STORES = re.compile(r"\bPut\(|\bput_of\b|^RECORD\w* = |^KEYRING = |def report_key", re.MULTILINE)
+_STORES = re.compile(
+    r"\bPut\(|\bput_of\b|^RECORD\w* = |^KEYRING = |def report_key|def join_claims", re.MULTILINE
+)
 
 
 def stored_schema() -> set[str]:

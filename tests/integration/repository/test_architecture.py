@@ -219,7 +219,12 @@ def test_each_identity_is_computed_in_one_place() -> None:
 
 def test_fixtures_store_what_admission_gives() -> None:
     """A fixture that made stored resources itself hid that production never wrote a zone into a Dataplane."""
-    of_the_codec = {"documents/test_codec.py", "test_samples.py", "test_conformance_documents.py"}
+    of_the_codec = {
+        "documents/test_codec.py",
+        "test_records.py",
+        "test_samples.py",
+        "test_conformance_documents.py",
+    }
     # What real control planes answered is compared as it is.
     # A hostile peer sends what was never admitted, and copies from other clusters are not admitted again.
     exempt = {

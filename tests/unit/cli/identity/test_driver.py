@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from chaos.stored_resources import resource
 from mesh.documents.codec import decode
 from mesh.kinds.security.transition import Side, Transition
 from mesh.view import View
@@ -41,7 +42,7 @@ class OnView(Driver):
 
 
 def test_a_zone_that_reports_its_ca_late_does_not_stop_a_transition() -> None:
-    driver = OnView(MeshState(View.of([decode({"type": "Mesh", "name": "m"})]), "m", ""))
+    driver = OnView(MeshState(View.of([resource({"type": "Mesh", "name": "m"})]), "m", ""))
     step = driver.write(
         driver.state, Transition("migrate-identity", Side(), Side(identities=(IDENTITY,)), "trust")
     )
