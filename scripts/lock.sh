@@ -4,7 +4,7 @@
 #
 #   run.txt      run-time dependencies                   build.txt   build tools for the wheel
 #   develop.txt  the same, with test tools and linters   uv.txt      uv, which installs them
-#   release.txt  the tools of `make release`
+#   release.txt  the tools of `make release`              docs.txt    the tools of `make docs`
 #
 # Each file is valid for all platforms and for Python 3.11 and newer: it contains conditions as markers, and the hashes
 # of all files of a version. pip can read it: `pip install --require-hashes --no-deps -r`.
@@ -22,6 +22,8 @@ lock develop "$@" --extra test pyproject.toml
 lock run "$@" --constraints requirements/develop.txt pyproject.toml
 "$venv/bin/python" -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["build-system"]["requires"])' |
     lock build "$@" -
-"$venv/bin/python" -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["project"]["optional-dependencies"]["release"], sep="\n")' |
-    lock release "$@" -
+for extra in docs release; do
+    "$venv/bin/python" -c 'import sys, tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["project"]["optional-dependencies"][sys.argv[1]], sep="\n")' $extra |
+        lock $extra "$@" -
+done
 lock uv "$@" - <<<uv
