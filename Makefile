@@ -65,7 +65,7 @@ demo-script: $(VENV)/.run ## the same, unattended, then with two zones; exits wi
 # The three tiers of tests (CONTRIBUTING.md). The last line of `test` and `test-rest` prints the duration of each stage.
 TIERS := tests/e2e tests/integration tests/unit
 STAGES := check unit integration test-demo test-sim
-REST := test-slow judges conformance test-slow-processes test-chaos test-outages test-crossings test-wheel test-compose sim
+REST := docs test-slow judges conformance test-slow-processes test-chaos test-outages test-crossings test-wheel test-compose sim
 
 # The simulation only needs CPU time, so it runs in the background from test-slow-processes on, with low priority. Its
 # printed duration is what remains after the other stages. $(call run_stages,stages)
@@ -231,6 +231,15 @@ BENCH = $(if $(PROXIES),RAFTMESH_BENCH_PROXIES=$(PROXIES)) \
 reference: setup ## make docs/reference again, after a change of settings, kinds or commands
 	$(BIN)/python -m scripts.reference
 
+$(VENV)-docs/.ready: requirements/docs.txt
+	$(PYTHON) -m venv $(VENV)-docs
+	$(VENV)-docs/bin/pip install --quiet --disable-pip-version-check --no-compile --require-hashes --no-deps -r $<
+	@touch $@
+
+.PHONY: docs
+docs: $(VENV)-docs/.ready ## build the documentation site in build/site, failing on any broken link; or serve it: [ARGS=serve]
+	NO_MKDOCS_2_WARNING=1 $(VENV)-docs/bin/mkdocs $(if $(filter serve,$(ARGS)),serve,build --strict)
+
 .PHONY: bench
 bench: setup ## run benchmarks: [NAME=peers] [PROXIES=300,1000] [MINUTES=n]; results are also saved in bench/results/
 	$(BENCH) $(NAME)
@@ -245,4 +254,4 @@ bench-compare: setup ## print ratios to a former build: BASE=commit [NAME=peers|
 
 .PHONY: clean
 clean: ## delete everything that make created
-	rm -rf $(VENV) $(VENV)-newest build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results
+	rm -rf $(VENV) $(VENV)-newest $(VENV)-docs build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis run bench/results

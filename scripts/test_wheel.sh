@@ -33,6 +33,7 @@ assert {file.parts[0] for file in modules} == {"cp", "dp", "kds", "mesh", "raftm
 for file in modules:
     importlib.import_module(".".join(file.with_suffix("").parts).removesuffix(".__init__"))
 END
+    "$venv/bin/raftmesh" docs howto/allow-only >/dev/null
     "$venv/bin/raftmesh" up --script "$@"
     echo "the wheel works on Python $version"
 }

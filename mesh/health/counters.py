@@ -78,7 +78,7 @@ SYMPTOMS = (
             "requests to the application at {} failed", "the response had a status of 5xx", "see its log"),
     Symptom("permission", r"(?:http\.)?(.*?)\.?", ("rbac.denied",),
             "calls of {} were denied", "a caller was denied (MeshTrafficPermission)",
-            "allow the caller in a MeshTrafficPermission: docs/howto/allow-only.md"),
+            "allow the caller in a MeshTrafficPermission: `raftmesh docs howto/allow-only`"),
     Symptom("permission", _CLUSTER, ("upstream_rq_403",),
             "requests to {} got status 403", "the response had status 403",
             f"a MeshTrafficPermission may be missing: {_OTHER_SIDE}"),

@@ -155,6 +155,8 @@ class Kind(Generic[SpecT]):
     holds_credentials: it declares no keys, but has headers, payloads or URLs in which users put credentials, so it is
         encrypted at rest.
     pattern_warnings: reports the regular expressions that are stored although Envoy cannot use them (ADR 78).
+    example: a YAML document without `type` and `mesh` for the reference page, which a test applies. Its first line is
+        a comment that says what it does. Every kind that users can write needs one.
     """
 
     name: str
@@ -181,6 +183,7 @@ class Kind(Generic[SpecT]):
     warn: Warner[SpecT] = no_warnings
     pattern_warnings: Warner[SpecT] = no_warnings
     description: str = ""
+    example: str = ""
 
     is_policy: ClassVar[bool] = False
 

@@ -352,4 +352,13 @@ MESH = Kind(
     hashed_name=False,
     has_insight="MeshInsight",
     validate=validate,
+    example="""
+        # A mesh with mTLS from a generated CA. Calls are denied until a MeshTrafficPermission allows them.
+        name: shop
+        meshServices: {mode: Exclusive}
+        mtls:
+          enabledBackend: ca-1
+          backends:
+          - {name: ca-1, type: builtin}
+    """,
 )

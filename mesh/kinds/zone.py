@@ -112,6 +112,11 @@ ZONE = Kind(
     wrapped=False,
     has_insight="ZoneInsight",
     kds=Kds.WRITABLE_ON_GLOBAL | Kds.WRITABLE_ON_ZONE,
+    example="""
+        # Global creates this resource when the zone first connects.
+        name: east
+        enabled: true
+    """,
 )
 
 ZONE_INSIGHT = Kind(

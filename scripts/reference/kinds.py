@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from collections.abc import Iterator
 
 from msgspec import inspect as mi
@@ -36,16 +37,33 @@ def _page(kind: Kind) -> Iterator[str]:
         f"A document has `type: {kind.name}`, {'`mesh`, ' * in_mesh}`name`, optional `labels`, and the fields below.",
         f"In the API: `{'/meshes/{mesh}' * in_mesh}/{kind.path}`."
         + f" To list them: `raftmesh get {kind.path}`." * bool(kind.arg),
+        "[Policies](../../concepts/policies.md) explains `targetRef`, merging and precedence."
+        * kind.is_policy,
         "Only the control plane writes it." * kind.read_only,
         "Only administrators may read and write it." * kind.admin_only,
         "The control plane writes its `status`." * bool(kind.status_type),
         _without_effect(kind, ""),
     ]
     yield from (f"# {kind.name}", prose(_description(kind)), "\n".join(f"- {each}" for each in facts if each))
+    yield from ("## Example", *_example(kind))
     shown: dict[type, str] = {}
     yield from _struct(kind, shown, mi.type_info(kind.spec_type), "spec" if kind.wrapped else "")
     if kind.status_type is not None:
         yield from _struct(kind, shown, mi.type_info(kind.status_type), "status")
+
+
+def _example(kind: Kind) -> tuple[str, str]:
+    """Return a sentence and a code block: a document to apply or, for a read-only kind, a request that lists it."""
+    in_mesh = kind.scope == "mesh"
+    if kind.read_only:
+        url = f"localhost:5681{'/meshes/default' * in_mesh}/{kind.path}"
+        command = f'curl -H "Authorization: Bearer $TOKEN" {url}'
+        return "List these resources with [a token](../../tokens.md):", f"```sh\n{command}\n```"
+    comment, _, fields = textwrap.dedent(kind.example).strip().partition("\n")
+    if not comment.startswith("# "):
+        raise ValueError(f"{kind.name}: add an `example` to its declaration, beginning with a comment")
+    head = f"type: {kind.name}\n" + "mesh: default\n" * in_mesh
+    return prose(comment.removeprefix("# ")), f"```yaml\n{head}{fields}\n```"
 
 
 def _struct(kind: Kind, shown: dict[type, str], info: mi.Type, path: str) -> Iterator[str]:

@@ -123,7 +123,7 @@ def _loopback_admin(config: Config, reader: Reader) -> Iterator[Check]:
         text = (
             f"URGENT: {text}, and this machine runs {names}: a client of a proxy can become the administrator"
         )
-    remedy = "set it to false: raftmesh finds the local token by itself; for other clients see docs/tokens.md"
+    remedy = "set it to false: raftmesh finds the local token by itself; for other clients see `raftmesh docs tokens`"
     yield Check("localhost", "warning", f"{text}; {remedy}")
 
 
@@ -191,10 +191,10 @@ def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
     lost = [member for member in status.members if not member.connected and member.role != "removed"]
     for member in lost:
         text = f"{status.id} does not reach {member.id} at {member.address or 'an unknown address'}"
-        remedy = "check its process and the network, or replace it: docs/howto/replace-a-replica.md"
+        remedy = "check its process and the network, or replace it: `raftmesh docs howto/replace-a-replica`"
         yield Check("replicas", "error", f"{text}; {remedy}")
     if not status.has_quorum:
-        remedy = "no write is possible; start more voters, see docs/operations.md"
+        remedy = "no write is possible; start more voters, see `raftmesh docs operations`"
         yield Check("replicas", "error", f"there is no quorum: {remedy}")
     elif not lost:
         yield Check("replicas", "ok", f"{len(status.members)} connected; the leader is {status.leader}")
@@ -287,7 +287,7 @@ def _keys_of_zones(reader: Reader) -> Iterator[Check]:
     if meshes := sorted({each.mesh for each in keys}):
         text = (
             f"an earlier release sent the private keys for dataplane tokens of the meshes {', '.join(meshes[:20])} to "
-            "all zones, each of which could sign tokens for the others; rotate these keys (docs/zones.md)"
+            "all zones, each of which could sign tokens for the others; rotate these keys (`raftmesh docs zones`)"
         )
         yield Check("zones", "warning", text)
 

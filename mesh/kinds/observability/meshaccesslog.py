@@ -226,4 +226,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies log connections and requests.",
+    example="""
+        # The proxies of backend log each incoming request to standard output.
+        name: backend-log
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: backend}}
+          rules:
+          - default:
+              backends:
+              - {type: File, file: {path: /dev/stdout}}
+    """,
 )

@@ -194,4 +194,13 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Which metrics proxies publish, of themselves and of the applications behind them.",
+    example="""
+        # Every proxy exposes its metrics to Prometheus on port 5670.
+        name: prometheus
+        spec:
+          targetRef: {kind: Mesh}
+          default:
+            backends:
+            - {type: Prometheus, prometheus: {port: 5670, path: /metrics}}
+    """,
 )

@@ -184,4 +184,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Where proxies report the spans of requests.",
+    example="""
+        # Send traces of 10% of the requests to a Zipkin collector.
+        name: zipkin
+        spec:
+          targetRef: {kind: Mesh}
+          default:
+            sampling: {overall: 10}
+            backends:
+            - {type: Zipkin, zipkin: {url: "http://zipkin.example.com:9411/api/v2/spans"}}
+    """,
 )

@@ -164,4 +164,19 @@ DATAPLANE = Kind(
     kds=Kds.ZONE_TO_GLOBAL,
     has_insight="DataplaneInsight",
     validate=validate,
+    example="""
+        # An instance of web that listens on port 9000, and calls backend at localhost:10001.
+        name: web-1
+        labels: {app: web, kuma.io/workload: web}
+        networking:
+          address: 10.0.0.7
+          inbound:
+          - port: 8080
+            serviceAddress: 127.0.0.1
+            servicePort: 9000
+            tags: {kuma.io/service: web, kuma.io/protocol: http}
+          outbound:
+          - port: 10001
+            backendRef: {kind: MeshService, name: backend, port: 8080}
+    """,
 )

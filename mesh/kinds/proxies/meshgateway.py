@@ -188,4 +188,13 @@ MESH_GATEWAY = Kind(
     wrapped=False,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate,
+    example="""
+        # The builtin gateways tagged edge accept HTTP on port 8080. A MeshHTTPRoute routes the requests.
+        name: edge
+        selectors:
+        - match: {kuma.io/service: edge}
+        conf:
+          listeners:
+          - {port: 8080, protocol: HTTP}
+    """,
 )

@@ -260,4 +260,15 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Changes of the generated Envoy configuration, applied after all policies.",
+    example="""
+        # Limit the connection buffers of all clusters of web to 32 KiB.
+        name: small-buffers
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: web}}
+          default:
+            appendModifications:
+            - cluster:
+                operation: Patch
+                value: "perConnectionBufferLimitBytes: 32768"
+    """,
 )

@@ -182,6 +182,15 @@ ZONE_INGRESS = Kind(
     has_insight="ZoneIngressInsight",
     kds=Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES,
     validate=validate_ingress,
+    example="""
+        # Other zones reach this zone's services at 203.0.113.5:10001.
+        name: ingress-1
+        networking:
+          address: 10.1.0.5
+          port: 10001
+          advertisedAddress: 203.0.113.5
+          advertisedPort: 10001
+    """,
 )
 
 ZONE_SERVICES = Kind(
@@ -213,4 +222,9 @@ ZONE_EGRESS = Kind(
     has_insight="ZoneEgressInsight",
     kds=Kds.ZONE_TO_GLOBAL,
     validate=validate_egress,
+    example="""
+        # A proxy through which traffic leaves the zone.
+        name: egress-1
+        networking: {address: 10.1.0.6, port: 10002}
+    """,
 )

@@ -183,6 +183,14 @@ ACCESS_ROLE = Kind(
     in_kumactl=False,
     kds=Kds.WRITABLE_ON_GLOBAL | Kds.WRITABLE_ON_ZONE,
     validate=validate_role,
+    example="""
+        # Allow changes to the timeouts and retries of the mesh default. Roles need `access.type: rbac`.
+        name: tuner
+        rules:
+        - types: [MeshTimeout, MeshRetry]
+          mesh: default
+          access: [CREATE, UPDATE, DELETE]
+    """,
 )
 
 ACCESS_ROLE_BINDING = Kind(
@@ -197,4 +205,11 @@ ACCESS_ROLE_BINDING = Kind(
     in_kumactl=False,
     kds=Kds.WRITABLE_ON_GLOBAL | Kds.WRITABLE_ON_ZONE,
     validate=validate_binding,
+    example="""
+        # Give the role admin to the members of the group platform.
+        name: platform
+        subjects:
+        - {type: Group, name: platform}
+        roles: [admin]
+    """,
 )

@@ -392,6 +392,18 @@ MESH_IDENTITY = Kind(
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate_identity,
     warn=warn_identity,
+    example="""
+        # Issue certificates from a generated CA. Calls are denied until a MeshTrafficPermission allows them.
+        name: main
+        spec:
+          selector:
+            dataplane: {matchLabels: {}}
+          provider:
+            type: Bundled
+            bundled:
+              autogenerate: {enabled: true}
+              insecureAllowSelfSigned: true
+    """,
 )
 
 MESH_TRUST = Kind(
@@ -406,4 +418,25 @@ MESH_TRUST = Kind(
     status_type=MeshTrustStatus,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate_trust,
+    example="""
+        # Accept certificates of the trust domain partner.example.com. Use that domain's CA certificate.
+        name: partner
+        spec:
+          trustDomain: partner.example.com
+          caBundles:
+          - type: Pem
+            pem:
+              value: |
+                -----BEGIN CERTIFICATE-----
+                MIIBizCCATGgAwIBAgIUUi4SEI7XimEZ3OlicH7qqf5uKCYwCgYIKoZIzj0EAwIw
+                EjEQMA4GA1UEAwwHZXhhbXBsZTAgFw0yNjEyMjYyMTEwMzVaGA8yMTI2MTIwMjIx
+                MTAzNVowEjEQMA4GA1UEAwwHZXhhbXBsZTBZMBMGByqGSM49AgEGCCqGSM49AwEH
+                A0IABPd45XMWwPleo+c86pSx/Ao0Km5/LjgsQPMZ143247ID2iB5NaZkC6XTgxN/
+                7HSLBQFu865XIO7oqr0FVSwiB5mjYzBhMB0GA1UdDgQWBBSZeW2w18+6LQTbrFPP
+                SOnUPJM4yDAfBgNVHSMEGDAWgBSZeW2w18+6LQTbrFPPSOnUPJM4yDAPBgNVHRMB
+                Af8EBTADAQH/MA4GA1UdDwEB/wQEAwICBDAKBggqhkjOPQQDAgNIADBFAiEAyaxc
+                oJibrX3ki6urUBQxiRnhaIu6kftFqJ7E+IcyPM8CIHO25Hdzyb10/fCZu+ZZ349R
+                sGpb+hVM9zLjobzAfWoa
+                -----END CERTIFICATE-----
+    """,
 )

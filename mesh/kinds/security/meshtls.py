@@ -127,4 +127,13 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Whether a proxy accepts plaintext traffic, and its TLS versions and ciphers.",
+    example="""
+        # backend also accepts plain text from clients that have no proxy.
+        name: backend-permissive
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: backend}}
+          rules:
+          - default:
+              mode: Permissive
+    """,
 )

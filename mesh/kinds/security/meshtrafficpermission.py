@@ -116,4 +116,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="Which clients may send traffic to which proxies.",
+    example="""
+        # Allow web to call backend. The mesh needs mTLS.
+        name: web-to-backend
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: backend}}
+          rules:
+          - default:
+              allow:
+              - spiffeID: {type: Exact, value: "spiffe://default/web"}
+    """,
 )

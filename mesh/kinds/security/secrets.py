@@ -85,6 +85,11 @@ SECRET = Kind(
     hashed_name=False,
     kds=Kds.GLOBAL_TO_ZONES | Kds.WRITABLE_ON_ZONE,
     validate=validate,
+    example="""
+        # The data is encoded in base64.
+        name: api-password
+        data: ZXhhbXBsZQ==
+    """,
 )
 
 GLOBAL_SECRET = Kind(
@@ -102,6 +107,11 @@ GLOBAL_SECRET = Kind(
     hashed_name=False,
     kds=Kds.GLOBAL_TO_ZONES | Kds.WRITABLE_ON_ZONE,
     validate=validate,
+    example="""
+        # The data is encoded in base64.
+        name: shared-password
+        data: ZXhhbXBsZQ==
+    """,
 )
 
 CONFIG = Kind(

@@ -98,4 +98,12 @@ HOSTNAME_GENERATOR = Kind(
     spec_type=HostnameGenerator,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate,
+    example="""
+        # MeshServices with the label team: shop also get a name such as backend.shop.internal.
+        name: shop
+        spec:
+          selector:
+            meshService: {matchLabels: {team: shop}}
+          template: "{{ .DisplayName }}.shop.internal"
+    """,
 )

@@ -229,4 +229,13 @@ MESH_EXTERNAL_SERVICE = Kind(
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate,
     warn=checks.warn_of_server_names,
+    example="""
+        # Applications call http://payments.extsvc.mesh.local, and the mesh adds TLS.
+        name: payments
+        spec:
+          match: {type: HostnameGenerator, port: 80, protocol: http}
+          endpoints:
+          - {address: payments.example.com, port: 443}
+          tls: {enabled: true}
+    """,
 )

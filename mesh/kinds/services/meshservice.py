@@ -175,6 +175,15 @@ MESH_SERVICE = Kind(
     kds=Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES,
     validate=validate,
     warn=checks.warn_of_server_names,
+    example="""
+        # A service of all proxies with the label app: backend. Most MeshServices are generated instead.
+        name: backend
+        spec:
+          selector:
+            dataplaneLabels: {matchLabels: {app: backend}}
+          ports:
+          - {port: 8080, targetPort: 8080, appProtocol: http}
+    """,
 )
 
 MESH_MULTI_ZONE_SERVICE = Kind(
@@ -191,4 +200,13 @@ MESH_MULTI_ZONE_SERVICE = Kind(
     kds=Kds.GLOBAL_TO_ZONES,
     validate=validate_multi_zone,
     warn=checks.warn_of_server_names,
+    example="""
+        # One destination for the MeshServices named backend in all zones.
+        name: backend
+        spec:
+          selector:
+            meshService: {matchLabels: {kuma.io/display-name: backend}}
+          ports:
+          - {port: 8080, appProtocol: http}
+    """,
 )

@@ -116,6 +116,11 @@ WORKLOAD = Kind(
     status_type=WorkloadStatus,
     kds=Kds.ZONE_TO_GLOBAL,
     validate=validate_workload,
+    example="""
+        # The control plane generates one for each value of the Dataplane label kuma.io/workload.
+        name: backend
+        spec: {}
+    """,
 )
 
 MESH_ZONE_ADDRESS = Kind(
@@ -129,6 +134,11 @@ MESH_ZONE_ADDRESS = Kind(
     spec_type=MeshZoneAddress,
     kds=Kds.ZONE_TO_GLOBAL | Kds.TO_OTHER_ZONES,
     validate=validate_zone_address,
+    example="""
+        # Other zones reach this zone's ingress for the mesh at this address.
+        name: east
+        spec: {address: 203.0.113.5, port: 10001}
+    """,
 )
 
 MESH_OPEN_TELEMETRY_BACKEND = Kind(
@@ -144,4 +154,12 @@ MESH_OPEN_TELEMETRY_BACKEND = Kind(
     status_type=MeshOpenTelemetryBackendStatus,
     kds=Kds.GLOBAL_TO_ZONES | Kds.ZONE_TO_GLOBAL,
     validate=validate_backend,
+    example="""
+        # A collector that MeshTrace, MeshMetric and MeshAccessLog can select by its label.
+        name: collector
+        labels: {app: collector}
+        spec:
+          endpoint: {address: otel.example.com, port: 4317}
+          protocol: grpc
+    """,
 )

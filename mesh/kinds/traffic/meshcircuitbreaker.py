@@ -218,4 +218,16 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Limits the traffic to a destination, and ejects failing endpoints.",
+    example="""
+        # Eject an instance of backend for 30 seconds after five consecutive failures.
+        name: backend-outliers
+        spec:
+          targetRef: {kind: Mesh}
+          to:
+          - targetRef: {kind: MeshService, name: backend}
+            default:
+              outlierDetection:
+                baseEjectionTime: 30s
+                detectors: {totalFailures: {consecutive: 5}}
+    """,
 )

@@ -151,4 +151,14 @@ KIND = PolicyKind(
         old_from="'from' field is deprecated, use 'rules' with SPIFFE-based 'matches' instead",
     ),
     description="Injects faults into requests, for testing clients.",
+    example="""
+        # Fail 5% of the requests to backend with status 503.
+        name: backend-errors
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: backend}}
+          rules:
+          - default:
+              http:
+              - abort: {httpStatus: 503, percentage: 5}
+    """,
 )

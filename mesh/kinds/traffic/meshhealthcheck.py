@@ -177,4 +177,17 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="How the endpoints of a destination are probed.",
+    example="""
+        # Callers probe each instance of backend, and avoid it after three failed checks.
+        name: backend-health
+        spec:
+          targetRef: {kind: Mesh}
+          to:
+          - targetRef: {kind: MeshService, name: backend}
+            default:
+              interval: 10s
+              timeout: 2s
+              unhealthyThreshold: 3
+              http: {path: /healthz}
+    """,
 )

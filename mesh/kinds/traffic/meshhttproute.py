@@ -336,4 +336,19 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Routes HTTP requests to destinations, and modifies them.",
+    example="""
+        # Send a tenth of the requests for backend to backend-v2.
+        name: backend-split
+        spec:
+          targetRef: {kind: Mesh}
+          to:
+          - targetRef: {kind: MeshService, name: backend}
+            rules:
+            - matches:
+              - path: {type: PathPrefix, value: /}
+              default:
+                backendRefs:
+                - {kind: MeshService, name: backend, port: 8080, weight: 90}
+                - {kind: MeshService, name: backend-v2, port: 8080, weight: 10}
+    """,
 )

@@ -354,4 +354,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="Selects the endpoint of a request, and its zone.",
+    example="""
+        # Prefer the instances of backend with the fewest active requests.
+        name: backend-least-request
+        spec:
+          targetRef: {kind: Mesh}
+          to:
+          - targetRef: {kind: MeshService, name: backend}
+            default:
+              loadBalancer: {type: LeastRequest}
+    """,
 )

@@ -136,4 +136,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=partial(policy_checks.warnings, old_targets=False),
     description="Which traffic to destinations outside the mesh a proxy allows.",
+    example="""
+        # Redirected traffic may leave the mesh only for api.example.com.
+        name: only-api
+        spec:
+          targetRef: {kind: Mesh}
+          default:
+            passthroughMode: Matched
+            appendMatch:
+            - {type: Domain, value: api.example.com, port: 443, protocol: tls}
+    """,
 )

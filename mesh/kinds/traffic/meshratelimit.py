@@ -189,4 +189,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=_warn,
     description="Limits the rate of inbound requests and connections.",
+    example="""
+        # Each instance of backend accepts 100 requests per second.
+        name: backend-limit
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: backend}}
+          rules:
+          - default:
+              local:
+                http: {requestRate: {num: 100, interval: 1s}}
+    """,
 )

@@ -244,4 +244,14 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Which failed requests and connections are retried, and how often.",
+    example="""
+        # Retry a request to backend up to three times if it fails with status 503.
+        name: backend-retry
+        spec:
+          targetRef: {kind: Mesh}
+          to:
+          - targetRef: {kind: MeshService, name: backend}
+            default:
+              http: {numRetries: 3, perTryTimeout: 2s, retryOn: ["503"]}
+    """,
 )

@@ -79,4 +79,16 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Routes TCP connections to destinations.",
+    example="""
+        # Send new connections for redis to redis-v2.
+        name: redis-v2
+        spec:
+          targetRef: {kind: Mesh}
+          to:
+          - targetRef: {kind: MeshService, name: redis}
+            rules:
+            - default:
+                backendRefs:
+                - {kind: MeshService, name: redis-v2, port: 6379}
+    """,
 )

@@ -171,4 +171,15 @@ KIND = PolicyKind(
     validate=validate,
     warn=policy_checks.warnings,
     description="Timeouts of connections, requests and streams.",
+    example="""
+        # Requests from web to backend time out after 5 seconds.
+        name: backend-timeout
+        spec:
+          targetRef: {kind: Dataplane, labels: {app: web}}
+          to:
+          - targetRef: {kind: MeshService, name: backend}
+            default:
+              connectionTimeout: 2s
+              http: {requestTimeout: 5s}
+    """,
 )

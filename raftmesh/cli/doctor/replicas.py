@@ -86,7 +86,7 @@ def compare(replicas: Sequence[Replica]) -> Iterator[CheckResult]:
         return
     if versions := _differences([(each.id, each.version) for each in replicas]):
         yield CheckResult(
-            CLUSTER, "versions", "warning", f"{versions}; finish the upgrade: docs/howto/upgrade.md"
+            CLUSTER, "versions", "warning", f"{versions}; finish the upgrade: `raftmesh docs howto/upgrade`"
         )
     else:
         yield CheckResult(CLUSTER, "versions", "ok", f"raftmesh {replicas[0].version}")

@@ -63,7 +63,7 @@ def to_identity(
     if backend is None:
         raise CommandError(
             f"mesh {state.mesh!r} uses plain text; enable mtls in the Mesh first, then repeat. "
-            "STRICT turns away clients without a proxy: see docs/howto/switch-mtls-on.md"
+            "STRICT turns away clients without a proxy: see `raftmesh docs howto/switch-mtls-on`"
         )
     identities = () if is_covered else (_new(state, identity or _default_identity(state, left)),)
     return Transition(MIGRATE, Side(backend), Side(backend if keep_mtls else None, identities=identities))

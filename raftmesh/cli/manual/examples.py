@@ -83,6 +83,7 @@ mesh rotate-ca --mesh shop  # replace its CA without a failed request
 config control-planes add --name prod --address https://cp-1:5682 --ca-cert-file ca.pem  # one --address per replica
 config control-planes switch --name prod  # for all further commands
 completion bash > /etc/bash_completion.d/raftmesh  # for all users
+docs concepts/policies  # without a page, it lists all pages
 version  # of this command, and of the control plane
 """
 # The first example of each of these is one of `raftmesh` itself.

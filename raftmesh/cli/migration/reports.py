@@ -143,7 +143,7 @@ def settings_lines(kept: dict[str, Any], present: dict[str, Any], file: Path | N
     else:
         return
     yield f"with these settings, {what_they_allow(kept)}"
-    yield "to require tokens instead, omit apiServer.authn.openToNetwork and localhostIsAdmin, and see docs/tokens.md"
+    yield "to require tokens, omit apiServer.authn.openToNetwork and localhostIsAdmin; see `raftmesh docs tokens`"
 
 
 def _missing_settings(kept: dict[str, Any], present: dict[str, Any]) -> dict[str, Any]:

@@ -249,7 +249,7 @@ def _print_plan(
             print(f"zone {link['zone']}:", *lines, sep="\n")
     for each in returns:
         print(f"mesh {each.mesh!r}: all zones change to the CA that Global has, in three steps")
-        print("  if it was retired because it leaked, see docs/zones.md#after-a-restore first")
+        print("  if it was retired because it leaked, see `raftmesh docs zones#after-a-restore` first")
     if zones:
         meshes = ", ".join(str(each["name"]) for each in client.items("/meshes")) or "none"
         print(

@@ -1,4 +1,4 @@
-"""The README's recipe for existing zones of Kuma, word for word, with a real Kuma on the addresses that it names.
+"""docs/start/kuma-zones.md, word for word, with a real Kuma on the addresses that it names.
 
     10.0.0.1 raftmesh    10.0.0.2 the previous Global, and a stranger    10.1.0.5 the zone, on PostgreSQL
 
@@ -65,7 +65,7 @@ APPLICATION, INBOUND, OUTBOUND = 8081, 8080, 9000
 
 
 class Recipe(NamedTuple):
-    """The blocks of the README's section, in their order."""
+    """The blocks of the page, in their order."""
 
     start: str
     from_global: str
@@ -76,9 +76,8 @@ class Recipe(NamedTuple):
 
 
 def recipe() -> Recipe:
-    text = (ROOT / "README.md").read_text()
-    section = text.partition("\n## A global control plane for your Kuma zones")[2].partition("\n## ")[0]
-    return Recipe(*re.findall(r"(?:^    .+\n)+", section, re.MULTILINE))
+    text = (ROOT / "docs/start/kuma-zones.md").read_text()
+    return Recipe(*re.findall(r"(?:^    .+\n)+", text, re.MULTILINE))
 
 
 def until(what: str, condition: Callable[[], Any]) -> None:

@@ -34,7 +34,7 @@ def test_every_setting_is_explained() -> None:
 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.path])
 def test_links_lead_to_every_field_of_the_schema(kind: str) -> None:
-    parts = (FOLDER / "kinds" / f"{kind}.md").read_text().split("\n## ")[1:]
+    parts = (FOLDER / "kinds" / f"{kind}.md").read_text().split("\n## ")[2:]
     by_anchor = {re.sub(r"\W", "", part.partition("\n")[0]).lower(): part for part in parts}
 
     def check(schema: dict[str, Any], section: str) -> None:

@@ -1,0 +1,105 @@
+# The documentation site: `make docs`. It loads nothing from other hosts.
+site_name: raftmesh
+site_description: A service-mesh control plane for Envoy that needs no database
+site_dir: build/site
+use_directory_urls: false
+hooks: [scripts/site_hooks.py]
+plugins: [search]
+
+theme:
+  name: material
+  font: false
+  icon: {logo: material/hexagon-multiple}
+  features: [navigation.tabs, navigation.indexes, navigation.footer, navigation.prune, content.code.copy, search.highlight]
+  palette:
+  - {media: "(prefers-color-scheme: light)", scheme: default}
+  - {media: "(prefers-color-scheme: dark)", scheme: slate}
+
+markdown_extensions:
+- pymdownx.superfences
+- pymdownx.highlight
+- tables
+- toc:
+    permalink: true
+    # The same anchors as on GitHub, so that links work in both places.
+    slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+# scripts/site_hooks.py expands `folder/*` to the pages of that folder that are not listed elsewhere.
+nav:
+- Start:
+  - README.md
+  - start/first-call.md
+  - start/cluster.md
+  - start/kuma-zones.md
+  - installation.md
+  - gui.md
+- Concepts:
+  - concepts/README.md
+  - concepts/proxies.md
+  - concepts/services.md
+  - concepts/tags-and-labels.md
+  - concepts/policies.md
+  - concepts/identity.md
+  - concepts/zones.md
+  - concepts/log.md
+  - glossary.md
+- How-to guides:
+  - howto/README.md
+  - Common tasks:
+    - howto/add-a-service.md
+    - howto/call-a-service.md
+    - howto/split-traffic.md
+    - howto/switch-mtls-on.md
+    - howto/allow-only.md
+    - howto/open-a-gateway.md
+    - howto/metrics-and-traces.md
+    - howto/back-up-and-restore.md
+    - howto/replace-a-replica.md
+    - howto/upgrade.md
+    - howto/why-a-request-fails.md
+    - howto/*
+  - Operating:
+    - operations.md
+    - zones.md
+    - observability.md
+    - traffic.md
+    - compose.md
+    - migration.md
+  - Security:
+    - identity.md
+    - external-authorities.md
+    - tokens.md
+    - roles.md
+    - encryption.md
+    - threat-model.md
+    - SECURITY.md
+- Reference:
+  - reference/README.md
+  - Resource kinds:
+    - reference/kinds/*
+  - reference/*
+  - cli.md
+  - api.md
+  - client.md
+  - rights.md
+  - compatibility.md
+  - CHANGELOG.md
+- Internals:
+  - design.md
+  - guarantees.md
+  - known-faults.md
+  - faults.md
+  - benchmarks.md
+  - crossings.md
+  - kubernetes-rig.md
+  - dependencies.md
+  - releasing.md
+  - "*"
+  - Decision records:
+    - adr/*

@@ -1,0 +1,50 @@
+"""MkDocs hooks (mkdocs.yml) that let the same Markdown work in the repository and on the site."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).parents[1]
+DOCS = ROOT / "docs"
+# Pages that convention keeps at the top of the repository.
+TOP_PAGES = {path.name: path for path in ROOT.glob("*.md") if path.name != "README.md"}
+
+
+def on_config(config: Any) -> None:
+    """Expand each `folder/*` in the navigation to the pages of that folder that are not listed elsewhere."""
+    pages = {*TOP_PAGES, *(str(path.relative_to(DOCS)) for path in DOCS.rglob("*.md"))}
+    config.nav = _expand(config.nav, sorted(pages - set(_listed(config.nav))))
+
+
+def on_files(files: Any, config: Any) -> None:
+    """Add the pages from the top of the repository."""
+    file_type = import_module("mkdocs.structure.files").File  # only installed for `make docs`
+    for name, path in TOP_PAGES.items():
+        files.append(file_type.generated(config, name, content=path.read_text().replace("](docs/", "](")))
+
+
+def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
+    """Point links to the pages from the top of the repository at their places on the site."""
+    up = "../" * page.file.src_uri.count("/")
+    return re.sub(rf"\]\({re.escape(up)}\.\./(?={'|'.join(TOP_PAGES)})", f"]({up}", markdown)
+
+
+def _listed(nav: list[Any]) -> Iterator[str]:
+    for entry in nav:
+        yield from [entry] if isinstance(entry, str) else _listed(*entry.values())
+
+
+def _expand(nav: list[Any], unlisted: list[str]) -> list[Any]:
+    entries: list[Any] = []
+    for entry in nav:
+        if isinstance(entry, dict):
+            entries.append({title: _expand(section, unlisted) for title, section in entry.items()})
+        elif entry.endswith("*"):
+            entries += [page for page in unlisted if Path(page).parent == Path(entry).parent]
+        else:
+            entries.append(entry)
+    return entries
