@@ -26,7 +26,10 @@ from chaos.zones import broken_links
 from tests.support.documents import for_each
 from tests.support.paths import ROOT
 
-DOCUMENTS = sorted([ROOT / "README.md", ROOT / "SECURITY.md", *(ROOT / "docs").rglob("*.md")], key=str)
+DOCUMENTS = sorted(
+    [ROOT / "README.md", ROOT / "SECURITY.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")],
+    key=str,
+)
 FOLDERS = (
     "bench",
     "chaos",
