@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import sys
 from collections.abc import Sequence
@@ -24,6 +25,8 @@ from raftmesh.client.contexts import (
 )
 
 LOG_LEVELS = ("off", "info", "debug")
+# The first request imports urllib3; collecting garbage meanwhile, every 700 objects, costs 5 % of a short command.
+_GC_OBJECTS = 50_000
 _CA_HELP = "the CA of the API (PEM), for https"
 
 
@@ -86,6 +89,7 @@ class Connection:
 
     def client(self, *, at: str = "", control_plane: ControlPlane | None = None) -> Client:
         """Return a client of the control plane; with `at`, one that reads the past. Raises CommandError."""
+        gc.set_threshold(_GC_OBJECTS)
         return Client(control_plane or self.control_plane(), timeout_s=self.timeout_s, at=at)
 
     def control_plane(self) -> ControlPlane:

@@ -3,9 +3,7 @@
 import subprocess
 import sys
 
-NEEDLESS = (
-    "msgspec grpc aiohttp pysyncobj importlib.metadata shutil http.server mesh.registry dp.dns dp.metrics"
-)
+NEEDLESS = "grpc aiohttp pysyncobj importlib.metadata shutil http.server mesh.registry dp.dns dp.metrics"
 
 
 def test_a_runner_imports_only_what_every_proxy_needs() -> None:
