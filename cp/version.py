@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
-from dp.versions import installed
+from dp.versions import installed_version
 
 # kumactl refuses a control plane whose `/` names another product, and warns if the minor versions differ. So `/`
 # reports Kuma's name and version, with ours in further fields.
@@ -15,4 +15,4 @@ BASED_ON_KUMA = "2.14.3"
 @cache
 def version() -> str:
     """The installed version; `dev` if the package is not installed."""
-    return installed("raftmesh") or "dev"
+    return installed_version("raftmesh") or "dev"

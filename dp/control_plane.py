@@ -17,11 +17,11 @@ from urllib.parse import urlsplit
 
 from dp.envoy.token_file import can_read_token
 from dp.errors import BadInput, BootstrapRefused, NoControlPlane
-from dp.http.client import Address, Failed, Response, requested
+from dp.http.client import Address, Failed, Response, request_async
 from dp.options import Options, is_token
 from dp.otel import environment as otel
 from dp.ports import has_ipv6, reserved_port
-from dp.versions import installed
+from dp.versions import installed_version
 from mesh.tasks.backoff import Backoff
 
 log = logging.getLogger("raftmesh.dp")
@@ -111,7 +111,12 @@ def bootstrap_request(options: Options, host: str, envoy_version: str) -> dict[s
         "host": host,
         "cpAddresses": list(options.cp_addresses),
         "version": {
-            "kumaDp": {"version": installed("raftmesh"), "gitTag": "", "gitCommit": "", "buildDate": ""},
+            "kumaDp": {
+                "version": installed_version("raftmesh"),
+                "gitTag": "",
+                "gitCommit": "",
+                "buildDate": "",
+            },
             "envoy": {"version": envoy_version, "build": ""},
         },
         "dynamicMetadata": dict(options.dynamic_metadata),
@@ -330,7 +335,7 @@ async def post_json(
     """Send a request to the control plane with this URL. Raises Failed."""
     parts = urlsplit(address)
     assert parts.hostname and parts.port
-    return await requested(
+    return await request_async(
         Address(host=parts.hostname, port=parts.port, context=context),
         "POST",
         path,

@@ -18,13 +18,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from dp.http.client import Address, Failed, pass_address, request
-from dp.http.messages import Answer, Request
+from dp.http.messages import Request, ServerResponse
 
 TIMEOUT_S: Final = 1.0
 TIMEOUT_S_MAX: Final = 60.0
-HEALTHY: Final = Answer(200, "HEALTHY\n")
-UNHEALTHY: Final = Answer(503, "UNHEALTHY\n")
-UNKNOWN: Final = Answer(503, "UNKNOWN\n")
+HEALTHY: Final = ServerResponse(200, "HEALTHY\n")
+UNHEALTHY: Final = ServerResponse(503, "UNHEALTHY\n")
+UNKNOWN: Final = ServerResponse(503, "UNKNOWN\n")
 _SETTINGS: Final = "x-kuma-probes-"
 # Of the connection to this proxy, not of the request.
 _OWN_HEADERS: Final = frozenset(
@@ -38,7 +38,7 @@ class ProbeProxy:
 
     host: str
 
-    def answer(self, asked: Request) -> Answer:
+    def answer(self, asked: Request) -> ServerResponse:
         """The state of the application that a path names."""
         kind, _, rest = asked.path.removeprefix("/").partition("/")
         text, is_http = (rest, False) if kind in ("tcp", "grpc") else (kind, True)
@@ -64,7 +64,7 @@ class ProbeProxy:
 
     def _http(
         self, port: int, path: str, headers: Mapping[str, str], settings: Mapping[str, str], timeout_s: float
-    ) -> Answer:
+    ) -> ServerResponse:
         context = None
         if settings.get("scheme", "").upper() == "HTTPS":  # as orchestrators: any certificate will do
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -81,7 +81,7 @@ class ProbeProxy:
             found = request(address, "GET", path, headers=passed_on, timeout_s=timeout_s, limit_bytes=0)
         except Failed:
             return UNHEALTHY
-        return HEALTHY if 200 <= found.status < 400 else Answer(found.status, UNHEALTHY.body)
+        return HEALTHY if 200 <= found.status < 400 else ServerResponse(found.status, UNHEALTHY.body)
 
 
 def _timeout_s(settings: Mapping[str, str]) -> float:

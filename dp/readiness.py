@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from dp.http.client import Address, Failed, request
-from dp.http.messages import Answer, Request
+from dp.http.messages import Request, ServerResponse
 from dp.reports import REJECTED
 
 TIMEOUT_S = 1.0
@@ -36,25 +36,27 @@ class Readiness:
         except Failed:
             return False
 
-    def answer(self, asked: Request) -> Answer:
+    def answer(self, asked: Request) -> ServerResponse:
         """Envoy's own state, unless the runner knows better."""
         if asked.path.partition("?")[0] != "/ready":
-            return Answer(404, "only /ready exists\n", headers=HEADERS)
+            return ServerResponse(404, "only /ready exists\n", headers=HEADERS)
         if self.is_stopping:
-            return Answer(503, "TERMINATING", headers=HEADERS)
+            return ServerResponse(503, "TERMINATING", headers=HEADERS)
         if self.refusal:
-            return Answer(
+            return ServerResponse(
                 503, f"NOT_READY: the control plane refuses this proxy: {self.refusal}", headers=HEADERS
             )
         if missing := self.problem or self.awaits():
-            return Answer(503, f"NOT_READY: {missing}", headers=HEADERS)
+            return ServerResponse(503, f"NOT_READY: {missing}", headers=HEADERS)
         if self.envoy is None:
-            return Answer(503, "NOT_READY: the bootstrap has not been received yet", headers=HEADERS)
+            return ServerResponse(503, "NOT_READY: the bootstrap has not been received yet", headers=HEADERS)
         try:
             found = request(self.envoy, "GET", "/ready", timeout_s=TIMEOUT_S)
             is_unknown = found.status == 200 and self.problem != ""
             if is_unknown and request(self.envoy, "GET", REJECTED, timeout_s=TIMEOUT_S).text.strip():
-                return Answer(503, "NOT_READY: Envoy has not accepted all its configuration", headers=HEADERS)
+                return ServerResponse(
+                    503, "NOT_READY: Envoy has not accepted all its configuration", headers=HEADERS
+                )
         except Failed:
-            return Answer(503, "envoy not ready", headers=HEADERS)
-        return Answer(found.status, found.body, headers=HEADERS)
+            return ServerResponse(503, "envoy not ready", headers=HEADERS)
+        return ServerResponse(found.status, found.body, headers=HEADERS)

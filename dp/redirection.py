@@ -134,11 +134,11 @@ class Redirection:
 
     def _diagnose(self, installed: record.Installed) -> list[str] | None:
         """None while Envoy starts or stops, and so does not listen."""
-        from dp.transparent_proxy.checks import listening
+        from dp.transparent_proxy.checks import list_listening
 
         if not self._readiness.is_live():
             return None
-        ports = {each.port for each in listening()}
+        ports = {each.port for each in list_listening()}
         return list(disagreements(self.options, self._networking, installed, ports, os.geteuid()))
 
     def _dns_problems(self, installed: record.Installed | None) -> list[str]:

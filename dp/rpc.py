@@ -176,7 +176,7 @@ class _Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # only generi
 
 
 @contextlib.asynccontextmanager
-async def serving(path: str, methods: Mapping[str, Method]) -> AsyncIterator[None]:
+async def serve_grpc(path: str, methods: Mapping[str, Method]) -> AsyncIterator[None]:
     """Serve methods, by their `/package.Service/Method`, on a Unix socket that only this user can open.
 
     Raises:

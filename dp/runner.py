@@ -21,15 +21,15 @@ from dp.control_plane import Bootstrap, with_admin_port
 from dp.credentials.credential import Credential
 from dp.credentials.state import state_file
 from dp.envoy import log_file
-from dp.envoy.admin import Admin, admin_address, parsed
+from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.envoy.draining import GOODBYE_S, Goodbye, drain, drain_inbounds, no_goodbye
 from dp.envoy.launcher import Launcher, Process
 from dp.envoy.refusal import watch_refusals
 from dp.envoy.restarts import RESTARTS_MAX, WINDOW_S, RestartPolicy
 from dp.errors import BootstrapRefused, Busy, EnvoyFailed
-from dp.http.server import serving, tcp_socket
+from dp.http.server import serve_http, tcp_socket
 from dp.logs import files as access_log_files
-from dp.logs.streams import passing_on
+from dp.logs.streams import forward_output
 from dp.options import Options
 from dp.readiness import Readiness
 from dp.redirection import Redirection
@@ -87,17 +87,17 @@ async def _serve(options: Options, signals: Signals) -> None:
         port = 0 if probed is None else probed.getsockname()[1]
         options = stack.enter_context(with_admin_port(replace(options, readiness_port=port)))
         log_path = directory / log_file.NAME
-        launcher = Launcher(options, directory, stack.enter_context(passing_on(directory)))
+        launcher = Launcher(options, directory, stack.enter_context(forward_output(directory)))
         await stack.enter_async_context(launcher)
         redirection = await stack.enter_async_context(Redirection(options, directory, readiness))
         if probed is not None:
             log.info("readiness: http://127.0.0.1:%d/ready", port)
-            stack.enter_context(serving(probed, readiness.answer))
+            stack.enter_context(serve_http(probed, readiness.answer))
         cache = None
         if options.cache_dir is not None:
             from dp.cache import relay, store
 
-            cache = await stack.enter_async_context(store.opened(options))
+            cache = await stack.enter_async_context(store.open_cache(options))
         credential = Credential(options, state_file(options, cache.key if cache else None))
 
         async def fetch() -> Bootstrap:
@@ -109,9 +109,9 @@ async def _serve(options: Options, signals: Signals) -> None:
         if not isinstance(bootstrap, Bootstrap):
             return
         await redirection.confirm()
-        address, config = admin_address(bootstrap.config), parsed(bootstrap.config)
+        address, config = admin_address(bootstrap.config), parse_bootstrap(bootstrap.config)
         if cache is not None:
-            config = await stack.enter_async_context(relay.relaying(cache, bootstrap, options))
+            config = await stack.enter_async_context(relay.run_relay(cache, bootstrap, options))
         async with services(options, directory, bootstrap, address, redirection):
             readiness.envoy = address
             stopping.add_done_callback(lambda _: setattr(readiness, "is_stopping", True))

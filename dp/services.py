@@ -23,9 +23,9 @@ from typing import TYPE_CHECKING, Final
 from dp.control_plane import Bootstrap
 from dp.dynamic_config import METRICS_PATH, NAMES_PATH, OTEL_PATH, SOCKET_STEM, DynamicConfig, Receiver
 from dp.http.client import Address
-from dp.http.server import serving, tcp_socket, unix_socket
+from dp.http.server import serve_http, tcp_socket, unix_socket
 from dp.logs.collectors import Collectors
-from dp.logs.pipe import reading
+from dp.logs.pipe import read_entries
 from dp.options import Options
 from dp.redirection import Redirection
 
@@ -48,7 +48,9 @@ async def services(
     async with contextlib.AsyncExitStack() as stack:
         collectors = Collectors()
         stack.push_async_callback(collectors.close, FLUSH_S)
-        stack.enter_context(reading(_socket(directory, f"kuma-al-{stem}"), collectors.send, _not_an_entry))
+        stack.enter_context(
+            read_entries(_socket(directory, f"kuma-al-{stem}"), collectors.send, _not_an_entry)
+        )
         if options.probe_port:
             stack.enter_context(_probe_proxy(options, bootstrap.address))
 
@@ -59,7 +61,7 @@ async def services(
 
         metrics = _WhenNeeded(make)
         listening = unix_socket(_socket(directory, f"kuma-mh-{stem}"))
-        stack.enter_context(serving(listening, lambda asked: metrics.get().answer(asked)))
+        stack.enter_context(serve_http(listening, lambda asked: metrics.get().answer(asked)))
         receivers: dict[str, Receiver] = {METRICS_PATH: lambda body: metrics.get().publish(body)}
         if options.otel:
             from dp.otel.forwarder import Forwarder
@@ -99,7 +101,7 @@ def _probe_proxy(options: Options, host: str) -> contextlib.AbstractContextManag
 
     address = "::" if has_ipv6() else "0.0.0.0"
     listening = tcp_socket(address, options.probe_port, "--application-probe-proxy-port")
-    return serving(listening, ProbeProxy(host or "127.0.0.1").answer)
+    return serve_http(listening, ProbeProxy(host or "127.0.0.1").answer)
 
 
 def _socket(directory: Path, stem: str) -> str:

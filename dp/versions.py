@@ -6,7 +6,7 @@ from functools import cache
 
 
 @cache
-def installed(package: str) -> str:
+def installed_version(package: str) -> str:
     """Return the version of a distribution, e.g. "0.1.0"; "" if it is not installed."""
     from importlib import metadata  # most commands do not need it
 

@@ -83,7 +83,7 @@ async def open_channel(address: GlobalAddress, user_agent: str = "") -> grpc.aio
     if not presented:
         channel = grpc.aio.insecure_channel(target, options, grpc.Compression.Gzip)
     else:
-        ca = address.ca or _system_authorities()
+        ca = address.ca or _system_cas()
         if address.skip_verify:  # gRPC cannot skip the verification, but accept exactly this certificate
             ca = presented
             options.append(("grpc.ssl_target_name_override", _name_in(presented) or host))
@@ -141,7 +141,7 @@ def _tls(address: GlobalAddress) -> ssl.SSLContext:
     return context
 
 
-def _system_authorities() -> bytes | None:
+def _system_cas() -> bytes | None:
     """The authorities that this machine trusts; gRPC would use a list of its own."""
     file = ssl.get_default_verify_paths().cafile
     return Path(file).read_bytes() if file else None

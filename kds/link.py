@@ -10,7 +10,7 @@ from typing import Protocol
 
 from kds.apply.writer import CopyWriter
 from kds.events.limits import PROBLEMS_MAX
-from kds.kuma.answering import AnsweringSession, Counters
+from kds.kuma.responding import Counters, RespondingSession
 from kds.kuma.subscribing import SubscribingSession
 from mesh.records.links import Held, LinkStatus
 
@@ -43,7 +43,7 @@ class KumaLink:
     """
 
     zone: str
-    sending: AnsweringSession | None = None
+    sending: RespondingSession | None = None
     receiving: SubscribingSession | None = None
     copies: CopyWriter | None = None
     peer: str = ""

@@ -36,7 +36,7 @@ def is_current(view: View, key: ResourceKey) -> bool:
     return stored is not None and epoch_of(stored.version) == epoch_of(view.index)
 
 
-def bounded(kind: str, mesh: str, name: str, reason: str) -> tuple[str, str, str, str]:
+def truncate_problem(kind: str, mesh: str, name: str, reason: str) -> tuple[str, str, str, str]:
     """The parts of a problem, truncated for records and messages: a peer chooses them."""
     return kind[:KEY_CHARS_MAX], mesh[:KEY_CHARS_MAX], name[:KEY_CHARS_MAX], reason[:_REASON_CHARS_MAX]
 
@@ -81,7 +81,7 @@ def permissions_of(reader: Reader, zone: str) -> Permissions:
     return msgspec.structs.replace(permissions, without_token=True)
 
 
-def allowed(view: View, zone: str, record: Record[Allowed] = CONFIRMATION) -> Allowed:
+def read_allowed(view: View, zone: str, record: Record[Allowed] = CONFIRMATION) -> Allowed:
     """What the operator has confirmed. A confirmation that a backup has brought back does not count.
 
     record: CONFIRMATION_FOR_ZONE for what Global passes on to the zone.
@@ -92,4 +92,4 @@ def allowed(view: View, zone: str, record: Record[Allowed] = CONFIRMATION) -> Al
 
 def allowed_deletions(view: View, zone: str) -> dict[str, int]:
     """How many deletions of each kind the operator allows from the peer; see Allowed."""
-    return allowed(view, zone).deletions
+    return read_allowed(view, zone).deletions

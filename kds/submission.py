@@ -29,7 +29,7 @@ def put_of(resource: Resource) -> Put:
     return Put(Key(*resource.key), encode_value(resource))
 
 
-def unchanged(reader: Reader, key: ResourceKey) -> Guard:
+def guard_unchanged(reader: Reader, key: ResourceKey) -> Guard:
     """Return the guard that a resource still has the version that it has in `reader`, or is still absent."""
     stored = reader.get(*key)
     return Absent(Key(*key)) if stored is None else VersionIs(Key(*key), stored.version)

@@ -34,7 +34,7 @@ from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.zone.identity import GLOBAL_HEADER, MESHES_HEADER, PERMITTED_HEADER
 from kds.link_status import epoch_of, is_current
 from kds.port import CallRefused, LiveViews
-from kds.submission import put_of, submit_and_wait, unchanged
+from kds.submission import guard_unchanged, put_of, submit_and_wait
 from mesh.kinds.zone import ZONE_INSIGHT, Zone
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID, LINK_STATUS, ZONE_PERMISSIONS, ZONE_TAKEOVER
@@ -68,7 +68,7 @@ def is_of_earlier_release(reader: Reader, zone: str) -> bool:
     return takeover is not None and (takeover.earlier_release or ZONE_TAKEOVER.stored(reader, zone) is None)
 
 
-def confirmed(reader: Reader, zone: str, *, restored: bool = False) -> Takeover:
+def confirm_takeover(reader: Reader, zone: str, *, restored: bool = False) -> Takeover:
     """The record of a zone that is taken over."""
     return Takeover("confirmed", restored=restored, earlier_release=is_of_earlier_release(reader, zone))
 
@@ -119,7 +119,7 @@ def as_new(view: View) -> Takeover:
     return CONFIRMED
 
 
-def announced(reader: View, headers: Mapping[str, str]) -> Takeover:
+def takeover_from_metadata(reader: View, headers: Mapping[str, str]) -> Takeover:
     """What follows from the metadata of a zone of raftmesh."""
     meshes, own = headers.get(MESHES_HEADER), CLUSTER_ID.get(reader)
     if meshes is None:
@@ -184,7 +184,7 @@ class Takeovers:
         while not self.is_decided(zone) and takeover_of(self._live.view, zone) != found:
             view, record = self._live.view, Key("Zone", "", zone)
             writes = [put_of(ZONE_TAKEOVER.resource(found, zone))]
-            guards = [unchanged(view, ZONE_TAKEOVER.key(zone)), Absent(Key("ZoneInsight", "", zone))]
+            guards = [guard_unchanged(view, ZONE_TAKEOVER.key(zone)), Absent(Key("ZoneInsight", "", zone))]
             if view.get(*record) is None:
                 writes.append(put_of(Resource(*record, spec=Zone(enabled=True))))
                 guards.append(Absent(record))
@@ -217,9 +217,9 @@ class Takeovers:
                 or is_current(view, key)
             ):
                 return
-            found = confirmed(view, zone, restored=bool(why) or not _was_served(view, zone))
+            found = confirm_takeover(view, zone, restored=bool(why) or not _was_served(view, zone))
             found = msgspec.structs.replace(found, found=why)
-            put, guard = put_of(ZONE_TAKEOVER.resource(found, zone)), unchanged(view, key)
+            put, guard = put_of(ZONE_TAKEOVER.resource(found, zone)), guard_unchanged(view, key)
             cause = f"zone {zone} connects to a restored Global"
             await submit_and_wait(
                 Txn((put,), (guard,), actor=self._actor, cause=cause), self._store, self._live

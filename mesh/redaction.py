@@ -72,7 +72,7 @@ def may_hold_keys(kind: str) -> bool:
     return _walk_of(KINDS[kind].model) is not None
 
 
-def redacted(resource: Resource, *, stays_valid: bool = False) -> Resource:
+def redact_resource(resource: Resource, *, stays_valid: bool = False) -> Resource:
     """The resource without key material; the same object if it has none.
 
     stays_valid: the placeholder is in base64 where a data source needs that.

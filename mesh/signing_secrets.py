@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from mesh.errors import FieldError
 from mesh.kinds.mesh import MESH
-from mesh.kinds.security.meshidentity import MESH_IDENTITY, authority_secrets, generated_names
+from mesh.kinds.security.meshidentity import MESH_IDENTITY, ca_secret_names, generated_names
 from mesh.kinds.security.transition import RECORD
 from mesh.reader import Reader
 from mesh.redaction import secret_references
@@ -16,7 +16,7 @@ from mesh.resource import Resource
 
 TOKEN_KEY = "dataplane-token-signing-key"
 # Their fields name the key of an authority, which is the purpose of such a Secret.
-_AUTHORITIES = ("Mesh", "MeshIdentity")
+_CAS = ("Mesh", "MeshIdentity")
 
 
 def builtin_key(mesh: str, backend: str) -> str:
@@ -28,28 +28,28 @@ def signs(reader: Reader, mesh: str, name: str) -> str:
     """What the Secret signs: "tokens of proxies", "certificates of proxies", or "" for other Secrets."""
     if name.startswith(TOKEN_KEY):
         return "tokens of proxies"
-    is_authority = name.startswith(builtin_key(mesh, "")) or name in _authority_keys(reader, mesh)
+    is_authority = name.startswith(builtin_key(mesh, "")) or name in _ca_keys(reader, mesh)
     return "certificates of proxies" if is_authority else ""
 
 
-def _authority_keys(reader: Reader, mesh: str) -> set[str]:
+def _ca_keys(reader: Reader, mesh: str) -> set[str]:
     found = {RECORD}
     stored = MESH.get(reader, "", mesh)
     for backend in stored.spec.mtls.backends if stored is not None and stored.spec.mtls else ():
         key = (backend.conf or {}).get("key")
         found.add(str(key.get("secret", "")) if isinstance(key, dict) else "")
     for identity in MESH_IDENTITY.list(reader, mesh):
-        found |= {generated_names(identity.display_name)[1], authority_secrets(identity)[1]}
+        found |= {generated_names(identity.display_name)[1], ca_secret_names(identity)[1]}
     return found - {""}
 
 
-def faults(resource: Resource, reader: Reader) -> list[FieldError]:
+def reference_errors(resource: Resource, reader: Reader) -> list[FieldError]:
     """Faults of references to Secrets that the control plane signs with."""
     mesh = resource.name if resource.kind == "Mesh" else resource.mesh
     found = []
     for path, name in secret_references(resource):
         signed = signs(reader, mesh, name)
-        if signed and (resource.kind not in _AUTHORITIES or name.startswith(TOKEN_KEY)):
+        if signed and (resource.kind not in _CAS or name.startswith(TOKEN_KEY)):
             reason = f'the Secret "{name}" holds the key that signs {signed}; use another Secret'
             found.append(FieldError(path, reason))
     return found

@@ -65,7 +65,7 @@ def violations(message: Message, *, partial: bool = False, path: str = "") -> It
         present = message.HasField(field.name) if field.has_presence else bool(value)
         rule = rules.get(field.name)
         if rule is not None and (present or not (partial or field.containing_oneof)):
-            yield from (f"{at}: {fault}" for fault in _faults(rule, field, value, present, partial))
+            yield from (f"{at}: {fault}" for fault in _violations(rule, field, value, present, partial))
         if present and field.message_type is not None:
             yield from _nested(field, value, partial, at)
     if descriptor.full_name in REGEX_MATCHERS:
@@ -73,7 +73,7 @@ def violations(message: Message, *, partial: bool = False, path: str = "") -> It
 
 
 def _regex(matcher: Any, path: str) -> Iterator[str]:
-    if matcher.regex and (fault := regexes.fault(matcher.regex)):
+    if matcher.regex and (fault := regexes.pattern_error(matcher.regex)):
         yield f"{path}.regex: invalid regular expression ({fault}); {regexes.REMEDY}"
         return
     for field, limit in matcher.google_re2.ListFields():
@@ -119,7 +119,7 @@ def _message(message: Any, partial: bool, path: str) -> Iterator[str]:
     yield from violations(message, partial=partial, path=path)
 
 
-def _faults(rule: Rules, field: Any, value: Any, present: bool, partial: bool) -> Iterator[str]:
+def _violations(rule: Rules, field: Any, value: Any, present: bool, partial: bool) -> Iterator[str]:
     (kind, limits), *_ = [*rule.items(), ("", {})]
     if kind in ("message", "any", "duration", "timestamp"):
         if limits.get("required") and not present:
@@ -129,7 +129,7 @@ def _faults(rule: Rules, field: Any, value: Any, present: bool, partial: bool) -
     elif kind == "repeated":
         yield from _sized(len(value), limits, "items", partial)
         for item in value if "items" in limits else ():
-            yield from _faults(limits["items"], field, item, True, partial)
+            yield from _violations(limits["items"], field, item, True, partial)
     elif kind == "map":
         if len(value) < int(limits.get("min_pairs", 0)):
             yield f"must have at least {limits['min_pairs']} entries"

@@ -20,7 +20,7 @@ _HIDDEN_BYTES = base64.b64encode(HIDDEN.encode()).decode()
 _WELL_KNOWN = "google.protobuf."
 
 
-def redacted(full_name: str, value: Json) -> Json:
+def redact_message(full_name: str, value: Json) -> Json:
     """The proto3 JSON of a message of that type, without sensitive fields; `value` itself stays as it is."""
     shown: Json = _message(full_name, value)
     return shown

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.model.identity.provider import Identity
 from xds.types import Encoded
 
@@ -58,7 +58,7 @@ class Held:
     def secrets(self) -> Mapping[str, Encoded]:
         name, roots = self._identity.ca_secret, self._authority.roots
         if name not in roots:
-            roots[name] = authority_secret(name, os.urandom(ROOTS_BYTES))
+            roots[name] = ca_secret(name, os.urandom(ROOTS_BYTES))
         return {self._own.name: self._own, name: roots[name]}
 
     def close(self) -> None:

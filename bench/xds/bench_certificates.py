@@ -20,7 +20,7 @@ import uvloop
 from bench.harness import Report, scratch_directory
 from bench.zones.control_planes import ControlPlane, a_zone
 from bench.zones.proxy import MESH, Proxy
-from cp.pki.certificates.x509 import Authority, KeyType, Pair, new_authority
+from cp.pki.certificates.x509 import Ca, KeyType, Pair, new_ca
 from mesh import naming
 from raftmesh.demo.processes import python
 
@@ -53,7 +53,7 @@ def run(report: Report) -> None:
     report.note(_openssl(Path(), "version").strip())
     rates = {}
     for key, algorithm in ALGORITHMS.items():
-        pair = new_authority("bench", time.time(), DAY_S, key_type=key)
+        pair = new_ca("bench", time.time(), DAY_S, key_type=key)
         rounds = [(_issued(pair, count), _by_openssl(pair, count), _signed(algorithm)) for _ in range(turns)]
         own, rates[key], signed = map(statistics.median, zip(*rounds, strict=True))
         report.figure(
@@ -72,7 +72,7 @@ def run(report: Report) -> None:
 
 
 def _issued(pair: Pair, count: int) -> float:
-    authority, began = Authority(pair), time.process_time()
+    authority, began = Ca(pair), time.process_time()
     for _ in range(count):
         authority.issue(time.time(), DAY_S, uris=[URI])
     return count / (time.process_time() - began)

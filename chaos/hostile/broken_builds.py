@@ -111,7 +111,7 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
         "producer-policy-reaches-foreign-services": {"mesh.policy.producers:_labels": _without_zone},
     },
     ("zone-names", "ZoneContained"): {
-        "zone-chooses-the-names-of-its-copies": {"kds.rules.zone_fields:name_fault": returns("")},
+        "zone-chooses-the-names-of-its-copies": {"kds.rules.zone_fields:name_error": returns("")},
         "first-zone-keeps-a-colliding-name": {"kds.rules.incoming:_has_priority": returns(False)},
     },
     ("zone-flood", "StrangersCostLittle"): {
@@ -124,7 +124,7 @@ _PATCHES: dict[tuple[str, str], dict[str, Mapping[str, Callable[[Any], Any]]]] =
         }
     },
     ("global", "NoKeyWithoutRight"): {
-        "key-in-a-patch-copied-to-global": {"mesh.redaction:redacted": _except_for_patches}
+        "key-in-a-patch-copied-to-global": {"mesh.redaction:redact_resource": _except_for_patches}
     },
     ("global", "ZoneContained"): {
         "global-writes-the-records-of-a-zone": {"kds.rules.outgoing:may_travel": returns(True)}

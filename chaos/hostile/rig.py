@@ -21,7 +21,7 @@ from chaos.commands import run
 from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
-from cp.net.api_response import Answer
+from cp.net.api_response import ApiResponse
 from dp.ports import free_ports
 from raftmesh.demo.processes import Process, python
 from raftstore.net.certificates import create_ca, issue
@@ -55,7 +55,7 @@ class Replica:
 
     async def ask(
         self, method: str, path: str, body: Any = None, *, token: str | None = None, host: str = HOST
-    ) -> Answer:
+    ) -> ApiResponse:
         """The response of the API. token: the administrator's by default, none if it is ""."""
         token = self.admin_token if token is None else token
         headers = {"Authorization": f"Bearer {token}"} if token else {}

@@ -9,8 +9,8 @@ from typing import Any
 from chaos.kds.simulated_link import Build
 from kds.apply.batch import Batch
 from kds.apply.lists import Message, ReceivedCopies, Result
-from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoded
+from kds.kuma.responding import RespondingSession, Send
 from kds.kuma.subscribing import Received, SubscribingSession
 from mesh.records.links import Held
 from mesh.view import Changes, View
@@ -44,7 +44,7 @@ class LosesChanges(Build):
 
     name = "kds-loses-changes-while-unanswered"
 
-    class answering(AnsweringSession):
+    class answering(RespondingSession):
         def update(self, view: View, changes: Changes, now: float) -> list[Send]:
             sent = super().update(view, changes, now)
             for known in self._subscriptions.values():
@@ -58,7 +58,7 @@ class ForgetsRemovals(Build):
 
     name = "kds-forgets-removals"
 
-    class answering(AnsweringSession):
+    class answering(RespondingSession):
         def _send(
             self, kind: str, known: Any, resources: list[Encoded], removed: list[str], now: float
         ) -> Send:
@@ -82,7 +82,7 @@ class IncompleteFirstResponse(Build):
 
     name = "kds-incomplete-first-response"
 
-    class answering(AnsweringSession):
+    class answering(RespondingSession):
         def _everything(self, *arguments: Any) -> tuple[list[Encoded], list[str]] | None:
             found = super()._everything(*arguments)
             return found and (found[0][1:], found[1])
@@ -118,7 +118,7 @@ class RepeatsWhatWasRefused(Build):
 
     name = "kds-repeats-refused-responses"
 
-    class answering(AnsweringSession):
+    class answering(RespondingSession):
         def _answered(self, kind: str, known: Any, request: Any) -> bool:
             if request.HasField("error_detail"):
                 known.has = {}

@@ -18,11 +18,11 @@ from random import Random
 from typing import Any
 
 from kds.apply.lists import Message, ReceivedCopies, Result
-from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.messages import DeltaRequest
 from kds.kuma.node import make_node, receiver_of
+from kds.kuma.responding import RespondingSession, Send
 from kds.kuma.subscribing import Received, SubscribingSession
 from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import OutgoingRules, ToGlobal, ToZone
@@ -49,7 +49,7 @@ class Build:
     """The cores as production uses them. Broken builds override one method or type."""
 
     name = "correct"
-    answering: type[AnsweringSession] = AnsweringSession
+    answering: type[RespondingSession] = RespondingSession
     subscribing: type[SubscribingSession] = SubscribingSession
     copies: type[ReceivedCopies] = ReceivedCopies
 

@@ -18,7 +18,7 @@ from chaos.processes.namespaces import RAFT_PORT
 from chaos.trials import RigFailed, merged, path_of, until
 from cp.auth.tokens import new_key, public_pem, sign, user_claims
 from cp.net.api_client import FAILURES, ApiClient
-from cp.net.api_response import Answer
+from cp.net.api_response import ApiResponse
 from raftstore.net.certificates import create_ca, issue
 
 API_PORT, PROXY_PORT, KDS_PORT, DIAGNOSTICS_PORT = 5681, 5678, 5685, 5680
@@ -60,7 +60,7 @@ class Replica(Machine):
 
         await until(f"{self.name} is ready", is_ready, START_S, POLL_S)
 
-    async def ask(self, method: str, path: str, body: Any = None) -> Answer | None:
+    async def ask(self, method: str, path: str, body: Any = None) -> ApiResponse | None:
         """The response of its API to the administrator; None if there is none."""
         with contextlib.suppress(*FAILURES):
             return await self.client.ask(method, self.url + path, body=body)
@@ -147,7 +147,7 @@ class Cluster:
     async def call(self, method: str, path: str, body: Any = None) -> Any:
         """The body of the first running replica's response that is no error of the server. Raises RigFailed."""
 
-        async def answered() -> Answer | None:
+        async def answered() -> ApiResponse | None:
             for replica in self.replicas:
                 answer = await replica.ask(method, path, body) if replica.process.running else None
                 if answer is not None and answer.status < 500 and answer.status != 429:

@@ -34,7 +34,7 @@ from chaos.workload.history import (
 from chaos.workload.linearizability import Operation
 from chaos.workload.watch_client import Watcher
 from cp.net.api_client import FAILURES, ApiClient
-from cp.net.api_response import Answer
+from cp.net.api_response import ApiResponse
 from cp.net.headers import REQUEST_ID_HEADER
 from raftstore.types import Key, Outcome
 
@@ -276,13 +276,13 @@ class Workload:
 
     async def _ask(
         self, turn: int, method: str, path: str, body: object = None, request_id: str = ""
-    ) -> Answer:
+    ) -> ApiResponse:
         headers = {REQUEST_ID_HEADER: request_id} if request_id else {}
         url = self._urls[turn % len(self._urls)] + path
         return await self._api.ask(method, url, body=body, headers=headers)
 
 
-def version_of(answer: Answer) -> int:
+def version_of(answer: ApiResponse) -> int:
     """The version of the resource in an answer; 0 if it has none."""
     etag = answer.headers.get("ETag", "").strip('"')
     return int(etag) if etag.isdecimal() else 0

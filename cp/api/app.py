@@ -85,7 +85,7 @@ def _around(
             return response
         finally:
             if connection is not None:
-                connection.answered()
+                connection.response_sent()
             metrics.http_inflight.dec()
             seconds = time.perf_counter() - started
             metrics.http_duration.labels(_route(request), request.method, str(status)).observe(seconds)

@@ -19,7 +19,7 @@ from cp.limits import WATCHES_MAX
 from cp.observability.traffic.service import Traffic
 from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.encryption.store import EncryptedStore
-from cp.pki.external.authorities import ExternalAuthorities
+from cp.pki.external.clients import ExternalCas
 from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.settings.schema import Config
@@ -44,7 +44,7 @@ class Context:
     access: Access
     view_check: ViewCheck
     traffic: Traffic
-    external: ExternalAuthorities
+    external: ExternalCas
     tokens: TokenWatch
     source_files: SourceFiles
     documents: Documents = field(default_factory=Documents)

@@ -72,10 +72,10 @@ def permits(subjects: Subjects, user: User) -> bool:
 def require(subjects: Subjects, user: User, what: str) -> None:
     """Raises Problem (403): `what` completes "user … cannot"."""
     if not permits(subjects, user):
-        raise denied(user, what)
+        raise access_denied(user, what)
 
 
-def denied(user: User, what: str) -> Problem:
+def access_denied(user: User, what: str) -> Problem:
     """The refusal, in Kuma's words."""
     return Problem(403, "Access Denied", f'user "{user}" cannot {what}')
 
@@ -104,13 +104,13 @@ class Access:
             self.authorize_settings(user)
         elif right is Right.WRITE:
             if self._by_roles(user) and not roles.may_access(self._rules_of(user), *roles.WRITES):
-                raise denied(user, "access the resource")
+                raise access_denied(user, "access the resource")
         elif right.name in _STATIC:
             what, subjects = _STATIC[right.name]
             if not self._by_roles(user):
                 require(subjects(self._static), user, what)
             elif not roles.may_access(self._rules_of(user), *_ROLES.get(right.name, (right.name,))):
-                raise denied(user, what)
+                raise access_denied(user, what)
 
     def authorize_resource(self, user: User, kind: Kind, key: ResourceKey, edit: Edit | None = None) -> None:
         """Authorize a write of a resource, or, without `edit`, reading it."""
@@ -121,13 +121,13 @@ class Access:
         rules = self._rules_of(user)
         if edit is not None:
             if not roles.may_write(rules, edit):
-                raise denied(user, "access the resource")
+                raise access_denied(user, "access the resource")
             if ready_roles.is_limited(user) and any(map(_is_cross_mesh, edit)):
-                raise denied(
+                raise access_denied(
                     user, "write a MeshGateway with crossMesh, which the proxies of other meshes get"
                 )
         elif kind.admin_only and not roles.may_read_secret(rules, kind, key):
-            raise denied(user, f'access the resource of type "{kind.name}"')
+            raise access_denied(user, f'access the resource of type "{kind.name}"')
 
     def authorize_token(
         self,
@@ -142,7 +142,7 @@ class Access:
         if not self._by_roles(user):
             require(subjects(self._static), user, what)
         elif not roles.may_generate(self._rules_of(user), access, mesh, tags):
-            raise denied(user, what)
+            raise access_denied(user, what)
         elif (
             name
             and ready_roles.is_limited(user)
@@ -151,9 +151,9 @@ class Access:
             # Services and policies can select a proxy by its name.
             service = (tags or {})[SERVICE_TAG][0]
             if not f"{name}-".startswith(f"{service}-"):
-                raise denied(user, f'{what} for the name "{name}", which must begin with "{service}-"')
+                raise access_denied(user, f'{what} for the name "{name}", which must begin with "{service}-"')
             if is_foreign_name(self._live.view, mesh, name, set((tags or {})[SERVICE_TAG])):
-                raise denied(
+                raise access_denied(
                     user,
                     f'{what} for the name "{name}", which is of another service or selected by a resource',
                 )
@@ -168,9 +168,13 @@ class Access:
         if self._is_administrator(user):
             return
         if foreign := [group for group in wanted.groups if group not in user.groups]:
-            raise denied(user, f'generate a token for the group "{foreign[0]}", of which it is not a member')
+            raise access_denied(
+                user, f'generate a token for the group "{foreign[0]}", of which it is not a member'
+            )
         if wanted.name.startswith(SYSTEM):
-            raise denied(user, f'generate a token for "{wanted.name}": the prefix {SYSTEM} is reserved')
+            raise access_denied(
+                user, f'generate a token for "{wanted.name}": the prefix {SYSTEM} is reserved'
+            )
         if self._by_roles(user):
             own = self._rules_of(user)
             more = any(rule not in own for rule in self._rules_of(wanted))
@@ -178,7 +182,7 @@ class Access:
             subjects = [getattr(self._static, name) for name in self._static.__struct_fields__]
             more = any(permits(each, wanted) and not permits(each, user) for each in subjects)
         if more:
-            raise denied(user, f'generate a token for "{wanted.name}", which has more rights')
+            raise access_denied(user, f'generate a token for "{wanted.name}", which has more rights')
 
     def authorize_inspection(self, user: User, access: Look, proxy: ResourceKey) -> None:
         """Authorize inspecting a proxy, given by the key of its Dataplane or zone proxy."""
@@ -186,7 +190,7 @@ class Access:
         if not self._by_roles(user):
             require(subjects(self._static), user, what)
         elif not roles.may_view(self._rules_of(user), access, KINDS[proxy.kind], proxy):
-            raise denied(user, what)
+            raise access_denied(user, what)
 
     def authorize_settings(self, user: User) -> None:
         """Authorize reading the settings of the control plane."""
@@ -195,12 +199,12 @@ class Access:
         elif not roles.may_access(
             self._rules_of(user), "VIEW_CONTROL_PLANE_METADATA", "GENERATE_DATAPLANE_TOKEN"
         ):
-            raise denied(user, _METADATA)
+            raise access_denied(user, _METADATA)
 
     def authorize_operation(self, user: User) -> None:
         """Authorize changing the cluster, and downloading a backup of it."""
         if not self._is_administrator(user):
-            raise denied(user, "operate the cluster")
+            raise access_denied(user, "operate the cluster")
 
     def _by_roles(self, user: User) -> bool:
         return self._is_rbac or ready_roles.is_limited(user)

@@ -22,7 +22,7 @@ from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.proxies import identity
 from mesh.proxies.credential import Binding
 from mesh.proxies.local_addresses import local_addresses
-from mesh.proxies.self_registration import Pair, claimed
+from mesh.proxies.self_registration import Pair, claimed_labels
 from mesh.proxies.types import SIDECAR, ZONE_PROXY_TYPES
 from mesh.reader import NoResources, Reader
 from mesh.resource import DISPLAY_NAME, SERVICE_TAG, WORKLOAD, Resource
@@ -52,7 +52,7 @@ class Description(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def describe(dataplane: Resource[Dataplane], reader: Reader) -> Description:
     """What decides who the proxy of a Dataplane is."""
-    found = dict(claimed(dataplane))
+    found = dict(claimed_labels(dataplane))
     labels = found.pop("labels", {})
     tag_sets = sorted({tuple(sorted(tags.items())) for tags in found.values() if tags})
     types = types_of(dataplane)

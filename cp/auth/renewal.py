@@ -42,7 +42,7 @@ def renew(
     and NotRenewable.
     """
     claims = verifier.verify(reader, keys, token, now_s)
-    if reason := obstacle(reader, keys, token, claims, verifier, is_issuer=is_issuer):
+    if reason := refusal_reason(reader, keys, token, claims, verifier, is_issuer=is_issuer):
         raise NotRenewable(reason)
     life_s = lifetime_s(claims)
     if now_s >= claims["exp"] - life_s / 2:
@@ -55,7 +55,7 @@ def renew(
     return Renewal(token, claims["exp"] - life_s / 2, claims["exp"])
 
 
-def obstacle(
+def refusal_reason(
     reader: Reader, keys: Keys, token: str, claims: Mapping[str, Any], verifier: Verifier, *, is_issuer: bool
 ) -> str:
     """Why this control plane cannot renew a verified token; "" if it can."""

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, revoked, unverified_claims
+from cp.auth.tokens import SKEW_S, Keys, of_dataplanes, read_revocations, unverified_claims
 from cp.limits import CLOCK_CHECK_S, TOKENS_AT_ONCE
 from cp.runtime.view.live import LiveView
 from mesh.resource import ResourceKey
@@ -165,5 +165,5 @@ def _affected(
         return list(tokens)
     if not any(key in secrets for key in keys.revocation_lists):
         return []
-    revocations = revoked(view, keys)
+    revocations = read_revocations(view, keys)
     return [watched for watched in tokens if revocations.covers(watched.claims)]

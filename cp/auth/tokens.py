@@ -186,7 +186,7 @@ def public_pem(pem: bytes) -> str:
 
 def issue(reader: Reader, keys: Keys, claims: Mapping[str, Any], now_s: int, valid_s: float) -> str:
     """Sign a token with the newest key. Raises NoSigningKey."""
-    issued_s = revoked(reader, keys).issue_time(name_in(claims), now_s)
+    issued_s = read_revocations(reader, keys).issue_time(name_in(claims), now_s)
     return signed_with_newest(reader, keys, _completed({**claims, "iat": issued_s}, now_s, valid_s))
 
 
@@ -302,7 +302,7 @@ def verify(
         raise InvalidToken(f"the token is of another type: it has the claims {', '.join(sorted(foreign))}")
     if not ignore_expiry:
         _check_times(claims, now_s)
-    if revoked(reader, keys).covers(claims):
+    if read_revocations(reader, keys).covers(claims):
         raise InvalidToken("the token is revoked")
     return dict(claims)
 
@@ -350,7 +350,7 @@ def _check_times(claims: Mapping[str, Any], now_s: float) -> None:
         raise InvalidToken("the token is not valid yet")
 
 
-def revoked(reader: Reader, keys: Keys) -> Revocations:
+def read_revocations(reader: Reader, keys: Keys) -> Revocations:
     """The revoked tokens of this type."""
     secrets = (reader.get(*key) for key in keys.revocation_lists)
     return parse(b",".join(secret.spec.value() for secret in secrets if secret is not None))

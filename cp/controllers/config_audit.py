@@ -15,7 +15,7 @@ from prometheus_client import Counter
 from cp.proxies.lifecycle.connections import Connection, Connections
 from cp.runtime.metrics import Metrics
 from xds.config_source import NodeInfo
-from xds.envoy.proxies.audit import Difference, audit, held
+from xds.envoy.proxies.audit import Difference, audit, copy_held
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 
 log = logging.getLogger(__name__)
@@ -66,7 +66,7 @@ class Auditor:
         snapshot = connection.stream.snapshot() if connection in self._connections else None
         if source is None or source.engine.halted or snapshot is None:
             return []
-        view, have = source.engine.view, held(snapshot)
+        view, have = source.engine.view, copy_held(snapshot)
         try:
             found = await asyncio.to_thread(
                 audit, view, node, self._zone, have, source.restrict_outbound, source.log_dirs

@@ -14,10 +14,10 @@ from typing import Any
 
 from cp.auth import tokens
 from cp.auth.users import ADMIN, ADMIN_GROUP
-from cp.pki.certificates.provisioned_authorities import (
-    admin_authority,
-    builtin_authority,
-    identity_authorities,
+from cp.pki.certificates.provisioned_cas import (
+    admin_ca,
+    builtin_ca,
+    identity_cas,
 )
 from cp.restore.epoch import new_epoch
 from cp.runtime.settings.federation import is_federated, signs_dataplane_tokens
@@ -46,10 +46,10 @@ def provided_by(config: Config, external_roots: Absent = lambda reader, mesh: ()
         elif not is_federated(config, reader) and reader.get("Mesh", "", mesh) is not None:
             if signs_dataplane_tokens(config, reader):
                 yield from _signing_key(tokens.of_dataplanes(mesh), reader)
-            yield from builtin_authority(reader, mesh)
+            yield from builtin_ca(reader, mesh)
             yield from external_roots(reader, mesh)
         if mesh and config.mode == "zone":
-            yield from identity_authorities(reader, mesh, config.multizone.zone.name)
+            yield from identity_cas(reader, mesh, config.multizone.zone.name)
         if is_federated(config, reader) and Feature.LOCAL_SIGNING_KEYS.is_enabled(reader):
             yield from _local_key(config, reader, mesh)
 
@@ -111,7 +111,7 @@ def _bind_administrators(reader: Reader, now_s: float) -> list[dict[str, Any]]:
 
 def _of_all_meshes(config: Config, reader: Reader) -> Iterator[Need]:
     if config.mode == "zone":
-        yield from admin_authority(reader)
+        yield from admin_ca(reader)
         yield from new_epoch(reader)
     elif CLUSTER_ID.stored(reader) is None:
         yield Need("id of the clusters under this Global", "", _cluster_id)

@@ -20,8 +20,16 @@ import msgspec
 from cp.auth.proxy_binding import check_new, check_own, services_of
 from cp.auth.renewal import RENEWED
 from cp.auth.revocations import KEPT_S
-from cp.auth.tokens import SKEW_S, InvalidToken, Keys, of_dataplanes, revoked, signed_with_newest, verify
-from kds.submission import put_of, unchanged
+from cp.auth.tokens import (
+    SKEW_S,
+    InvalidToken,
+    Keys,
+    of_dataplanes,
+    read_revocations,
+    signed_with_newest,
+    verify,
+)
+from kds.submission import guard_unchanged, put_of
 from mesh.reader import Reader
 from mesh.records import JOIN_TOKEN_USES, JOINED_NAME
 from mesh.records.values import JoinedName, JoinTokenUses
@@ -74,7 +82,7 @@ def join_claims(join: Join) -> dict[str, Any]:
     return {"Mesh": join.claims["Mesh"], "Name": NO_NAME, "Join": msgspec.to_builtins(join)}
 
 
-def verified(reader: Reader, mesh: str, token: str, now_s: float) -> tuple[dict[str, Any], Join]:
+def verify_join_token(reader: Reader, mesh: str, token: str, now_s: float) -> tuple[dict[str, Any], Join]:
     """The claims of a join token of this mesh. Raises InvalidToken."""
     claims = verify(reader, of_joins(mesh), token, now_s)
     try:
@@ -91,12 +99,12 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     secret: random; a request with the same one and the same join token is a repetition, and no further use.
     """
     mesh, name = dataplane.mesh, dataplane.name
-    own, join = verified(reader, mesh, token, now_s)
+    own, join = verify_join_token(reader, mesh, token, now_s)
     if join.zone != zone:
         raise CannotEnroll(f"the join token is for zone {join.zone!r}; generate one in zone {zone!r}")
     keys, digest = of_dataplanes(mesh), _digest(secret)
     name_digest = _digest(f"{mesh}/{name}")
-    holder, revocations = JOINED_NAME.get(reader, name_digest), revoked(reader, keys)
+    holder, revocations = JOINED_NAME.get(reader, name_digest), read_revocations(reader, keys)
     is_own = holder is not None and hmac.compare_digest(holder.secret, digest)
     is_free = holder is None or revocations.covers(_claims(join, name, holder, now_s))
     if holder is not None and is_own and holder.join == own["jti"]:
@@ -123,7 +131,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
     )
     txn = Txn(
         writes=tuple(map(put_of, records)),
-        guards=tuple(unchanged(reader, each.key) for each in (*records, dataplane)),
+        guards=tuple(guard_unchanged(reader, each.key) for each in (*records, dataplane)),
         cause=f"{name} joins mesh {mesh}: use {uses.count + 1} of {join.uses} of the join token {own['jti']}",
     )
     return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), txn)

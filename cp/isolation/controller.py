@@ -27,9 +27,9 @@ from cp.proxies.lifecycle.connections import Connections
 from cp.runtime.metrics import Metrics
 from cp.runtime.reconciliation.controller import Context, Controller, Placement, single_key
 from cp.runtime.reconciliation.reconciler import Writes
-from kds.submission import put_of, unchanged
+from kds.submission import guard_unchanged, put_of
 from mesh.documents.codec import encode_value
-from mesh.health.failures import failures, record_key, record_of, recorded
+from mesh.health.failures import failures, record_key, record_of, recorded_failures
 from mesh.health.set_aside import effective
 from mesh.proxies.types import INSIGHT_OF_KIND, TYPE_OF_KIND
 from mesh.records.values import GENERATORS, Failure
@@ -235,7 +235,7 @@ class FailureController(Collector):
         for key, error in islice((generated or {}).items(), limits.GENERATED_FAILURES_MAX):
             wanted[key] = Failure(key, error, reporter=GENERATORS)
         own = (self._reporter,) if generated is None else (self._reporter, GENERATORS)
-        for failure in recorded(self._live.view):
+        for failure in recorded_failures(self._live.view):
             if not failure.holds(self._live.view) or (failure.reporter in own and failure.key not in wanted):
                 await self._write(failure.key, None, failure)
         for key, failure in wanted.items():
@@ -251,11 +251,11 @@ class FailureController(Collector):
     ) -> bool:
         """Replace the record about a resource; delete it for None, if it is still `expected`. Raises StoreError."""
         record, view = record_key(key), self._live.view
-        if expected is not None and expected not in recorded(view):
+        if expected is not None and expected not in recorded_failures(view):
             return False
         write = Delete(Key(*record)) if failure is None else put_of(record_of(failure))
         cause = f"{_name(key)} {'does not fail any more' if failure is None else 'fails'}"[:500]
-        return (await self._context.submit(Writes((write,), (unchanged(view, record),), cause))).applied
+        return (await self._context.submit(Writes((write,), (guard_unchanged(view, record),), cause))).applied
 
 
 def _is_substitute(failure: Failure, resource: Resource) -> bool:

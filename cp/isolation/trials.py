@@ -22,7 +22,7 @@ from typing import NamedTuple
 import msgspec
 
 from cp.isolation.limits import TRIAL_STALL_S, TRIAL_WALL_S
-from cp.isolation.watchdog import Sampler, Stalled, ticking
+from cp.isolation.watchdog import Sampler, Stalled, run_ticks
 from cp.runtime.settings.schema import Config
 from cp.services.core import Generators
 from mesh.view import View
@@ -105,7 +105,7 @@ def _run_child(config: Config, question: Question, view: Callable[[], View], rep
     try:
         _detach()
         tried, error = view(), ""
-        with ticking(tick, TRIAL_STALL_S):
+        with run_ticks(tick, TRIAL_STALL_S):
             for subject, error in _derive(config, question, tried):  # noqa: B007 - `note` reads it
                 note(error or "a derivation")
                 if error:

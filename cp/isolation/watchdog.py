@@ -29,7 +29,7 @@ from pathlib import Path
 from types import FrameType
 
 from cp.isolation.limits import HEARTBEAT_S, NATIVE_STALL_S, RESTART_AFTER_S, STALL_S, TICK_S
-from mesh.work import Meter, Overrun, metered
+from mesh.work import Meter, Overrun, run_metered
 from xds.engine import incremental
 from xds.engine.turns import Breakers
 
@@ -89,7 +89,7 @@ class Watchdog:
             self._note(None)
         faulthandler.enable(sys.__stderr__ or 2)
         try:
-            with ticking(lambda frame: self._tick(loop, frame), NATIVE_STALL_S):
+            with run_ticks(lambda frame: self._tick(loop, frame), NATIVE_STALL_S):
                 yield
         finally:
             if self._file is not None:
@@ -194,7 +194,7 @@ def _innermost_meter(frame: FrameType | None) -> Meter | None:
     is_inside = False
     while frame is not None:
         code = frame.f_code
-        if code is metered.__code__:
+        if code is run_metered.__code__:
             meter: Meter | None = frame.f_locals.get("meter") if is_inside else None
             return meter
         if code.co_filename == incremental.__file__ and code.co_qualname.startswith("Engine."):
@@ -212,7 +212,7 @@ def stack_of(frame: FrameType | None) -> str:
 
 
 @contextlib.contextmanager
-def ticking(tick: Callable[[FrameType | None], None], native_s: float) -> Iterator[None]:
+def run_ticks(tick: Callable[[FrameType | None], None], native_s: float) -> Iterator[None]:
     """Call `tick` on the main thread, with the frame that it interrupts, after each TICK_S of CPU time. If that is
     not possible for `native_s`, write the stacks to standard error and end the process with SIGVTALRM."""
     is_ticking = False

@@ -18,7 +18,7 @@ import orjson
 from cp.net.api_response import (
     CONNECT_S,
     READ_BYTES,
-    Answer,
+    ApiResponse,
     Event,
     EventReader,
     certificate_problem,
@@ -95,14 +95,14 @@ class ApiClient:
         body: Any = None,
         params: Mapping[str, str] | None = None,
         headers: Mapping[str, str] | None = None,
-    ) -> Answer:
-        """Send a request and read the complete response, whatever its status. Raises FAILURES, AnswerTooLarge."""
+    ) -> ApiResponse:
+        """Send a request and read the complete response, whatever its status. Raises FAILURES, ResponseTooLarge."""
         async with self.open(method, url, body=body, params=params, headers=headers) as response:
-            return Answer(response.status, await decoded(response), response.headers)
+            return ApiResponse(response.status, await read_body(response), response.headers)
 
 
-async def decoded(response: aiohttp.ClientResponse) -> Any:
-    """The body as JSON, or as text if it is not JSON. Raises AnswerTooLarge."""
+async def read_body(response: aiohttp.ClientResponse) -> Any:
+    """The body as JSON, or as text if it is not JSON. Raises ResponseTooLarge."""
     content = bytearray()
     async for chunk in response.content.iter_chunked(READ_BYTES):
         content += chunk

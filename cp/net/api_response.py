@@ -11,7 +11,7 @@ import orjson
 
 from cp.net.headers import INDEX_HEADER
 
-ANSWER_BYTES_MAX = 256 << 20
+RESPONSE_BYTES_MAX = 256 << 20
 EVENT_BYTES_MAX = 64 << 20  # one commit is one line
 READ_BYTES = 1 << 16
 CONNECT_S = 5.0  # short, so that an address that drops packets leaves time for the others
@@ -20,12 +20,12 @@ CONNECT_S = 5.0  # short, so that an address that drops packets leaves time for 
 _WRONG_TIME, _WRONG_NAME = (9, 10), (62, 64)
 
 
-class AnswerTooLarge(Exception):
-    """The response has more than ANSWER_BYTES_MAX bytes."""
+class ResponseTooLarge(Exception):
+    """The response has more than RESPONSE_BYTES_MAX bytes."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ApiResponse:
     """A response. body: decoded JSON, or text."""
 
     status: int
@@ -74,9 +74,9 @@ class EventReader:
 
 
 def check_size(content: bytearray) -> None:
-    """Raise AnswerTooLarge if what has been read of a body exceeds the limit."""
-    if len(content) > ANSWER_BYTES_MAX:
-        raise AnswerTooLarge(f"response: exceeds the limit of {ANSWER_BYTES_MAX} bytes")
+    """Raise ResponseTooLarge if what has been read of a body exceeds the limit."""
+    if len(content) > RESPONSE_BYTES_MAX:
+        raise ResponseTooLarge(f"response: exceeds the limit of {RESPONSE_BYTES_MAX} bytes")
 
 
 def decoded_body(content: bytearray) -> Any:

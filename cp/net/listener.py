@@ -263,9 +263,9 @@ class Relay:
         """See GrpcService."""
         return _Relayed(self._path, self.strangers, on_lost)
 
-    def judged(self, peer: str, is_admitted: bool) -> None:
+    def record_admission(self, peer: str, is_admitted: bool) -> None:
         """Record that the server has admitted or refused a call. peer: gRPC's `peer()` of it."""
-        self.strangers.judged(name_of(peer), is_admitted)
+        self.strangers.record_admission(name_of(peer), is_admitted)
 
     @property
     def _path(self) -> str:

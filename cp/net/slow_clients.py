@@ -136,7 +136,7 @@ class Connection(asyncio.Protocol):
         self._timeouts.cpu.spend(self._network, -self._owed_s)
         self._owed_s, self._is_trusted = 0.0, True
 
-    def answered(self) -> None:
+    def response_sent(self) -> None:
         """The response is complete: the next byte starts the head of another request."""
         if self._held_bytes is not None:
             self._timeouts.cpu.spend(self._network, self._held_bytes * PARSED_BYTE_CPU_S)
@@ -221,7 +221,7 @@ async def timed(request: web.Request, handler: Handler) -> web.StreamResponse:
             connection.authenticated()
         return response
     finally:
-        connection.answered()
+        connection.response_sent()
 
 
 def connection_of(request: web.Request) -> Connection | None:

@@ -55,7 +55,7 @@ class Strangers:
         timer = asyncio.get_running_loop().call_later(ADMISSION_S_MAX, self._close, name, reason)
         self._open[name] = _Stranger(network, admit, close, timer)
 
-    def judged(self, name: bytes, is_admitted: bool) -> None:
+    def record_admission(self, name: bytes, is_admitted: bool) -> None:
         """A call of a connection was admitted or refused."""
         if (stranger := self._open.get(name)) is None:
             return

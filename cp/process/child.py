@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 import uvloop
 
-from cp.process.garbage_collection import configure_worker_gc, loading
+from cp.process.garbage_collection import configure_worker_gc, pause_collection
 from cp.process.logs import configure
 from cp.process.supervisor import ChildSettings
 from cp.runtime.settings.ports import Unusable
@@ -65,7 +65,7 @@ async def _run(role: str, settings: ChildSettings) -> None:
 async def _serve_worker(settings: ChildSettings, number: int, stop: asyncio.Event) -> None:
     """Run one worker process until `stop`. Raises Unusable."""
     configure_worker_gc(asyncio.get_running_loop())
-    with loading():
+    with pause_collection():
         from cp.isolation.watchdog import Watchdog
         from cp.process.locked import run_workers
         from cp.process.worker import Worker

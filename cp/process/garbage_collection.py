@@ -65,7 +65,7 @@ def explain_growth(proxies: Callable[[], int], resources: Callable[[], int]) -> 
 
 
 @contextlib.contextmanager
-def loading() -> Iterator[None]:
+def pause_collection() -> Iterator[None]:
     """Pause the garbage collector for a step of the start whose objects stay in use, such as imports or the first view.
 
     No effect in a process without configure_worker_gc().

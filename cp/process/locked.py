@@ -98,7 +98,8 @@ async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
     assert workers is not None, "only other replicas make a worker withdraw"
     tasks = BackgroundTasks()
     tasks.keep(
-        "answers to other workers", lambda: workers.answer_queries(worker.unreadable.answering(lambda _: b""))
+        "answers to other workers",
+        lambda: workers.answer_queries(worker.unreadable.wrap_query_handler(lambda _: b"")),
     )
     try:
         while not await worker.unreadable.may_return():

@@ -39,10 +39,10 @@ from cp.pki.certificates.server_tls import api_context, server_context
 from cp.pki.certificates.source_files import SourceFiles
 from cp.pki.encryption.status import observe
 from cp.pki.encryption.store import EncryptedStore
-from cp.pki.external.authorities import ExternalAuthorities
+from cp.pki.external.clients import ExternalCas
 from cp.process.client_ports import BACKLOG, client_timeouts, serve_port
 from cp.process.diagnostics import diagnostics_of, diagnostics_of_workers
-from cp.process.garbage_collection import explain_growth, loading
+from cp.process.garbage_collection import explain_growth, pause_collection
 from cp.process.telemetry.collectors import Expirations, ProxyCertificates, ReplicaDisk
 from cp.process.telemetry.export import Telemetry
 from cp.proxies.lifecycle.applied_steps import Progress
@@ -57,7 +57,7 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.catch_up import CatchUp
 from cp.runtime.view.cluster_version import start_at_newest
 from cp.runtime.view.live import LiveView
-from cp.runtime.view.progress import answering
+from cp.runtime.view.progress import make_query_handler
 from cp.runtime.view.self_check import ViewCheck
 from cp.runtime.view.unreadable import UnreadableRecords
 from cp.write.provisioning import Provisions
@@ -118,7 +118,7 @@ class Worker:
         self.number = number
         self.metrics = Metrics()
         observe(store, self.metrics.registry)
-        self._external = ExternalAuthorities(config, self.metrics.registry)
+        self._external = ExternalCas(config, self.metrics.registry)
         self.live = LiveView(store, self.metrics)
         self.unreadable = UnreadableRecords(self.live, workers, store.lock)
         self.resources = ResourceWriter(store, self.live, config, self.metrics)
@@ -203,7 +203,7 @@ class Worker:
     async def _load_view(self) -> None:
         self.background.keep("feed", self.live.run)
         explain_growth(proxies=lambda: len(self.connections), resources=lambda: len(self.live.view))
-        with loading():
+        with pause_collection():
             is_complete = await self.live.wait_for(0, LOADING_S)
         while not is_complete:
             log.info("view: waiting for the feed of the store")
@@ -214,9 +214,9 @@ class Worker:
         self._stops.append(self._telemetry.stop)
         self._telemetry.start(self.background, self._when_derived)
 
-    def _answer_workers(self) -> None:
+    def _serve_worker_queries(self) -> None:
         if (workers := self.context.workers) is not None:
-            answer = self.unreadable.answering(answering(self.live, self.traffic.answer))
+            answer = self.unreadable.wrap_query_handler(make_query_handler(self.live, self.traffic.answer))
             self.background.keep("unreadable records", self.unreadable.run)
             self.background.keep("queries of workers", lambda: workers.answer_queries(answer))
 
@@ -427,7 +427,7 @@ COMPONENTS = (
     Component(Worker._load_view),
     Component(Worker._collect_traffic, enabled=lambda worker: not worker.traffic.unavailable),
     Component(Worker._export_telemetry),
-    Component(Worker._answer_workers),
+    Component(Worker._serve_worker_queries),
     Component(Worker._serve_api),
     Component(Worker._serve_diagnostics, runs_on=Placement.FIRST_WORKER),
     Component(Worker._check_view, enabled=lambda worker: worker.config.diagnostics.view_check_interval),

@@ -88,7 +88,7 @@ def is_witnessed(assignment: Encoded | None, absent: Set[Address]) -> bool:
     )
 
 
-def described(reason: str, found: list[Difference], session: Session, *, renews: bool) -> HeldChanges:
+def describe_changes(reason: str, found: list[Difference], session: Session, *, renews: bool) -> HeldChanges:
     """The differences for an insight. Proxies that have the same, and would lose the same, get the same token."""
     decisive = [each for each in found if each.type_url != ENDPOINT] or found
     versions = {type_url: session.versions(type_url) for type_url in {each.type_url for each in decisive}}

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Collection, Set
 from typing import NamedTuple
 
-from cp.restore.comparison import Difference, described, differences, is_witnessed
+from cp.restore.comparison import Difference, describe_changes, differences, is_witnessed
 from cp.restore.witnesses import DIFFERS, ENDPOINTS, WAITS, Witnesses
 from mesh.kinds.observability.insights import HeldChanges
 from mesh.resource import ResourceKey
@@ -63,7 +63,7 @@ class RunningProxy:
             return name.removesuffix(CHECKED) in self._endpoints
         return type_url == CLUSTER and name in self._clusters
 
-    def judge(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
+    def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
         """What is still held; None if nothing is. certificates: the names of the proxy's own."""
         everything = differences(self._session, snapshot, certificates)
         found = [each for each in everything if each.change != "switched"]
@@ -83,7 +83,7 @@ class RunningProxy:
         if self._endpoints is None and any(each.type_url != ENDPOINT for each in found):
             renews = not any(each.type_url == SECRET for each in found)
             self._passed = passed if renews else set()
-            held = described(DIFFERS, found, self._session, renews=renews)
+            held = describe_changes(DIFFERS, found, self._session, renews=renews)
         elif self._endpoints is None and doubtful and Difference(CLUSTER, SOME, "switched") in everything:
             # A state-of-the-world client would lose the clusters that a response leaves out, and we lack its version.
             self._passed, held = passed, self._described(doubtful)
@@ -103,7 +103,7 @@ class RunningProxy:
 
     def _described(self, assignments: Set[str]) -> HeldChanges:
         left = [Difference(ENDPOINT, name, "replaced") for name in sorted(assignments)]
-        return described(ENDPOINTS, left, self._session, renews=True)
+        return describe_changes(ENDPOINTS, left, self._session, renews=True)
 
 
 class NewProxy:
@@ -119,7 +119,7 @@ class NewProxy:
         """See xds.protocol.session.IsWithheld."""
         return True
 
-    def judge(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
+    def evaluate(self, snapshot: Snapshot, certificates: Collection[str], facts: Facts) -> HeldChanges | None:
         """What it waits for; None if it need not."""
         if self._has_cache:
             return self._before or HeldChanges(WAITS, "", ("starts from the cache of its runner",), 1)
@@ -128,5 +128,5 @@ class NewProxy:
         if facts.expects_proxies(self.key.mesh):
             doubt = "proxies that were connected before the restore have not returned yet"
         else:
-            doubt = facts.witnesses.doubt_about(self.key)
+            doubt = facts.witnesses.staleness_reason(self.key)
         return HeldChanges(WAITS, "", (f"gets no configuration: {doubt}",), 1) if doubt else None

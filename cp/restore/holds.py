@@ -82,7 +82,7 @@ class Holds:
             cached = str(stream.node.metadata.get(CACHED_EPOCHS, "")).split()
             before = last_held(view.get(*insight_key(key)), view)
             hold = NewProxy(key, before, has_cache=bool(cached) and self._epoch.id not in cached)
-            if hold.judge({}, (), self._facts()) is not None:
+            if hold.evaluate({}, (), self._facts()) is not None:
                 self._hold(stream, hold)
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
@@ -102,7 +102,7 @@ class Holds:
         """Check the held streams, and release those that can be."""
         for stream, hold in list(self._held.items()):
             if not stream.closed:
-                self._judge(stream, hold)
+                self._evaluate(stream, hold)
                 await asyncio.sleep(0)
         await asyncio.sleep(max(LOOK_S, self._clock() - now))  # at most half of the worker's time
         if not self._held:
@@ -137,7 +137,7 @@ class Holds:
         waited_s = 0.0 if self._current_at is None else self._clock() - self._current_at
         return Facts(self._witnesses, self._confirmed, waited_s >= RECONNECT_S, waited_s >= UNRETURNED_S_MAX)
 
-    def _judge(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
+    def _evaluate(self, stream: Stream, hold: RunningProxy | NewProxy) -> None:
         snapshot = stream.snapshot()
         if snapshot is None or not self._epoch.id:
             return
@@ -145,7 +145,7 @@ class Holds:
         is_issued = all(name in snapshot.get(SECRET, ()) for name in certificates)
         if not is_issued and self._clock() < self._opened_at[stream] + YOUNG_S:
             return  # the CA comes with the certificate, and would seem to be removed
-        held = hold.judge(snapshot, certificates, self._facts())
+        held = hold.evaluate(snapshot, certificates, self._facts())
         if held is None:
             del self._held[stream]
             stream.session.set_epoch(self._epoch.id)

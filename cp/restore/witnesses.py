@@ -66,7 +66,7 @@ class Witnesses:
         """How many proxies of a mesh ("": of all) may still be running with a newer configuration."""
         return sum(len(keys) for name, keys in self._unreturned.items() if mesh in ("", name))
 
-    def doubt_about(self, key: ResourceKey) -> str:
+    def staleness_reason(self, key: ResourceKey) -> str:
         """Why the configuration of a new proxy is probably older than that of the running ones; "" if it is not.
 
         Services are counted, not proxies: one that lies speaks for its own service only.

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from cp.limits import INLINE_WORK_MAX
 from cp.problems import Problem
-from mesh.work import Meter, Overrun, metered
+from mesh.work import Meter, Overrun, run_metered
 
 R = TypeVar("R")
 
@@ -25,12 +25,12 @@ async def within_budget(name: str, remedy: str, function: Callable[..., R], *arg
     try:
         inline = Meter(name, INLINE_WORK_MAX)
         try:
-            return metered(inline, function, *args)
+            return run_metered(inline, function, *args)
         except Overrun:
             if inline.spent <= inline.limit:  # the watchdog has interrupted it
                 raise
         return await asyncio.get_running_loop().run_in_executor(
-            _THREAD, metered, Meter(name), function, *args
+            _THREAD, run_metered, Meter(name), function, *args
         )
     except Overrun as overrun:
         raise Problem(422, "Too costly", f"{name} {overrun}; {remedy}") from None

@@ -25,9 +25,9 @@ from cp.services import ingresses, services, workloads
 from cp.services.addresses import Addresses
 from cp.services.limits import CONNECTING_S, ROUND_KEYS, SLICE
 from cp.services.serving import is_served
-from cp.services.statuses import address_of, found_of, observed, status_of
+from cp.services.statuses import address_of, found_of, observe_service, status_of
 from kds.link_status import epoch_of
-from kds.submission import unchanged
+from kds.submission import guard_unchanged
 from mesh.admission.admit import complete
 from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import encode_value
@@ -197,13 +197,13 @@ class Generators:
             write = None if key in set_aside else self._write(key, now_s, clock_s)
             self._of(key.mesh).due.done(key)
             if write is not None:
-                self._planned[key] = write, unchanged(self._view, key)
+                self._planned[key] = write, guard_unchanged(self._view, key)
                 yield key, *self._planned[key]
 
     def pop_planned(self, key: ResourceKey, view: View) -> tuple[Write, Guard] | None:
         """Return the planned write of a resource. If there is none, or it is outdated, mark the resource as due."""
         planned = self._planned.pop(key, None)
-        if planned is not None and planned[1] == unchanged(view, key):
+        if planned is not None and planned[1] == guard_unchanged(view, key):
             return planned
         if key not in self.failures:
             self._look_at(key)
@@ -287,7 +287,7 @@ class Generators:
         self._has_address[key] = address
         is_local = self._is_local(stored)
         if key.kind == "MeshService" and is_local and not self._is_ours(stored):
-            made = replace(made, spec=observed(made.spec, found.proxies))
+            made = replace(made, spec=observe_service(made.spec, found.proxies))
         if key.kind == "MeshService" and is_local:
             made = replace(made, labels=silence_labels(made, LAST_RESORT if found.proxies.silent else ""))
         return replace(made, status=status_of(stored, found, address, local=is_local))

@@ -67,7 +67,7 @@ def target_ports(ctx: Context, mesh: str, name: str) -> tuple[int | str, ...]:
     return tuple(port.target_port or port.port for port in ports)
 
 
-def observed(service: MeshService, proxies: Behind) -> MeshService:
+def observe_service(service: MeshService, proxies: Behind) -> MeshService:
     """The spec of a MeshService that a user created, with what its proxies say: its state, and its identities."""
     identities = (
         *(Identity(type="SpiffeID", value=value) for value in proxies.spiffe_ids),

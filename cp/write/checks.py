@@ -15,7 +15,7 @@ from mesh.admission.labels import ControlPlane
 from mesh.documents.codec import to_document
 from mesh.errors import FieldError
 from mesh.reader import Reader
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -44,7 +44,7 @@ def control_plane_of(config: Config, reader: Reader) -> ControlPlane:
     )
 
 
-def decoded(admitted: AdmissionResult, operation: PutOp, *, own: bool) -> Resource:
+def decode_resource(admitted: AdmissionResult, operation: PutOp, *, own: bool) -> Resource:
     """The decoded resource, which may still have faults. Raises Problem if it is invalid or differs from the URL."""
     resource = admitted.resource
     if resource is None:
@@ -98,7 +98,7 @@ def precondition_failed(key: ResourceKey, current: Resource | None) -> Problem:
         title,
         f"{named} is at version {current.version}",
         headers={"ETag": f'"{current.version}"'},
-        extra={"current": to_document(redacted(current))},
+        extra={"current": to_document(redact_resource(current))},
     )
 
 

@@ -29,7 +29,7 @@ def denial_warning(result: Result, after: View, warned: set[str]) -> Iterator[st
     may_deny = result.resource is not None if kind in ("Mesh", "MeshIdentity") else kind == PERMISSION
     if may_deny and mesh not in warned and denies_everything(mesh, after):
         warned.add(mesh)
-        yield warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else "")
+        yield format_warning(mesh) + (_OWN_DOMAIN if has_issuing_identity(after, mesh) else "")
 
 
 def mismatch_warnings(results: Sequence[Result], after: View) -> dict[ResourceKey, list[str]]:
@@ -63,7 +63,7 @@ def _sentence(policy: Resource, code: str, message: str) -> str:
     return f'{policy.kind} "{policy.display_name}" {message}; {CODES[code][1]}'
 
 
-def warning(mesh: str) -> str:
+def format_warning(mesh: str) -> str:
     """The consequence and the remedy, for the author of the write."""
     return (
         f"mTLS is enabled in mesh {mesh!r}, and it has no {PERMISSION}: its proxies deny all requests with status 403. "

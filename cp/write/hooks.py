@@ -17,15 +17,15 @@ from dataclasses import replace
 
 from cp.auth.roles import ROLE_KINDS, Edit
 from cp.problems import not_valid
-from cp.runtime.settings.data_source_files import file_faults
-from cp.runtime.settings.external_services import unusable_authorities
+from cp.runtime.settings.data_source_files import file_errors
+from cp.runtime.settings.external_services import unusable_ca_errors
 from cp.runtime.settings.schema import Config
 from cp.write import denied_traffic, lost_identities, needed_secrets
 from cp.write.checks import DELETE, PROCESS
 from cp.write.kuma_zones import not_for_kuma
 from cp.write.operations import Result
 from cp.write.plan import Plan, RequestedUpdate
-from cp.write.provided_authorities import authority_faults
+from cp.write.provided_cas import ca_errors
 from mesh import write_hooks
 from mesh.admission.admit import complete
 from mesh.admission.defaults import default_policies
@@ -55,13 +55,13 @@ ZONE_CONNECTED = FieldError(
 def _mesh_errors(plan: Plan, update: RequestedUpdate) -> Iterator[FieldError]:
     """Find the files and external CAs that the settings do not allow."""
     if update.admitted.step == "resource":
-        yield from file_faults(update.resource, plan.config.general.data_source_dir)
-        yield from unusable_authorities(update.resource, plan.config)
+        yield from file_errors(update.resource, plan.config.general.data_source_dir)
+        yield from unusable_ca_errors(update.resource, plan.config)
 
 
 def _patch_errors(plan: Plan, update: RequestedUpdate) -> Iterable[FieldError]:
     """Find what Envoy would refuse."""
-    return proxypatch_values.faults(update.resource.spec, plan.patch_budget)
+    return proxypatch_values.validation_errors(update.resource.spec, plan.patch_budget)
 
 
 def _role_warnings(plan: Plan, role: Resource) -> Iterator[str]:
@@ -107,7 +107,7 @@ def _check_provided_cas(plan: Plan) -> None:
     """Check the provided CAs of each written Mesh, whose Secrets the same transaction may write."""
     for position, result in enumerate(() if plan.own else plan.results):
         mesh = result.resource if result.key.kind == "Mesh" else None
-        if mesh is not None and (errors := list(authority_faults(mesh, plan.view))):
+        if mesh is not None and (errors := list(ca_errors(mesh, plan.view))):
             title = f"Could not {'create' if result.created else 'update'} a resource"
             raise plan.located(not_valid(title, errors), position)
 
@@ -120,12 +120,12 @@ def _check_identities(plan: Plan) -> None:
         return
     view, on_global = plan.view, plan.is_global
     plan.unidentified = lost_identities.without_identity(base, view, written, on_global=on_global)
-    if errors := list(lost_identities.plain_text_faults(base, view, plan.unidentified, on_global=on_global)):
+    if errors := list(lost_identities.plain_text_errors(base, view, plan.unidentified, on_global=on_global)):
         raise not_valid(PROCESS, errors)
     # Conflict with the transactions that would have changed this result.
     issuers = sorted(lost_identities.issuers_of_arrivals(base, view, written))
     records = map(IDENTITY_ARRIVALS.key, lost_identities.narrowed_meshes(base, view, written))
-    for key in (*(each.key for each in lost_identities.relied_on(base, written)), *issuers, *records):
+    for key in (*(each.key for each in lost_identities.required_issuers(base, written)), *issuers, *records):
         plan.depend_on(key)
     for mesh in sorted({key.mesh or key.name for key in issuers}):
         plan.put(IDENTITY_ARRIVALS.resource("written", mesh))
@@ -142,7 +142,7 @@ def _egress_advice(service: Resource, after: Reader) -> Iterator[str]:
 
 def _port_advice(proxy: Resource, after: View) -> Iterator[str]:
     for code, name, text in service_ports.problems_of(after, proxy):
-        yield service_ports.warning(name, text, CODES[code][1])
+        yield service_ports.format_warning(name, text, CODES[code][1])
 
 
 def _mode_advice(resource: Resource, after: View) -> Iterator[str]:

@@ -56,7 +56,7 @@ def may_matter(before: Reader, key: ResourceKey) -> bool:
     return key.kind in _FIELDS
 
 
-def relied_on(before: Reader, written: Iterable[ResourceKey]) -> list[Resource]:
+def required_issuers(before: Reader, written: Iterable[ResourceKey]) -> list[Resource]:
     """The issuers that must not change while one of them is edited or deleted: two writes at once could each remove
     the one that the other counts on."""
     meshes = {key.mesh or key.name for key in written if key.kind != "Dataplane" and before.get(*key)}
@@ -127,7 +127,7 @@ def without_identity(
     return list(found.values())
 
 
-def plain_text_faults(
+def plain_text_errors(
     before: Reader, after: Reader, found: Iterable[Unidentified], *, on_global: bool = False
 ) -> Iterator[FieldError]:
     """Faults of a write that makes an encrypting proxy use plain text, or adds the first such proxy to a mesh."""

@@ -9,8 +9,8 @@ from cp.problems import Problem
 from cp.runtime.settings.schema import Config
 from cp.write.checks import control_plane_of
 from cp.write.lost_identities import Unidentified
-from cp.write.operations import Operation, PutOp, Result, located
-from kds.submission import put_of, unchanged
+from cp.write.operations import Operation, PutOp, Result, locate_problem
+from kds.submission import guard_unchanged, put_of
 from mesh.admission.admit import AdmissionResult
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
@@ -72,7 +72,7 @@ class Plan:
 
     def depend_on(self, key: ResourceKey) -> None:
         """See Draft."""
-        self.guard(unchanged(self.base, key))
+        self.guard(guard_unchanged(self.base, key))
 
     def put(self, resource: Resource) -> None:
         """See Draft."""
@@ -101,4 +101,8 @@ class Plan:
 
     def located(self, problem: Problem, position: int) -> Problem:
         """Return the error of the operation at a position; it names the operation if there are several."""
-        return located(problem, position, self.operations[position]) if len(self.operations) > 1 else problem
+        return (
+            locate_problem(problem, position, self.operations[position])
+            if len(self.operations) > 1
+            else problem
+        )

@@ -26,7 +26,7 @@ from cp.write.checks import (
     Allowed,
     check_target,
     check_writable,
-    decoded,
+    decode_resource,
     expect_mesh,
     precondition_failed,
 )
@@ -103,7 +103,7 @@ class _Planner:
         admitted = admit_document(
             operation.document, self._plan.control_plane, self._plan.view, own=self._own
         )
-        resource, previous = decoded(admitted, operation, own=self._own), admitted.previous
+        resource, previous = decode_resource(admitted, operation, own=self._own), admitted.previous
         if not operation.adds_labels:
             resource = replace(resource, labels=only_sent(resource.labels, operation.document))
         kind = KINDS[resource.kind]

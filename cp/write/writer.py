@@ -74,7 +74,7 @@ def allow_everything(kind: Kind, key: ResourceKey, edit: Edit | None = None) -> 
     """Authorization of the control plane's own writes."""
 
 
-async def checked(check: Callable[[View], T], view: View) -> T:
+async def run_check(check: Callable[[View], T], view: View) -> T:
     """Check or plan a write, under the budget of a request. Raises Problem."""
     return await within_budget("checking this write", "write fewer resources at once", check, view)
 
@@ -119,7 +119,7 @@ class ResourceWriter:
             )
 
         async def decided() -> Plan:
-            return await (checked(planned, self._live.view) if own else self.judged(planned))
+            return await (run_check(planned, self._live.view) if own else self.check_with_view(planned))
 
         for attempt in range(WRITE_RACES_MAX):
             made = await decided()
@@ -151,16 +151,16 @@ class ResourceWriter:
         without = (mesh for mesh in created if not tokens.of_dataplanes(mesh).exist(made.view))
         return list(islice(without, KEYS_PER_WRITE_MAX))
 
-    async def judged(self, judge: Callable[[View], T]) -> T:
-        """Call `judge` with this worker's view. If it raises a Problem that depends on the state, call it again
+    async def check_with_view(self, check: Callable[[View], T]) -> T:
+        """Call `check` with this worker's view. If it raises a Problem that depends on the state, call it again
         with a view that has everything committed by now."""
         view = self._live.view
         try:
-            return await checked(judge, view)
+            return await run_check(check, view)
         except Problem as refused:
             if refused.status not in _STATE_MAY_REFUSE or not await self._has_more_than(view):
                 raise
-        return await checked(judge, self._live.view)
+        return await run_check(check, self._live.view)
 
     async def _has_more_than(self, view: View) -> bool:
         """Catch up with the leader; returns whether there was anything new. Without a leader there is not."""
@@ -208,9 +208,9 @@ class ResourceWriter:
         record itself."""
         if outcome.index > made.base_index:
             return tuple(made.results)
-        return tuple(self._as_first_answered(result, outcome.index) for result in made.results)
+        return tuple(self._as_first_response(result, outcome.index) for result in made.results)
 
-    def _as_first_answered(self, result: Result, index: int) -> Result:
+    def _as_first_response(self, result: Result, index: int) -> Result:
         stored = self._live.view.get(*result.key)
         if result.resource is None or stored is None or stored.version != index:
             return result

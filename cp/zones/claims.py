@@ -29,11 +29,11 @@ import msgspec
 from cp.runtime.provenance import ACTOR
 from cp.runtime.view.live import LiveView
 from cp.zones.removal import is_being_removed
-from cp.zones.subscriptions import holder, opened
+from cp.zones.subscriptions import holder, open_subscription
 from kds.events import position
 from kds.link_status import holder_of, is_current
 from kds.port import CallRefused
-from kds.submission import put_of, submit_and_wait, unchanged
+from kds.submission import guard_unchanged, put_of, submit_and_wait
 from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, Zone, ZoneInsight
 from mesh.records import ZONE_HOLDER
 from mesh.records.links import Holder
@@ -93,7 +93,7 @@ class Claims:
             if not may_own(view, zone, claimant, was_served=was_served):
                 await self._note_rival(view, zone, claimant)
                 raise NotOwner("ALREADY_EXISTS", why_not_owner(view, zone, claimant))
-            refusal = await self._obstacle(view, zone, claimant)
+            refusal = await self._refusal(view, zone, claimant)
             if refusal is None:
                 txn = claim(view, zone, subscription, claimant)
                 if (await submit_and_wait(txn, self._store, self._live)).applied:
@@ -120,7 +120,7 @@ class Claims:
             self._live,
         )
 
-    async def _obstacle(self, view: View, zone: str, claimant: Holder) -> CallRefused | None:
+    async def _refusal(self, view: View, zone: str, claimant: Holder) -> CallRefused | None:
         """Why the name cannot be taken now, for the log of the zone; None if it can."""
         if not self._is_complete(view):
             return CallRefused("UNAVAILABLE", "Global is still creating its first resources")
@@ -210,9 +210,9 @@ def claim(view: View, zone: str, subscription: KdsSubscription, claimant: Holder
     key = ResourceKey("ZoneInsight", "", zone)
     stored = view.get(*key)
     before = stored.spec if stored is not None else ZoneInsight()
-    insight = opened(before, subscription, subscription.connect_time or "")
+    insight = open_subscription(before, subscription, subscription.connect_time or "")
     writes.append(put_of(Resource(*key, spec=insight)))
-    guards += [unchanged(view, key), unchanged(view, ZONE_HOLDER.key(zone))]
+    guards += [guard_unchanged(view, key), guard_unchanged(view, ZONE_HOLDER.key(zone))]
     if holder_of(view, zone) != claimant or not is_current(view, ZONE_HOLDER.key(zone)):
         writes.append(put_of(ZONE_HOLDER.resource(claimant, zone)))
     return Txn(tuple(writes), tuple(guards), actor=ACTOR, cause=f"zone {zone} has connected")

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cp.zones.subscriptions import counted
+from cp.zones.subscriptions import update_counters
 from kds.events.server import METHOD, SERVICE
 from kds.kuma import messages
 from kds.kuma.global_server import ZoneCall
@@ -74,7 +74,7 @@ class ZoneConnection:
         """The subscription with the counters of the present."""
         assert self.subscription is not None
         if (counters := self.link.counters) is not None:
-            self.subscription = counted(self.subscription, counters, now)
+            self.subscription = update_counters(self.subscription, counters, now)
         return self.subscription
 
     def status(self, replica: str) -> LinkStatus:

@@ -52,7 +52,7 @@ class ZoneServer:
         app = web.Application(client_max_size=inspection.REQUEST_BYTES_MAX)
         app.add_routes([web.get("/", _hello), *inspection.routes(live, self.reporter.side)])
         self._grpc = GlobalServer(
-            self.reporter.side, kds.max_msg_size, self._register, client_of, self._judged
+            self.reporter.side, kds.max_msg_size, self._register, client_of, self._record_admission
         )
         self._relay = Relay(self._grpc)
         self._server = DpServer(
@@ -78,8 +78,8 @@ class ZoneServer:
         except Moved as error:
             log.error("zones may wait a long time while this replica is busy: %s", error)
 
-    def _judged(self, peer: str, is_admitted: bool) -> None:
-        self._relay.judged(peer, is_admitted)
+    def _record_admission(self, peer: str, is_admitted: bool) -> None:
+        self._relay.record_admission(peer, is_admitted)
 
     def _register(self, server: grpc.aio.Server) -> None:
         """Add the event stream, and the renewal of tokens, for zones that run raftmesh."""

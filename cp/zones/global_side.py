@@ -33,13 +33,13 @@ from kds.apply.writer import CopyWriter, Destination
 from kds.events.link import Cluster, EventLink
 from kds.events.renewal import NOT_RENEWABLE, Renewed
 from kds.kuma import messages
-from kds.kuma.answering import AnsweringSession
-from kds.kuma.answering_call import answer
 from kds.kuma.encoding import Encoder
 from kds.kuma.global_server import ZoneCall
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.node import Introduction, introduction_of, make_node
 from kds.kuma.proxy_requests import ProxyRequests
+from kds.kuma.responding import RespondingSession
+from kds.kuma.responding_call import serve_call
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
 from kds.kuma.zone.identity import MESHES_HEADER
@@ -47,7 +47,15 @@ from kds.link_status import holder_of, permissions_of
 from kds.port import CallRefused
 from kds.rules.incoming import FromZone
 from kds.rules.outgoing import ToZone
-from kds.takeover import CONFIRMED, Takeovers, announced, as_new, first_lists, lost_permissions, why_refused
+from kds.takeover import (
+    CONFIRMED,
+    Takeovers,
+    as_new,
+    first_lists,
+    lost_permissions,
+    takeover_from_metadata,
+    why_refused,
+)
 from mesh.kinds.zone import ZONE as ZONE_KIND
 from mesh.kinds.zone import ZONE_INSIGHT, KdsSubscription, KdsVersion, KumaCpVersion
 from mesh.records import LINK_STATUS
@@ -129,7 +137,7 @@ class GlobalSide:
     async def link(self, call: ZoneCall) -> AsyncIterator[EventLink]:
         """The link with a zone that runs raftmesh, for its event stream. Raises CallRefused."""
         with self._connected(call) as connection, self._holding(connection, call):
-            await self._takeovers.record(call.zone, announced(self._live.view, call.headers))
+            await self._takeovers.record(call.zone, takeover_from_metadata(self._live.view, call.headers))
             lost = lost_permissions(self._live.view, call.zone, call.headers)
             if lost or not call.log:
                 await self._takeovers.note_restore(call.zone, lost)
@@ -291,7 +299,8 @@ class GlobalSide:
         try:
             self._takeovers.require(call.zone)
             was_served = (
-                announced(self._live.view, call.headers) == CONFIRMED and call.headers[MESHES_HEADER] != "0"
+                takeover_from_metadata(self._live.view, call.headers) == CONFIRMED
+                and call.headers[MESHES_HEADER] != "0"
             )
             await self._claims.take(call.zone, subscription, _claimant(call), was_served)
         except CallRefused as refused:
@@ -348,10 +357,10 @@ class GlobalSide:
         while self._takeovers.is_held(zone):  # without a response, the zone keeps what it has
             await self._live.wait_for(self._live.index + 1, ALONE_S)
         rule = partial(ToZone, signing_keys=self._admission.gets_signing_keys(zone))
-        session = AnsweringSession("global", FROM_GLOBAL, rule, self._encoder, zone, self._message_bytes_max)
+        session = RespondingSession("global", FROM_GLOBAL, rule, self._encoder, zone, self._message_bytes_max)
         connection.kuma.sending = session
         read = _after([first], call)
-        await answer(session, self._live, read, call.write, lambda: self._progress(zone))
+        await serve_call(session, self._live, read, call.write, lambda: self._progress(zone))
 
     async def _receive_copies(self, call: ZoneCall, connection: ZoneConnection) -> None:
         zone = call.zone

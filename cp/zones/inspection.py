@@ -26,7 +26,7 @@ from cp.runtime.view.live import LiveView
 from cp.zones.connection import STREAM_FIELDS
 from cp.zones.global_side import GlobalSide
 from cp.zones.subscriptions import holder
-from kds.kuma.proxy_requests import ANSWER_TIMEOUT_S, ASPECTS, CannotInspect
+from kds.kuma.proxy_requests import ASPECTS, RESPONSE_TIMEOUT_S, CannotInspect
 from kds.link_status import REQUEST_KEY
 from mesh.kinds.security.secrets import GLOBAL_SECRET
 from mesh.kinds.zone import ZONE_INSIGHT
@@ -76,7 +76,7 @@ async def inspect(
     headers = {SIGNATURE: _signed(reader, body)}
     try:
         async with open_session(
-            timeout_s=ANSWER_TIMEOUT_S + SIGNED_S, connect_timeout_s=CONNECT_TIMEOUT_S, tls=_context(config)
+            timeout_s=RESPONSE_TIMEOUT_S + SIGNED_S, connect_timeout_s=CONNECT_TIMEOUT_S, tls=_context(config)
         ) as session:
             response = await fetch(session, url, bytes_max=RESPONSE_BYTES_MAX, data=body, headers=headers)
     except (FetchError, OSError) as error:  # the latter for this replica's certificate

@@ -41,7 +41,7 @@ KINDS_TO_COPY = tuple(
 
 _RENAMED = tuple(name for name in KINDS_TO_COPY if KINDS[name].hashed_name)
 _KEYS = (TOKEN_KEY, "dataplane-token-revocations")
-_AUTHORITIES = (".ca-builtin-", ".ca-external-")
+_CAS = (".ca-builtin-", ".ca-external-")
 # Fields that differ between control planes for the same resource. Kuma does not know `compatibility`.
 _IRRELEVANT = frozenset({"creationTime", "modificationTime", "kri", "labels", "compatibility", "status"})
 _ONLY_AT_CREATION = frozenset({"skipCreatingInitialPolicies"})
@@ -92,7 +92,7 @@ def compare(zone: Iterable[Document], global_: Iterable[Document], version: str 
         if (
             kind == "Secret"
             and (mesh, name) not in referred
-            and not name.startswith((*_KEYS, *(mesh + each for each in _AUTHORITIES)))
+            and not name.startswith((*_KEYS, *(mesh + each for each in _CAS)))
         ):
             continue
         other = there.get(_key(document))
@@ -120,7 +120,7 @@ def kept_on_leaving(view: View, control_plane: ControlPlane) -> list[CopyChange]
             stored.name != CLUSTER_ID.name and not KINDS[stored.kind].read_only
         ):  # those are computed here, too
             own = {label: value for label, value in stored.labels.items() if label != ORIGIN}
-            new = replace(stored, labels=labels.computed(replace(stored, labels=own), control_plane))
+            new = replace(stored, labels=labels.compute_labels(replace(stored, labels=own), control_plane))
         changes.append(CopyChange(stored.key, new, stored.version))
     return changes
 
@@ -140,7 +140,7 @@ def named_as_by_global(view: View) -> list[CopyChange]:
     return changes
 
 
-def faults_of_global(index: Document, config: Document, zone: str, insight: Document | None) -> list[str]:
+def join_errors(index: Document, config: Document, zone: str, insight: Document | None) -> list[str]:
     """Why a zone cannot join: sentences for the operator.
 
     index, config: what Global responds at `/` and `/config`. insight: at `/zones+insights/{zone}`, None if Global does
@@ -194,7 +194,7 @@ def _effect(kind: str, name: str) -> str:
         return "the zone's proxies get the settings that the mesh has on Global"
     if name.startswith(TOKEN_KEY):
         return "tokens of proxies are only valid where they were issued: on Global, or in this zone"
-    if any(each in name for each in _AUTHORITIES):
+    if any(each in name for each in _CAS):
         return "proxies of this zone and of others do not trust each other's certificates"
     return "the zone keeps its own"
 

@@ -12,12 +12,12 @@ import grpc.aio
 from msgspec.structs import replace
 
 from cp.runtime.provenance import wall_time
-from cp.runtime.settings.loader import redacted
+from cp.runtime.settings.loader import redact_settings
 from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.version import BASED_ON_KUMA, version
 from cp.zones.link_target import LinkTarget
-from cp.zones.subscriptions import counted
+from cp.zones.subscriptions import update_counters
 from kds.apply.writer import CopyWriter, Destination
 from kds.channel import CannotConnect, GlobalAddress, open_channel
 from kds.events import client as events
@@ -27,16 +27,16 @@ from kds.events.link import Cluster, EventLink
 from kds.events.receiver import Superseded
 from kds.events.renewal import Renewed, ask
 from kds.events.session import Silent
-from kds.kuma.answering import AnsweringSession
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.node import introduction_of, make_node
+from kds.kuma.responding import RespondingSession
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.zone.client import CallEnded, KumaExchange, ZoneCalls, run_connection
 from kds.kuma.zone.identity import ZoneIdentity
-from kds.kuma.zone.proxy_answers import Inspect
+from kds.kuma.zone.proxy_responses import Inspect
 from kds.link import KumaLink, Link
-from kds.link_status import allowed
+from kds.link_status import read_allowed
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import FromGlobal
 from kds.rules.outgoing import ToGlobal
@@ -144,7 +144,7 @@ class LinkSession:
     def _kuma_exchange(self, target: LinkTarget) -> KumaExchange:
         replica, known = self._config.raft.node_id, LINK_STATUS.get(self._live.view, self._zone)
         held = known.held if known is not None else ()
-        self._confirmed = allowed(self._live.view, self._zone).changed_kinds(held)
+        self._confirmed = read_allowed(self._live.view, self._zone).changed_kinds(held)
         self._hold.begin(is_behind=False, confirmed=self._confirmed)
         destination = Destination(
             store=self._store,
@@ -153,7 +153,7 @@ class LinkSession:
             cause="sent by Global",
             via=replica,
         )
-        settings = redacted(self._config)
+        settings = redact_settings(self._config)
         settings["store"]["type"] = "raft"  # Global asks for proxies of Kubernetes by other names
         node = make_node(
             self._zone, instance=self._instance, version=BASED_ON_KUMA, config=json.dumps(settings)
@@ -170,7 +170,7 @@ class LinkSession:
 
         return KumaExchange(
             live=self._live,
-            sending=AnsweringSession(
+            sending=RespondingSession(
                 self._zone,
                 FROM_ZONES,
                 lambda peer: ToGlobal(self._zone, peer),
@@ -210,7 +210,10 @@ class LinkSession:
     @property
     def needs_lists(self) -> bool:
         """Whether the operator has confirmed changes that a Global of Kuma only sends again on a new connection."""
-        return not allowed(self._live.view, self._zone).changed_kinds(self._hold.summary()) <= self._confirmed
+        return (
+            not read_allowed(self._live.view, self._zone).changed_kinds(self._hold.summary())
+            <= self._confirmed
+        )
 
     @property
     def is_connected(self) -> bool:
@@ -222,7 +225,7 @@ class LinkSession:
         if self._subscription is None and (known := self._link.status()).peer:
             self._subscription = self._opened(known.peer, KumaCpVersion(version=known.peer_version))
         if self._subscription is not None and (counters := self._link.counters) is not None:
-            self._subscription = counted(self._subscription, counters, wall_time())
+            self._subscription = update_counters(self._subscription, counters, wall_time())
         return self._subscription
 
     @property

@@ -23,7 +23,7 @@ class ProxyInspection:
         self._admin = EnvoyAdmin()
 
     async def inspect(self, key: ResourceKey, aspect: str, query: Mapping[str, str]) -> bytes:
-        """See kds.kuma.zone.proxy_answers.Inspect."""
+        """See kds.kuma.zone.proxy_responses.Inspect."""
         view = self._live.view
         proxy = view.get(*key)
         if proxy is None:

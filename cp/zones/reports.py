@@ -25,8 +25,8 @@ from cp.runtime.settings.schema import Config
 from cp.runtime.view.live import LiveView
 from cp.zones.connection import ZoneConnection
 from cp.zones.global_side import GlobalSide
-from cp.zones.subscriptions import closed, updated, with_streams
-from kds.link_status import REQUEST_KEY, allowed, epoch_of, newly_held, urgent
+from cp.zones.subscriptions import close_subscriptions, update_subscription, with_streams
+from kds.link_status import REQUEST_KEY, epoch_of, newly_held, read_allowed, urgent
 from kds.submission import put_of, submit_and_wait
 from mesh.documents.codec import decode, encode_value
 from mesh.kinds.zone import ZONE, HealthCheck, KdsSubscription
@@ -101,7 +101,7 @@ class LinkReports:
 
         time = wall_time()
         streams = {name: since for each in connections for name, since in each.streams.items()}
-        insight = with_streams(closed(stored.spec, is_ended, time), self._node_id, streams)
+        insight = with_streams(close_subscriptions(stored.spec, is_ended, time), self._node_id, streams)
         is_urgent = insight != stored.spec
         if is_urgent:
             since = self._changed.setdefault(key, now)
@@ -110,7 +110,7 @@ class LinkReports:
                 return due
         self._changed.pop(key, None)
         for each in self._claimed(key.name):
-            insight = updated(insight, each.recorded(time))
+            insight = update_subscription(insight, each.recorded(time))
         if checked := max((each.health_at for each in connections), default=""):
             insight = replace(insight, health_check=HealthCheck(checked))
         if insight == stored.spec:
@@ -161,7 +161,7 @@ class LinkReports:
         used = []
         if any(each.link.is_complete for each in claimed) and not status.held:
             used.append(Key(*CONFIRMATION.key(zone)))
-        if not allowed(view, zone, CONFIRMATION_FOR_ZONE).covers_any(status.held_by_peer):
+        if not read_allowed(view, zone, CONFIRMATION_FOR_ZONE).covers_any(status.held_by_peer):
             used.append(Key(*CONFIRMATION_FOR_ZONE.key(zone)))
         return tuple(Delete(key) for key in used if view.get(*key))
 

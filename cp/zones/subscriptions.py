@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from kds.kuma.answering import Counters
+from kds.kuma.responding import Counters
 from mesh.kinds.zone import (
     KdsServiceStats,
     KdsStream,
@@ -32,7 +32,7 @@ def holder(insight: ZoneInsight | None) -> KdsSubscription | None:
     return next((each for each in reversed(subscriptions) if _is_open(each)), None)
 
 
-def opened(insight: ZoneInsight, subscription: KdsSubscription, now: str) -> ZoneInsight:
+def open_subscription(insight: ZoneInsight, subscription: KdsSubscription, now: str) -> ZoneInsight:
     """The insight with a new subscription; others end. Their configurations, 10 kB each, are dropped."""
     ended = [
         replace(each, config="", disconnect_time=each.disconnect_time or now)
@@ -42,7 +42,9 @@ def opened(insight: ZoneInsight, subscription: KdsSubscription, now: str) -> Zon
     return replace(insight, subscriptions=(*ended, subscription)[-SUBSCRIPTIONS_KEPT:])
 
 
-def closed(insight: ZoneInsight, is_ended: Callable[[KdsSubscription], bool], now: str) -> ZoneInsight:
+def close_subscriptions(
+    insight: ZoneInsight, is_ended: Callable[[KdsSubscription], bool], now: str
+) -> ZoneInsight:
     """The insight after the end of open subscriptions."""
     return replace(
         insight,
@@ -53,7 +55,7 @@ def closed(insight: ZoneInsight, is_ended: Callable[[KdsSubscription], bool], no
     )
 
 
-def updated(insight: ZoneInsight, subscription: KdsSubscription) -> ZoneInsight:
+def update_subscription(insight: ZoneInsight, subscription: KdsSubscription) -> ZoneInsight:
     """The insight with a new state of one of its subscriptions. One that another replica has closed stays closed."""
     return replace(
         insight,
@@ -66,7 +68,9 @@ def updated(insight: ZoneInsight, subscription: KdsSubscription) -> ZoneInsight:
     )
 
 
-def counted(subscription: KdsSubscription, counters: Mapping[str, Counters], now: str) -> KdsSubscription:
+def update_counters(
+    subscription: KdsSubscription, counters: Mapping[str, Counters], now: str
+) -> KdsSubscription:
     """The subscription with the present counters of each kind."""
     stat = {
         kind: KdsServiceStats(_number(each.sent), _number(each.acknowledged), _number(each.rejected))

@@ -36,7 +36,7 @@ from cp.write.writer import Origin, ResourceWriter
 from cp.zones.link_session import LinkSession
 from cp.zones.link_target import CLUSTER_KEY, RENEWED_TOKEN, LinkTarget, expiry_of, link_target
 from cp.zones.proxy_inspection import ProxyInspection
-from cp.zones.subscriptions import closed, opened, updated
+from cp.zones.subscriptions import close_subscriptions, open_subscription, update_subscription
 from kds.channel import CannotConnect, GlobalAddress
 from kds.events.renewal import NOT_RENEWABLE
 from kds.kuma.encoding import Encoder
@@ -275,11 +275,11 @@ class ZoneSide:
         insight = stored.spec if stored is not None else ZoneInsight()
         mine = self._session.subscription() if self._session is not None else None
         if mine is None:
-            insight = closed(insight, lambda _: True, now)
+            insight = close_subscriptions(insight, lambda _: True, now)
         elif any(each.id == mine.id for each in insight.subscriptions):
-            insight = updated(insight, mine)
+            insight = update_subscription(insight, mine)
         else:
-            insight = opened(insight, mine, now)
+            insight = open_subscription(insight, mine, now)
         return to_document(Resource(*key, spec=insight))
 
     async def _write_status(self) -> None:

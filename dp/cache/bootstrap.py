@@ -63,7 +63,9 @@ def _address(url: str) -> tuple[str, int]:
     return parts.hostname or "", parts.port or 443
 
 
-def relayed(bootstrap: Mapping[str, Any], socket: str, *, outlives_runner: bool = False) -> dict[str, Any]:
+def point_at_relay(
+    bootstrap: Mapping[str, Any], socket: str, *, outlives_runner: bool = False
+) -> dict[str, Any]:
     """The bootstrap with streams to a Unix socket.
 
     outlives_runner: while nothing listens there, they go to the control planes, which would remove the proxy otherwise.

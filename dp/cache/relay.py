@@ -14,15 +14,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from dp.cache.bootstrap import RETRY_S_MAX, control_planes_in, relayed
+from dp.cache.bootstrap import RETRY_S_MAX, control_planes_in, point_at_relay
 from dp.cache.mirror import Replay, epoch_note
 from dp.cache.store import Cache
 from dp.cache.upstream import Upstream
 from dp.control_plane import Bootstrap
-from dp.envoy.admin import Admin, admin_address, parsed
+from dp.envoy.admin import Admin, admin_address, parse_bootstrap
 from dp.http.client import Failed
 from dp.options import Options
-from dp.rpc import UNAVAILABLE, RpcError, Stream, serving
+from dp.rpc import UNAVAILABLE, RpcError, Stream, serve_grpc
 from mesh.tasks.concurrency import race
 
 log = logging.getLogger("raftmesh.dp")
@@ -145,13 +145,13 @@ async def _copy(source: Stream, target: Stream, changed: Callable[[bytes], bytes
 
 
 @contextlib.asynccontextmanager
-async def relaying(cache: Cache, bootstrap: Bootstrap, options: Options) -> AsyncIterator[Mapping[str, Any]]:
+async def run_relay(cache: Cache, bootstrap: Bootstrap, options: Options) -> AsyncIterator[Mapping[str, Any]]:
     """Run a relay inside the block. Yields the bootstrap with which Envoy uses it. Raises BadInput."""
-    config, socket = parsed(bootstrap.config), str(options.work_dir / SOCKET)
+    config, socket = parse_bootstrap(bootstrap.config), str(options.work_dir / SOCKET)
     upstream = Upstream(control_planes_in(config, options.cp_addresses), options)
     cache.bootstrap = bootstrap
     relay = Relay(cache, upstream.stream, Admin(admin_address(bootstrap.config)).is_initialized)
-    async with serving(
+    async with serve_grpc(
         socket, {ADS: relay.configuration} | {each: partial(relay.reports, each) for each in REPORTS}
     ):
-        yield relayed(config, socket, outlives_runner=options.keep_envoy)
+        yield point_at_relay(config, socket, outlives_runner=options.keep_envoy)

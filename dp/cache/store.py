@@ -147,7 +147,7 @@ def _chunks(head: bytes, resources: dict[str, list[bytes]]) -> Iterator[bytes]:
 
 
 @contextlib.asynccontextmanager
-async def opened(options: Options) -> AsyncIterator[Cache]:
+async def open_cache(options: Options) -> AsyncIterator[Cache]:
     """The cache in `options.cache_dir`, which is saved inside the block and at its end. Raises BadInput, Busy."""
     assert options.cache_dir is not None
     with locked_dir(options.cache_dir, "--cache-dir") as directory:

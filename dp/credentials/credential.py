@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Final
 
 from dp.control_plane import PATIENCE_S, enroll
-from dp.credentials.renewal import Answer, Outcome, Renewer
+from dp.credentials.renewal import Outcome, Renewer, TokenResponse
 from dp.credentials.state import State, StateFile
 from dp.errors import BadInput, RunnerError, Unwritable
 from dp.options import Options, token_in_file
@@ -46,7 +46,7 @@ class Credential:
         self,
         options: Options,
         file: StateFile,
-        renew: Callable[[str], Awaitable[Answer]] | None = None,
+        renew: Callable[[str], Awaitable[TokenResponse]] | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
         self._options, self._file, self._clock = options, file, clock
@@ -90,7 +90,7 @@ class Credential:
                 return bool(self._given()) and self._can_enroll_after(await self._renew(self._state.token))
         return False
 
-    def _can_enroll_after(self, answer: Answer) -> bool:
+    def _can_enroll_after(self, answer: TokenResponse) -> bool:
         """Another join token may mend any refusal; the one that was used only an expiry."""
         if answer.outcome is not Outcome.REFUSED or not self._options.join_token_file:
             return False
@@ -222,7 +222,7 @@ class Credential:
         self._use(self._state)
         return PAUSE_S_MIN
 
-    def _report(self, answer: Answer) -> None:
+    def _report(self, answer: TokenResponse) -> None:
         """Log each kind of failure once. An outage is no news about a token that cannot be renewed anyway."""
         outcome, before = answer.outcome, self._reported
         if outcome is before or (outcome is Outcome.UNREACHABLE and before not in (None, Outcome.VALID)):

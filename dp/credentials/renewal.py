@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 from dp.control_plane import REQUEST_TIMEOUT_S, tls_context
-from dp.http.client import Address, Failed, Response, requested
+from dp.http.client import Address, Failed, Response, request_async
 from dp.options import TOKEN_FILE_BYTES_MAX, Options, is_token
 from mesh.tasks.concurrency import hedge
 
@@ -29,7 +29,7 @@ class Outcome(IntEnum):
     UNREACHABLE = 4
 
 
-class Answer(NamedTuple):
+class TokenResponse(NamedTuple):
     """text: the token if it is VALID, otherwise the reason. The times are seconds from now."""
 
     outcome: Outcome
@@ -45,10 +45,10 @@ class Renewer:
         self._options = options
         self._context: ssl.SSLContext | None = None
 
-    async def renew(self, token: str) -> Answer:
+    async def renew(self, token: str) -> TokenResponse:
         """The first token that a control plane returns, which may be the same; otherwise the best reason."""
         urls = random.sample(self._options.cp_addresses, len(self._options.cp_addresses))
-        answers: list[Answer] = []
+        answers: list[TokenResponse] = []
         async with aclosing(hedge((self._ask(url, token) for url in urls), HEDGE_S)) as results:
             async for answer in results:
                 if answer.outcome is Outcome.VALID:
@@ -56,11 +56,11 @@ class Renewer:
                 answers.append(answer)
         return min(answers)
 
-    async def _ask(self, url: str, token: str) -> Answer:
+    async def _ask(self, url: str, token: str) -> TokenResponse:
         self._context = self._context or tls_context(self._options)
         parts = urlsplit(url)
         try:
-            response = await requested(
+            response = await request_async(
                 Address(host=parts.hostname or "", port=parts.port or 0, context=self._context),
                 "POST",
                 "/tokens/renewal?"
@@ -70,22 +70,24 @@ class Renewer:
                 limit_bytes=TOKEN_FILE_BYTES_MAX,
             )
         except Failed as error:
-            return Answer(Outcome.UNREACHABLE, f"{url}: {error}")
-        return _answer(url, response)
+            return TokenResponse(Outcome.UNREACHABLE, f"{url}: {error}")
+        return _parse_response(url, response)
 
 
-def _answer(url: str, response: Response) -> Answer:
+def _parse_response(url: str, response: Response) -> TokenResponse:
     if response.status == 200:
         try:
             body = json.loads(response.body)
             if is_token(body["token"]):
-                return Answer(Outcome.VALID, body["token"], float(body["renewIn"]), float(body["expiresIn"]))
+                return TokenResponse(
+                    Outcome.VALID, body["token"], float(body["renewIn"]), float(body["expiresIn"])
+                )
         except (ValueError, KeyError, TypeError):
             pass
-        return Answer(Outcome.UNREACHABLE, f"{url}: the response holds no token")
+        return TokenResponse(Outcome.UNREACHABLE, f"{url}: the response holds no token")
     if response.status in (404, 405):
-        return Answer(Outcome.UNSUPPORTED, "the control plane is Kuma or an older raftmesh")
+        return TokenResponse(Outcome.UNSUPPORTED, "the control plane is Kuma or an older raftmesh")
     text = " ".join(response.text.split())[:500]
     if outcome := {401: Outcome.REFUSED, 409: Outcome.IMPOSSIBLE}.get(response.status):
-        return Answer(outcome, text)
-    return Answer(Outcome.UNREACHABLE, f"{url}: status {response.status}: {text}")
+        return TokenResponse(outcome, text)
+    return TokenResponse(Outcome.UNREACHABLE, f"{url}: status {response.status}: {text}")

@@ -39,7 +39,7 @@ class Counts:
         self.upstream = Durations(REQUEST_BOUNDS)
         self.ready = Durations(READY_BOUNDS)
 
-    def answered(self, kind: bytes, source: str, code: int, duration_s: float) -> None:
+    def count_query(self, kind: bytes, source: str, code: int, duration_s: float) -> None:
         """Count a query."""
         self.queries[TYPES.get(kind, "other"), source] += 1
         self.codes[code] += 1

@@ -131,7 +131,7 @@ def refusal(message: bytes) -> bytes | None:
     return message[:2] + bytes((_RESPONSE | message[2] & _OPERATION, FORMAT_ERROR)) + bytes(8)
 
 
-def fitting(query: bytes, question: Question, answer: bytes) -> bytes:
+def truncate_for_udp(query: bytes, question: Question, answer: bytes) -> bytes:
     """A server's answer for a client by UDP: one that is too long becomes a request to ask by TCP."""
     end = question.end
     if len(answer) <= UDP_BYTES or len(answer) <= int.from_bytes(_announced(query, end), "big"):
@@ -154,7 +154,7 @@ def is_truncated(message: bytes) -> bool:
     return bool(message[2] & _TRUNCATED)
 
 
-def answers(query: bytes, question: Question, message: bytes) -> bool:
+def is_response_to(query: bytes, question: Question, message: bytes) -> bool:
     """Whether a message is the response to this query: the same number and the same question."""
     if len(message) < HEADER_BYTES or not message[2] & _RESPONSE or message[:2] != query[:2]:
         return False

@@ -22,11 +22,11 @@ from dp.dns.message import (
     Invalid,
     Question,
     code_of,
-    fitting,
     is_lookup,
     question_of,
     refusal,
     response,
+    truncate_for_udp,
 )
 from dp.dns.table import Table
 from dp.dns.upstream import Upstream
@@ -91,7 +91,7 @@ class DnsServer:
         if records is None or not is_lookup(query):
             return None
         answer = response(query, question, records, by_tcp=by_tcp)
-        self.counts.answered(question.type, "local", 0, time.perf_counter() - started_s)
+        self.counts.count_query(question.type, "local", 0, time.perf_counter() - started_s)
         return answer
 
     def forward(
@@ -106,7 +106,7 @@ class DnsServer:
             if code and question.name in self.table and is_lookup(query):
                 answer = response(query, question)
                 code = 0
-            self.counts.answered(question.type, "upstream", code, time.perf_counter() - started_s)
+            self.counts.count_query(question.type, "upstream", code, time.perf_counter() - started_s)
             reply(answer or response(query, question, code=code))
 
         started_s = time.perf_counter()
@@ -146,7 +146,7 @@ class DnsServer:
             )
             send(response(query, question, code=SERVER_FAILURE))
         else:
-            self.forward(query, question, lambda answer: send(fitting(query, question, answer)))
+            self.forward(query, question, lambda answer: send(truncate_for_udp(query, question, answer)))
 
     # --- TCP ---------------------------------------------------------------------------------------
 
@@ -160,7 +160,7 @@ class DnsServer:
             while True:
                 async with asyncio.timeout(IDLE_S):
                     query = await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
-                    answer = await self._answer_by_tcp(query)
+                    answer = await self._resolve_by_tcp(query)
                     writer.write(len(answer).to_bytes(2, "big") + answer)
                     await writer.drain()
         except (TimeoutError, asyncio.IncompleteReadError, ConnectionError, Invalid):
@@ -169,7 +169,7 @@ class DnsServer:
             self._clients -= 1
             writer.close()
 
-    async def _answer_by_tcp(self, query: bytes) -> bytes:
+    async def _resolve_by_tcp(self, query: bytes) -> bytes:
         question = question_of(query)
         answer = self.answer(query, question, by_tcp=True)
         if answer is not None:

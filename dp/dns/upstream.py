@@ -18,8 +18,8 @@ from dp.dns.message import (
     REFUSED,
     SERVER_FAILURE,
     Question,
-    answers,
     code_of,
+    is_response_to,
 )
 from dp.dns.name_servers import SERVERS_MAX, NameServers, socket_address
 
@@ -220,7 +220,7 @@ class _Attempt:
             self._note(way, error.strerror)
             self.next()
             return
-        if answers(self.query, self._question, message):
+        if is_response_to(self.query, self._question, message):
             self._close(way)
             self._take(way, message)
 
@@ -230,7 +230,7 @@ class _Attempt:
         error = task.exception()
         if self._tasks.pop(way, None) is None:
             return
-        if error is None and answers(self.query, self._question, task.result()):
+        if error is None and is_response_to(self.query, self._question, task.result()):
             self._take(way, task.result())
         else:
             self._note(way, error or "answered another question")

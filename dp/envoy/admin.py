@@ -10,14 +10,14 @@ from functools import lru_cache
 from typing import Any
 
 from dp.errors import EnvoyFailed
-from dp.http.client import Address, Failed, requested
+from dp.http.client import Address, Failed, request_async
 from mesh.formats.yaml_loader import load
 
 REQUEST_TIMEOUT_S = 5.0
 
 
 @lru_cache(maxsize=1)
-def parsed(bootstrap: bytes) -> Mapping[str, Any]:
+def parse_bootstrap(bootstrap: bytes) -> Mapping[str, Any]:
     """A bootstrap as JSON values, which must not be changed. Raises EnvoyFailed."""
     try:
         document = load(bootstrap.decode())
@@ -28,7 +28,7 @@ def parsed(bootstrap: bytes) -> Mapping[str, Any]:
 
 def admin_address(bootstrap: bytes) -> Address:
     """The admin address in a bootstrap, which the control plane chose. Raises EnvoyFailed."""
-    address = (parsed(bootstrap).get("admin") or {}).get("address") or {}
+    address = (parse_bootstrap(bootstrap).get("admin") or {}).get("address") or {}
     if "pipe" in address:
         return Address(path=address["pipe"]["path"])
     socket = address.get("socketAddress")
@@ -48,7 +48,7 @@ class Admin:
 
     async def request(self, method: str, path: str) -> tuple[int, str]:
         """(status, body). Raises Failed if Envoy does not respond."""
-        response = await requested(self._address, method, path, timeout_s=REQUEST_TIMEOUT_S)
+        response = await request_async(self._address, method, path, timeout_s=REQUEST_TIMEOUT_S)
         return response.status, response.text
 
     async def is_initialized(self) -> bool:

@@ -13,7 +13,7 @@ from dp.control_plane import Bootstrap, bootstrap_request, fetch_bootstrap, fetc
 from dp.envoy import log_file
 from dp.envoy.adoption import Adopted, left_running, record, request_id
 from dp.envoy.process import STANDARD_INPUT, Envoy, command_line, envoy_version, find_envoy
-from dp.envoy.reconnection import reconnecting_soon
+from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import faster
 from dp.envoy.token_file import can_read_token, reading_token
 from dp.errors import BootstrapRefused
@@ -123,7 +123,7 @@ class Launcher:
         if self._options.keep_envoy:  # before it serves: without a bootstrap, it ends with this runner
             record(self._directory, made.pid, self._request, self._bootstrap)
         if can_read_token(self._version):
-            config = reading_token(reconnecting_soon(config), str(self._options.current_token_path))
+            config = reading_token(add_retry_policy(config), str(self._options.current_token_path))
         elif self._options.cache_dir is None:
             log.warning(
                 "envoy: version %s keeps the token of its start; to use a renewed one, upgrade it or set --cache-dir",

@@ -15,7 +15,7 @@ from typing import Any, Final
 PAUSE_S_MAX: Final = 4
 
 
-def reconnecting_soon(bootstrap: Mapping[str, Any]) -> dict[str, Any]:
+def add_retry_policy(bootstrap: Mapping[str, Any]) -> dict[str, Any]:
     """The bootstrap with short pauses between ADS streams, unless it has a retry policy."""
     found = copy.deepcopy(dict(bootstrap))
     for service in found.get("dynamicResources", {}).get("adsConfig", {}).get("grpcServices", ()):

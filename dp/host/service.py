@@ -24,7 +24,7 @@ from dp.host import units
 from dp.transparent_proxy import record
 from dp.transparent_proxy.installation import DEFAULT_UID, DEFAULT_USER, uninstall
 from dp.transparent_proxy.programs import CannotInstall, call, find
-from dp.transparent_proxy.settings import Settings, merged
+from dp.transparent_proxy.settings import Settings, merge_settings
 from mesh.formats.yaml_loader import YamlError, load
 from raftstore.private_files import private_file
 
@@ -51,7 +51,9 @@ class Installation:
     dataplane: Mapping[str, Any]
     token: str
     ca_cert: bytes | None = None
-    redirection: Settings = field(default_factory=lambda: merged([{"redirect": {"dns": {"enabled": True}}}]))
+    redirection: Settings = field(
+        default_factory=lambda: merge_settings([{"redirect": {"dns": {"enabled": True}}}])
+    )
     drain_time_s: float = 30.0
     has_cache: bool = True
     root: Path = Path("/")
@@ -170,7 +172,7 @@ def remove() -> bool:
         each.unlink(missing_ok=True)
     if had_unit and is_booted():
         call([systemctl_path(), "daemon-reload"])
-    had_rules = uninstall(merged([]))
+    had_rules = uninstall(merge_settings([]))
     is_there = DIRECTORY.is_dir()
     for directory in (DIRECTORY, CACHE):
         shutil.rmtree(directory, ignore_errors=True)

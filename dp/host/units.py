@@ -42,13 +42,13 @@ def proxy(program: str, run: Sequence[str], settings_path: str, user: str, drain
             "",
             "[Service]",
             "Type=exec",
-            f"ExecStart={quoted([program, *run])}",
+            f"ExecStart={quote_command([program, *run])}",
             # `+` is for root. The runner itself limits the time for its start.
-            f"ExecStartPost=+{quoted([program, 'dp', 'wait', '--timeout', '1h', '--pid'])} $MAINPID",
+            f"ExecStartPost=+{quote_command([program, 'dp', 'wait', '--timeout', '1h', '--pid'])} $MAINPID",
             f"ExecStartPost=+{_redirect(program, settings_path)}",
             f"ExecStop={_STOP}",
             "SuccessExitStatus=SIGKILL",
-            f"ExecStopPost=+{quoted(release)}",
+            f"ExecStopPost=+{quote_command(release)}",
             "TimeoutStartSec=infinity",
             f"TimeoutStopSec={int(drain_time_s) + STOP_S}",
             "Restart=always",
@@ -110,10 +110,10 @@ def rules(program: str, settings_path: str) -> dict[str, str]:
 
 def _redirect(program: str, settings_path: str) -> str:
     options = ["--config", settings_path, "--require-proxy", "--if-changed"]
-    return quoted([program, "install", "transparent-proxy", *options])
+    return quote_command([program, "install", "transparent-proxy", *options])
 
 
-def quoted(command: Sequence[str]) -> str:
+def quote_command(command: Sequence[str]) -> str:
     """A command line for a unit: systemd replaces `%` and `$` otherwise."""
     return shlex.join(command).replace("%", "%%").replace("$", "$$")
 

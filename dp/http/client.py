@@ -128,7 +128,7 @@ def _cut_after(connected: socket.socket, timeout_s: float) -> Iterator[None]:
             raise TimeoutError("timed out")
 
 
-async def requested(
+async def request_async(
     address: Address,
     method: str,
     path: str,

@@ -13,7 +13,7 @@ class Request(NamedTuple):
     headers: Mapping[str, str]
 
 
-class Answer(NamedTuple):
+class ServerResponse(NamedTuple):
     """What is sent back."""
 
     status: int = 200
@@ -22,4 +22,4 @@ class Answer(NamedTuple):
     headers: Mapping[str, str] = {}
 
 
-Handler = Callable[[Request], Answer]
+Handler = Callable[[Request], ServerResponse]

@@ -14,7 +14,7 @@ from dp.http.messages import Handler
 
 
 @contextlib.contextmanager
-def serving(listening: socket.socket, handle: Handler) -> Iterator[None]:
+def serve_http(listening: socket.socket, handle: Handler) -> Iterator[None]:
     """Answer GET requests on a socket inside the block."""
 
     def accept() -> None:

@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from socketserver import ThreadingMixIn
 from typing import Any
 
-from dp.http.messages import Answer, Handler, Request
+from dp.http.messages import Handler, Request, ServerResponse
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -76,7 +76,7 @@ def serve(listening: socket.socket, handle: Handler) -> None:
                 answer = handle(Request(self.path, headers))
             except Exception:
                 log.exception("request for %s failed", self.path[:200])
-                answer = Answer(500, "failed; see the log\n")
+                answer = ServerResponse(500, "failed; see the log\n")
             body = answer.body.encode() if isinstance(answer.body, str) else answer.body
             self.send_response(answer.status)
             for name, value in {"Content-Type": answer.content_type, **answer.headers}.items():

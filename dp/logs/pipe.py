@@ -57,7 +57,9 @@ class Lines:
 
 
 @contextlib.contextmanager
-def reading(path: str, receive: Callable[[Entry], None], reject: Callable[[bytes], None]) -> Iterator[None]:
+def read_entries(
+    path: str, receive: Callable[[Entry], None], reject: Callable[[bytes], None]
+) -> Iterator[None]:
     """Give each entry to `receive` inside the block, and lines that are none to `reject`. Needs an event loop."""
     descriptor = open_pipe(path, os.O_NONBLOCK)
     lines = Lines()

@@ -58,7 +58,7 @@ class _Output:
 
 
 @contextlib.contextmanager
-def passing_on(directory: Path, targets: tuple[int, int] = (1, 2)) -> Iterator[tuple[int, int]]:
+def forward_output(directory: Path, targets: tuple[int, int] = (1, 2)) -> Iterator[tuple[int, int]]:
     """Yield descriptors for Envoy's standard output and error, and copy their lines to `targets` inside the block."""
     stdout, stderr = (open_pipe(str(directory / name)) for name in NAMES)
     for each in (stdout, stderr):

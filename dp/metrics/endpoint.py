@@ -25,12 +25,12 @@ import msgspec
 
 from dp.dynamic_config import METRICS_PATH
 from dp.http.client import Address, Failed, request
-from dp.http.messages import Answer, Request
+from dp.http.messages import Request, ServerResponse
 from dp.metrics.applications import BODY_BYTES_MAX, Application, scrape
 from dp.metrics.families import Family, Labels, parse, write
-from dp.metrics.joining import Scraped, joined, making_room, relabelled, shared_names
-from dp.metrics.merging import merged
-from dp.metrics.profiles import Sidecar, selected
+from dp.metrics.joining import Scraped, join_families, making_room, relabel_family, shared_names
+from dp.metrics.merging import merge_families
+from dp.metrics.profiles import Sidecar, select_families
 
 log = logging.getLogger("raftmesh.dp")
 
@@ -62,7 +62,7 @@ class _Document(msgspec.Struct):
     observability: _Metrics = msgspec.field(default_factory=_Metrics)
 
 
-def published(body: bytes) -> Published:
+def parse_published(body: bytes) -> Published:
     """What the control plane's document asks for. Raises ValueError."""
     try:
         return msgspec.json.decode(body, type=_Document).observability.metrics
@@ -87,21 +87,23 @@ class Endpoint:
     published: Published = field(default_factory=Published)
     _shared: dict[str, set[str]] = field(default_factory=dict)
 
-    def answer(self, asked: Request) -> Answer:
+    def answer(self, asked: Request) -> ServerResponse:
         """All sources at once, in the text format. One that fails or is late is left out: the others are of use."""
         path, _, query = asked.path.partition("?")
         timeout_s = _timeout_s(asked.headers)
         headers = {name: text for name, text in asked.headers.items() if name == "user-agent"}
         if path == METRICS_PATH:
             label = partial(_published_labels, self._extra_labels(), self.version)
-            families: Iterable[Family] = (relabelled(each, label) for each in self.collected(timeout_s))
+            families: Iterable[Family] = (relabel_family(each, label) for each in self.collected(timeout_s))
         else:
             envoy, scraped = self._fetched(f"&{query}" if query else "", self.aggregated, headers, timeout_s)
-            families = self._joined("aggregated", merged(parse(envoy)), scraped)
+            families = self._joined("aggregated", merge_families(parse(envoy)), scraped)
         body = b"".join(write([each]).encode() for each in families)
         if _GZIP.search(asked.headers.get("accept-encoding", "")):
-            return Answer(200, gzip.compress(body, compresslevel=1), TEXT, {"Content-Encoding": "gzip"})
-        return Answer(200, body, TEXT)
+            return ServerResponse(
+                200, gzip.compress(body, compresslevel=1), TEXT, {"Content-Encoding": "gzip"}
+            )
+        return ServerResponse(200, body, TEXT)
 
     def collected(self, timeout_s: float = TIMEOUT_S) -> Iterator[Family]:
         """The metrics that the MeshMetric publishes, without its labels, but with room for them."""
@@ -111,10 +113,10 @@ class Endpoint:
         envoy, scraped = self._fetched(query, wanted.applications or (), {}, timeout_s)
         room = partial(making_room, labels={*wanted.extra_labels, *self._extra_labels()})
         scraped = [
-            Scraped(title, {name: relabelled(each, room) for name, each in families.items()})
+            Scraped(title, {name: relabel_family(each, room) for name, each in families.items()})
             for title, families in scraped
         ]
-        own = chain(selected(parse(envoy), sidecar.profiles), self.own())
+        own = chain(select_families(parse(envoy), sidecar.profiles), self.own())
         yield from self._joined("published", own, scraped)
 
     def _extra_labels(self) -> Labels:
@@ -123,7 +125,7 @@ class Endpoint:
     def _joined(self, purpose: str, own: Iterable[Family], scraped: Sequence[Scraped]) -> Iterator[Family]:
         clashes: dict[str, str] = {}  # one for each application
         shared = self._shared[purpose] = shared_names(scraped, self._shared.get(purpose, ()))
-        yield from joined(own, scraped, shared, clashes.__setitem__)
+        yield from join_families(own, scraped, shared, clashes.__setitem__)
         for title, name in clashes.items():
             log.warning(
                 "metrics of %s: %.200s is left out: another metric has that name; rename it", title, name

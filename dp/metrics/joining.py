@@ -27,7 +27,7 @@ def shared_names(applications: Sequence[Scraped], before: Container[str]) -> set
     return {name for name, count in counts.items() if count > 1 or name in before}
 
 
-def joined(
+def join_families(
     own: Iterable[Family],
     applications: Sequence[Scraped],
     shared: Container[str],
@@ -50,7 +50,7 @@ def joined(
             if family.type != first.type and {family.type, first.type} & NUMBER_LABELS.keys():
                 on_clash(title, family.name)
             else:
-                samples += labelled(family, {APPLICATION: title} if is_shared else {}).samples
+                samples += add_labels(family, {APPLICATION: title} if is_shared else {}).samples
         taken.update(first.sample_names)
         return replace(first, samples=samples)
 
@@ -64,12 +64,12 @@ def joined(
             on_clash(others[0][0], name)
 
 
-def labelled(family: Family, labels: Mapping[str, str]) -> Family:
+def add_labels(family: Family, labels: Mapping[str, str]) -> Family:
     """The family with these labels. A sample's own label of the same name becomes `exported_NAME`."""
-    return relabelled(family, lambda own: making_room(own, labels) | dict(labels)) if labels else family
+    return relabel_family(family, lambda own: making_room(own, labels) | dict(labels)) if labels else family
 
 
-def relabelled(family: Family, change: Callable[[Labels], Labels]) -> Family:
+def relabel_family(family: Family, change: Callable[[Labels], Labels]) -> Family:
     """The family with other labels for each sample."""
     samples = [
         Sample(name, change(labels), value, time_ms) for name, labels, value, time_ms in family.samples

@@ -56,7 +56,9 @@ class Metric:
     distributions: list[Distribution] = field(default_factory=list)
 
 
-def converted(families: Iterable[Family], own: Scope, extra: Mapping[str, str]) -> dict[Scope, list[Metric]]:
+def convert_families(
+    families: Iterable[Family], own: Scope, extra: Mapping[str, str]
+) -> dict[Scope, list[Metric]]:
     """The metrics by scope. own: the scope of those that name none. extra: attributes for all."""
     found: dict[Scope, dict[str, Metric]] = {}
     for family in families:

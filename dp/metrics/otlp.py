@@ -12,7 +12,9 @@ from dp.metrics.open_telemetry import Metric, Scope
 _CUMULATIVE = metrics_pb2.AGGREGATION_TEMPORALITY_CUMULATIVE
 
 
-def encoded(metrics: Mapping[Scope, Iterable[Metric]], now_ns: int, resource: Mapping[str, str]) -> bytes:
+def encode_request(
+    metrics: Mapping[Scope, Iterable[Metric]], now_ns: int, resource: Mapping[str, str]
+) -> bytes:
     """Return an ExportMetricsServiceRequest. resource: the attributes that say whose metrics they are."""
     request = metrics_pb2.MetricsData()  # it has the same fields
     of_resource = request.resource_metrics.add()

@@ -57,7 +57,7 @@ class Sidecar(msgspec.Struct, rename="camel"):
     include_unused: bool | None = None
 
 
-def selected(families: Iterable[Family], profiles: Profiles | None) -> Iterator[Family]:
+def select_families(families: Iterable[Family], profiles: Profiles | None) -> Iterator[Family]:
     """The families that the profiles select. The widest profile counts; `include` brings back what was left out."""
     chosen = profiles or Profiles()
     names = {profile.name for profile in chosen.append_profiles or ()} or {"Basic"}

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from dp.metrics.endpoint import Endpoint, Published
-from dp.metrics.open_telemetry import Scope, batches, converted
-from dp.metrics.otlp import encoded
+from dp.metrics.open_telemetry import Scope, batches, convert_families
+from dp.metrics.otlp import encode_request
 from dp.otel.environment import resource_attributes
 from mesh.formats.durations import parse_s
 
@@ -100,4 +100,4 @@ class Pushes:
         resource = resource_attributes(os.environ, labels.get("kuma.workload") or labels.get("service", ""))
         now_ns = time.time_ns()
         for batch in batches(self._endpoint.collected(), SAMPLES):
-            yield encoded(converted(batch, scope, labels), now_ns, resource)
+            yield encode_request(convert_families(batch, scope, labels), now_ns, resource)

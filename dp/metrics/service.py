@@ -8,15 +8,15 @@ import msgspec
 
 from dp.control_plane import Bootstrap
 from dp.http.client import Address
-from dp.http.messages import Answer, Request
+from dp.http.messages import Request, ServerResponse
 from dp.logs.collectors import Collectors
 from dp.metrics.applications import Application
-from dp.metrics.endpoint import Endpoint, published
+from dp.metrics.endpoint import Endpoint, parse_published
 from dp.metrics.families import Family, Sample
 from dp.metrics.names import name_metrics
 from dp.metrics.push import Collector, Pushes, collectors_of
 from dp.redirection import Redirection
-from dp.versions import installed
+from dp.versions import installed_version
 
 
 class Metrics:
@@ -25,7 +25,7 @@ class Metrics:
     def __init__(
         self, envoy: Address, bootstrap: Bootstrap, redirection: Redirection, collectors: Collectors
     ) -> None:
-        version = installed("raftmesh")
+        version = installed_version("raftmesh")
         self._endpoint = Endpoint(
             envoy,
             host=bootstrap.address,
@@ -37,13 +37,13 @@ class Metrics:
         self._pushes = Pushes(self._endpoint)
         self._forwarded = Pushes(self._endpoint)
 
-    def answer(self, asked: Request) -> Answer:
+    def answer(self, asked: Request) -> ServerResponse:
         """The metrics, for whoever scrapes them."""
         return self._endpoint.answer(asked)
 
     def publish(self, body: bytes) -> None:
         """Take the control plane's document. Raises ValueError."""
-        found = published(body)
+        found = parse_published(body)
         self._pushes.update(collectors_of(found))
         self._endpoint.published = found
 

@@ -7,7 +7,7 @@ import zlib
 from pathlib import Path
 from typing import Final
 
-from dp.http.client import Address, Failed, requested
+from dp.http.client import Address, Failed, request_async
 from dp.otel.targets import Target
 from dp.rpc import UNAVAILABLE, Channel, RpcError, tcp, tls
 
@@ -16,7 +16,7 @@ METHODS: Final = {
     "logs": "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
     "metrics": "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
 }
-ANSWER_BYTES_MAX: Final = 64 << 10
+RESPONSE_BYTES_MAX: Final = 64 << 10
 _GZIP: Final = 16 + zlib.MAX_WBITS
 
 
@@ -47,14 +47,14 @@ class Exporter:
         headers = target.headers | {"content-type": "application/x-protobuf"}
         if target.gzip:
             headers["content-encoding"], request = "gzip", zlib.compress(request, 1, _GZIP)
-        answer = await requested(
+        answer = await request_async(
             self._address,
             "POST",
             target.path,
             headers=headers,
             body=request,
             timeout_s=target.timeout_s,
-            limit_bytes=ANSWER_BYTES_MAX,
+            limit_bytes=RESPONSE_BYTES_MAX,
         )
         if answer.status // 100 != 2:
             raise Failed(f"status {answer.status}")

@@ -17,7 +17,7 @@ from dp.metrics.push import INTERVAL_S, Collector
 from dp.otel.environment import Variables
 from dp.otel.exporter import METHODS, Exporter
 from dp.otel.targets import Backend, backends_in, target_of
-from dp.rpc import RpcError, Stream, serving
+from dp.rpc import RpcError, Stream, serve_grpc
 from mesh.formats.durations import parse_s
 
 log = logging.getLogger("raftmesh.dp")
@@ -96,7 +96,7 @@ class Forwarder:
     async def _serve(self, path: str) -> None:
         methods = {method: partial(self._forward, path, signal) for signal, method in METHODS.items()}
         try:
-            async with serving(path, methods):
+            async with serve_grpc(path, methods):
                 await asyncio.Event().wait()
         except OSError as error:
             log.error("%s: no telemetry is passed on: %s", path, error)

@@ -24,7 +24,7 @@ class Listening(NamedTuple):
     inode: int
 
 
-def listening() -> list[Listening]:
+def list_listening() -> list[Listening]:
     """All of them."""
     found = []
     for path in ("/proc/net/tcp", "/proc/net/tcp6"):
@@ -42,7 +42,7 @@ def proxy_listens(settings: Settings, uid: int) -> None:
     for each in (redirect.outbound, redirect.inbound):
         if not each.enabled:
             continue
-        owners = {found.uid for found in listening() if found.port == each.port}
+        owners = {found.uid for found in list_listening() if found.port == each.port}
         if not owners:
             raise CannotInstall(
                 f"port {each.port}: nothing listens there, so requests would fail; start the proxy first, with "
@@ -57,7 +57,7 @@ def proxy_listens(settings: Settings, uid: int) -> None:
 
 def dns_lacks_tcp(port: int) -> bool:
     """Whether the DNS server at this port has no TCP; if there is none yet, whether it may be that of kuma-dp."""
-    if any(each.port == port for each in listening()):
+    if any(each.port == port for each in list_listening()):
         return False
     return any(each.endswith(f":{port:04X}") for each in _udp_addresses()) or find("kuma-dp") is not None
 

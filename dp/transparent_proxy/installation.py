@@ -28,10 +28,10 @@ from dp.transparent_proxy.programs import (
     Filter,
     Iptables,
     call,
-    chosen,
+    choose_filter,
     find,
-    installed,
-    retried,
+    find_filters,
+    install_with_retries,
 )
 from dp.transparent_proxy.rules import PASS, Host, Rules, precedes_others
 from dp.transparent_proxy.settings import UID_MAX, Settings
@@ -228,10 +228,10 @@ def _packet_filter(settings: Settings, family: Family) -> Filter | None:
     """Beside firewalld nft, whose rules stay during a reload, unless the settings ask for iptables."""
     found = list(filters(settings, family))
     if settings.store_firewalld or not firewalld.active_rules(found):
-        return chosen(found)
+        return choose_filter(found)
     if isinstance(found[-1], Iptables) or settings.iptables_executables:
         log.warning("a reload of firewalld deletes these rules; install nftables, or use --store-firewalld")
-        return chosen(found)
+        return choose_filter(found)
     return found[-1]
 
 
@@ -278,7 +278,7 @@ def _routes_loopback() -> bool:
 
 
 def _try(packet_filter: Filter, tables: Sequence[Table], settings: Settings) -> None:
-    retried(
+    install_with_retries(
         packet_filter,
         tables,
         not settings.comments.disabled,
@@ -307,7 +307,7 @@ def _addresses_v6() -> list[str]:
 
 def filters(settings: Settings, family: Family) -> Iterable[Filter]:
     """See installed()."""
-    return installed(family, settings.iptables_executables, settings.wait, settings.wait_interval)
+    return find_filters(family, settings.iptables_executables, settings.wait, settings.wait_interval)
 
 
 def is_installed(settings: Settings, uid: int) -> bool:

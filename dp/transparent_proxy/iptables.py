@@ -92,7 +92,7 @@ def is_last(saved: str) -> bool:
     return all(map(has_ours, re.findall(r"^-A PREROUTING .*", nat, re.MULTILINE)[-1:]))
 
 
-def replacing(removal: str, text: str) -> str:
+def join_restore_inputs(removal: str, text: str) -> str:
     """Join two inputs of iptables-restore, so that each table changes in one step, and no connection slips through."""
     tables: dict[str, str] = {}
     for name, lines in re.findall(r"^(\*\w+\n)(.*?)^COMMIT$", removal + text, re.MULTILINE | re.DOTALL):

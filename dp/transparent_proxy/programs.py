@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from dp.errors import RunnerError
 from dp.transparent_proxy import iptables, nftables
-from dp.transparent_proxy.iptables import has_ours, removal_text, replacing, restore_text
+from dp.transparent_proxy.iptables import has_ours, join_restore_inputs, removal_text, restore_text
 from dp.transparent_proxy.model import Family, Table
 from dp.transparent_proxy.nftables import TABLE, removal, ruleset
 from dp.transparent_proxy.rules import DOCKER
@@ -78,7 +78,7 @@ class Iptables(NamedTuple):
 
     def install(self, tables: Sequence[Table], *, comments: bool = True) -> None:
         """Replace our rules. Raises CannotInstall."""
-        text = replacing(self._removal() or "", restore_text(tables, comments=comments))
+        text = join_restore_inputs(self._removal() or "", restore_text(tables, comments=comments))
         call([self.restore, *self.options, "--noflush"], text)
 
     def remove(self) -> bool:
@@ -129,7 +129,7 @@ class Nft(NamedTuple):
 Filter = Iptables | Nft
 
 
-def installed(family: Family, given: Mapping[str, str], wait_s: int, interval_us: int) -> Iterator[Filter]:
+def find_filters(family: Family, given: Mapping[str, str], wait_s: int, interval_us: int) -> Iterator[Filter]:
     """All packet filters of the host that work, for one family. given: paths by name, such as `iptables-save`."""
     name = NAMES[family]
     names = [given.get(f"{name}{suffix}", "") for suffix in ("", "-save", "-restore")]
@@ -160,7 +160,7 @@ def installed(family: Family, given: Mapping[str, str], wait_s: int, interval_us
             yield Nft(family, nft)
 
 
-def chosen(filters: Sequence[Filter]) -> Filter | None:
+def choose_filter(filters: Sequence[Filter]) -> Filter | None:
     """The one to install with: the iptables that has Docker's name server, or rules, the nft mode first; else nft."""
     modes = [each for each in filters if isinstance(each, Iptables)]
     for preferred in (
@@ -174,7 +174,9 @@ def chosen(filters: Sequence[Filter]) -> Filter | None:
     return None
 
 
-def retried(install: Filter, tables: Sequence[Table], comments: bool, tries: int, pause_s: float) -> None:
+def install_with_retries(
+    install: Filter, tables: Sequence[Table], comments: bool, tries: int, pause_s: float
+) -> None:
     """Install, again if another program holds the lock. Raises CannotInstall."""
     for left in reversed(range(tries)):
         try:

@@ -32,15 +32,15 @@ def resolve(given: Options, networking: Json, installed: Installed | None, uid: 
     is_exempt = installed is not None and installed.uid == uid
     if given.redirection is None and not (declared or (has_section and is_exempt)):
         return given
-    from dp.transparent_proxy.settings import merged  # which other proxies need not load
+    from dp.transparent_proxy.settings import merge_settings  # which other proxies need not load
 
     if given.redirection is None and declared:  # as the control plane reads it
         declared["redirect"].setdefault("inbound", {"enabled": False})
     flags = {"redirect.dns.port": given.given_dns_port} if given.given_dns_port else {}
     documents = [declared, _of_rules(installed), *given.redirection_documents]
-    settings = merged(documents, given.redirection_variables, flags)
+    settings = merge_settings(documents, given.redirection_variables, flags)
     is_left_to_dataplane = given.redirection is None and bool(declared)
-    overrides = not is_left_to_dataplane or _listeners(settings) != _listeners(merged([declared]))
+    overrides = not is_left_to_dataplane or _listeners(settings) != _listeners(merge_settings([declared]))
     dns_port = settings.redirect.dns.port if given.dns_port else 0
     return replace(given, redirection=settings, dns_port=dns_port, overrides_dataplane=overrides)
 

@@ -127,7 +127,7 @@ def read_file(text: str, where: str) -> dict[str, Any]:
     return {path: value for path, (value, _) in loader.given.items()}
 
 
-def merged(
+def merge_settings(
     documents: Iterable[Mapping[str, Any]], environ: Mapping[str, str] = {}, flags: Mapping[str, Any] = {}
 ) -> Settings:
     """Return the settings of all sources, of which later ones win. A list replaces the list before it.

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from dp.transparent_proxy.checks import listening
+from dp.transparent_proxy.checks import list_listening
 from dp.transparent_proxy.programs import CannotInstall, call, find
 from dp.transparent_proxy.settings import Settings
 
@@ -30,7 +30,7 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), float(sys.argv[3]
 def ssh_ports(ssh_connection: str) -> list[int]:
     """22, the port through which the operator is connected ($SSH_CONNECTION), and those at which daemons listen."""
     ports = {SSH_PORT, *(int(port) for port in ssh_connection.split()[3:4] if port.isdecimal())}
-    by_socket = {f"socket:[{each.inode}]": each.port for each in listening()}
+    by_socket = {f"socket:[{each.inode}]": each.port for each in list_listening()}
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             if (process / "comm").read_text().strip() in DAEMONS:

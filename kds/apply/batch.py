@@ -20,7 +20,7 @@ from kds.rules.held_changes import Age, LinkHold
 from kds.rules.incoming import IncomingRules
 from kds.rules.receiver import Refused
 from kds.rules.token_keys import replaced_by
-from kds.submission import put_of, unchanged
+from kds.submission import guard_unchanged, put_of
 from mesh import write_hooks
 from mesh.admission.validation import validate
 from mesh.documents.codec import encode_value
@@ -153,7 +153,7 @@ class Batch:
         if (
             key not in self._changed
         ):  # otherwise it is guarded, and an earlier transaction may have written it
-            self.units[-1].guards.append(unchanged(self._base, key))
+            self.units[-1].guards.append(guard_unchanged(self._base, key))
 
     def put(self, resource: Resource) -> None:
         """See Draft."""

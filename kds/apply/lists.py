@@ -211,5 +211,5 @@ class ReceivedCopies:
         replaced = filter(None, (view.get(*each.key) for each in changes)) if self._hold is not None else ()
         return [
             CopyChange(record.key, record, stored.version if (stored := view.get(*record.key)) else 0)
-            for record in retired.remembered(view, replaced)
+            for record in retired.retirement_records(view, replaced)
         ]

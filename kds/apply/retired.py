@@ -28,7 +28,7 @@ def is_retired(reader: Reader, copy: Resource) -> bool:
     return _is_remembered(copy) and _fingerprint(copy) in _states(reader, _shard_of(copy))
 
 
-def remembered(reader: Reader, replaced: Iterable[Resource]) -> Iterator[Resource]:
+def retirement_records(reader: Reader, replaced: Iterable[Resource]) -> Iterator[Resource]:
     """The records to write with the transaction that replaces or deletes these resources."""
     added: dict[str, list[str]] = {}
     for stored in filter(_is_remembered, replaced):

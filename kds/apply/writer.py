@@ -12,7 +12,7 @@ from msgspec import structs
 
 from kds.apply.batch import Unit, transactions
 from kds.apply.lists import Message, ReceivedCopies, Result
-from kds.link_status import allowed_deletions, bounded
+from kds.link_status import allowed_deletions, truncate_problem
 from kds.port import CallRefused, LiveViews
 from kds.rules.held_changes import LinkHold
 from kds.rules.incoming import IncomingRules
@@ -135,7 +135,7 @@ class CopyWriter:
 
     def _note(self, problems: Iterable[Problem]) -> None:
         for each in problems:
-            kind, mesh, name, reason = bounded(each.kind, each.mesh, each.name, each.reason)
+            kind, mesh, name, reason = truncate_problem(each.kind, each.mesh, each.name, each.reason)
             self.refused[ResourceKey(kind, mesh, name)] = Problem(kind, mesh, name, reason, each.side)
         for oldest in list(islice(self.refused, max(len(self.refused) - PROBLEMS_KEPT, 0))):
             del self.refused[oldest]

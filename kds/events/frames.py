@@ -204,7 +204,7 @@ _outer = msgspec.msgpack.Decoder(list[tuple[str, msgspec.Raw]])
 _encode = msgspec.msgpack.Encoder().encode
 
 
-def encoded(frames: Iterable[Frame], *, counted: bool) -> list[bytes]:
+def encode_message(frames: Iterable[Frame], *, counted: bool) -> list[bytes]:
     """One message, in parts. counted: it has frames of the sender of events."""
     data = _encode([(_NAMES[type(frame)], frame) for frame in frames])
     flags = _COUNTED if counted else 0

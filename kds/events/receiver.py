@@ -29,7 +29,7 @@ from kds.events import frames, position
 from kds.events.differences import Differences
 from kds.events.frames import Frame, Resume
 from kds.events.limits import PROBLEMS_MAX, UNWRITTEN_INDEXES_MAX, WRITE_BYTES_MAX, WRITES_MAX
-from kds.link_status import allowed, bounded, epoch_of, is_current
+from kds.link_status import epoch_of, is_current, read_allowed, truncate_problem
 from kds.rules.held_changes import Age, LinkHold, zone_of
 from kds.rules.incoming import IncomingRules
 from kds.rules.receiver import Refused
@@ -191,7 +191,7 @@ class Receiver:
         return self._after is not None and view.index >= self._after
 
     def _confirmed(self, view: View) -> Allowed:
-        here, there = allowed(view, self._zone), self._passed_on
+        here, there = read_allowed(view, self._zone), self._passed_on
         return Allowed(there.deletions | here.deletions, there.changes | here.changes)
 
     def has_compared(self, index: int) -> bool:
@@ -399,7 +399,7 @@ class Receiver:
             return
         self.refused_count += len(refusals)
         self._over_budget |= any(each.reason.startswith(EXCEEDED) for each in refusals)
-        some = tuple(bounded(*each.key, each.reason) for each in refusals[:PROBLEMS_MAX])
+        some = tuple(truncate_problem(*each.key, each.reason) for each in refusals[:PROBLEMS_MAX])
         newest = ((ResourceKey(*each[:3]), each[3]) for each in some)
         self.refused = dict([*self.refused.items(), *newest][-PROBLEMS_MAX:])
         if len(self._responses) < PROBLEMS_MAX:  # otherwise the peer does not read them

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kds.events import frames, position
-from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, ProtocolError, encoded
+from kds.events.frames import PROTOCOL, Applied, Decoder, Frame, Hello, ProtocolError, encode_message
 from kds.events.limits import (
     BOOKMARK_S,
     PROBLEMS_MAX,
@@ -23,7 +23,7 @@ from kds.events.limits import (
 )
 from kds.events.receiver import Receiver
 from kds.events.sender import Sender, is_due
-from kds.link_status import allowed, bounded, permissions_of
+from kds.link_status import permissions_of, read_allowed, truncate_problem
 from kds.port import LiveViews
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
@@ -119,7 +119,7 @@ class Session:
         """
         if not self._greeted:
             self._greeted = True
-            return encoded([self._hello], counted=False)
+            return encode_message([self._hello], counted=False)
         # `due` asks for a call at least every BOOKMARK_S. If none came, this process did not run, e.g. because the
         # machine slept, and has not read what the peer has sent.
         self._heard_at += max(0.0, now - self._looked_at - BOOKMARK_S)
@@ -142,9 +142,9 @@ class Session:
             return None
         if answers or events:
             self._sent_at = now
-        messages = encoded(answers, counted=False) if answers else []
+        messages = encode_message(answers, counted=False) if answers else []
         if events:
-            counted = encoded(events, counted=True)
+            counted = encode_message(events, counted=True)
             self._sent_bytes += sum(map(len, counted))
             messages += counted
         return messages
@@ -222,7 +222,7 @@ class Session:
             self._told_holding = frames.Holding(receiver.held, roots, self.notice, revoked)
             news.append(self._told_holding)
         if self._is_global and not self.notice and self.holding is not None:
-            confirmed = allowed(view, self._zone, CONFIRMATION_FOR_ZONE)
+            confirmed = read_allowed(view, self._zone, CONFIRMATION_FOR_ZONE)
             if confirmed and confirmed != self._told_confirmed:
                 news.append(frames.Confirmed(confirmed))
             self._told_confirmed = confirmed
@@ -243,14 +243,14 @@ class Session:
             if size <= ROOTS_BYTES_MAX and view.get("Mesh", "", mesh) and permissions.allows_mesh(mesh):
                 roots[mesh] = pem
         held = {each.kind: each.bounded() for each in frame.held if each.kind in KINDS}
-        notice = "" if self._is_global else bounded("", "", "", frame.notice)[3]
+        notice = "" if self._is_global else truncate_problem("", "", "", frame.notice)[3]
         return frames.Holding(tuple(held.values()), roots, notice, frame.revoked[-REVOKED_CHARS_MAX:])
 
     def _answered(self, sender: Sender, frame: Frame) -> None:
         if isinstance(frame, Applied):
             self._credit_bytes = frame.bytes
         if isinstance(frame, frames.Refused):
-            newest = (bounded(*each) for each in frame.events[-PROBLEMS_MAX:])
+            newest = (truncate_problem(*each) for each in frame.events[-PROBLEMS_MAX:])
             known = [*self.refused.items(), *((each[:3], each[3]) for each in newest)]
             self.refused = dict(known[-PROBLEMS_MAX:])
         sender.received(frame)

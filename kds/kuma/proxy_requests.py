@@ -16,7 +16,7 @@ from kds.port import CallRefused
 from mesh.resource import ResourceKey
 
 # A zone answers within 10 s, also if the proxy does not respond.
-ANSWER_TIMEOUT_S = 15.0
+RESPONSE_TIMEOUT_S = 15.0
 
 
 class Aspect(NamedTuple):
@@ -75,12 +75,12 @@ class ProxyRequests:
         answered: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         self._waiting[request.request_id] = answered
         try:
-            async with asyncio.timeout(ANSWER_TIMEOUT_S):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                 async with self._writing:
                     await self._write(messages.serialize(request))
                 return await answered
         except TimeoutError:
-            raise CannotInspect(f"the zone did not answer within {ANSWER_TIMEOUT_S:g} s") from None
+            raise CannotInspect(f"the zone did not answer within {RESPONSE_TIMEOUT_S:g} s") from None
         finally:
             self._waiting.pop(request.request_id, None)
 

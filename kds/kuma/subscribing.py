@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from kds.apply.lists import Message
-from kds.kuma.answering import Send
 from kds.kuma.encoding import UndecodableResource, decode
 from kds.kuma.messages import DeltaRequest, DeltaResponse, parse, serialize
+from kds.kuma.responding import Send
 from kds.kuma.steps import Steps, at_once
 from kds.port import CallRefused
 from mesh.records.links import Held, Problem

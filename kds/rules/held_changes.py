@@ -30,7 +30,7 @@ from mesh.indexes import SHARED_KINDS
 from mesh.kinds.base import Kds
 from mesh.kinds.mesh import MESH
 from mesh.kinds.security.secrets import SecretSpec, in_use
-from mesh.kinds.security.transition import RECORD, parsed
+from mesh.kinds.security.transition import RECORD, parse_transition
 from mesh.kinds.services.meshservice import MESH_SERVICE
 from mesh.reader import Reader
 from mesh.records import CLUSTER_ID
@@ -167,7 +167,7 @@ class LinkHold:
         if new.kind not in _SECRETS:
             return False
         if new.name == RECORD:
-            transition = parsed(new.spec.value())
+            transition = parse_transition(new.spec.value())
             return transition is None or transition.command != RETURN
         return stored is not None and ("-token-signing-" in new.name or any(in_use(stored, reader)))
 

@@ -23,7 +23,7 @@ from kds.budget import Budget
 from kds.link_status import permissions_of
 from kds.rules.outgoing import may_travel
 from kds.rules.receiver import KINDS_REMOVED_IN_3_0, Refused
-from kds.rules.zone_fields import FIELDS, label_fault, name_fault, stamped
+from kds.rules.zone_fields import FIELDS, label_error, name_error, stamp_copy
 from mesh.formats.dns_names import is_1123_subdomain
 from mesh.kinds.base import Kds
 from mesh.kinds.mesh import Mesh, MeshServices
@@ -90,7 +90,7 @@ class FromGlobal:
         kind = KINDS[copy.kind]
         if not kind.kds & _TO_ZONES:
             return Refused(copy.key, f"Global does not decide about the kind {copy.kind}")
-        if fault := _scope_fault(copy):
+        if fault := _scope_error(copy):
             return Refused(copy.key, fault)
         if not may_travel(copy):
             return Refused(copy.key, "is an internal record or key, which each control plane has for itself")
@@ -168,12 +168,12 @@ class FromZone:
         """See the module."""
         if copy.kind not in FIELDS:
             return Refused(copy.key, f"zones do not decide about the kind {copy.kind}")
-        if fault := _scope_fault(copy) or label_fault(copy):
+        if fault := _scope_error(copy) or label_error(copy):
             return Refused(copy.key, fault)
-        new = stamped(copy, self.zone)
+        new = stamp_copy(copy, self.zone)
         if stored is not None and not self.owns(stored) and not _has_priority(new, stored):
             return Refused(copy.key, f"the name belongs to {_owner(stored)}")
-        if not self._any_name and (fault := name_fault(new)):
+        if not self._any_name and (fault := name_error(new)):
             return Refused(copy.key, fault)
         if stored is not None and (new.labels, new.spec, new.status) == (
             stored.labels,
@@ -201,7 +201,7 @@ def _owner(stored: Resource) -> str:
     return f"zone {stored.zone}" if stored.origin == "zone" else "Global"
 
 
-def _scope_fault(copy: Resource) -> str:
+def _scope_error(copy: Resource) -> str:
     if KINDS[copy.kind].scope == "global":
         return f"mesh: must be empty, a {copy.kind} is in no mesh" if copy.mesh else ""
     return "" if is_1123_subdomain(copy.mesh.replace("_", "a")) else "mesh: must be the name of a mesh"
@@ -213,9 +213,9 @@ def _has_priority(new: Resource, stored: Resource) -> bool:
     Names are hashes, which a zone can steer with a namespace or with the end of a long name. The copy that had less
     freedom wins, so that no zone can take a name first. Between equals, the stored one stays.
     """
-    if stored.origin != "zone" or not stored.zone or name_fault(new):
+    if stored.origin != "zone" or not stored.zone or name_error(new):
         return False
-    if name_fault(stored):  # an earlier release accepted any name
+    if name_error(stored):  # an earlier release accepted any name
         return True
     if _place(new) == _place(stored):  # such as zone `east` with namespace `2`, and zone `east2`
         return len(new.zone) > len(stored.zone)

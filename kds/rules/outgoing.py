@@ -33,7 +33,7 @@ from mesh.proxies.silence import SILENT, STANDBY
 from mesh.reader import Reader
 from mesh.records import RECORDS
 from mesh.records.record import RECORD_KIND
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, ZONE, Resource, ResourceKey
 from mesh.signing_secrets import TOKEN_KEY
@@ -103,7 +103,7 @@ class ToZone:
         if resource.origin == "zone":
             if KINDS[resource.kind].is_policy and not self._takes_policies_of_zones:
                 return Withheld(resource.key, "the zone does not take policies of other zones")
-            shared = sharing.passed_on(resource, reader, self.receiver.name)
+            shared = sharing.forward_resource(resource, reader, self.receiver.name)
             if isinstance(shared, Withheld):
                 return shared
             resource = shared
@@ -218,7 +218,9 @@ def _copy_for_global(
     resource: Resource, zone: str, abilities: Abilities, name_parts: tuple[str, str]
 ) -> Resource | Withheld:
     display_name, namespace = name_parts
-    resource = redacted(resource, stays_valid=True)  # Global only shows what may hold keys, so it needs none
+    resource = redact_resource(
+        resource, stays_valid=True
+    )  # Global only shows what may hold keys, so it needs none
     labels = {**resource.labels, DISPLAY_NAME: display_name, ORIGIN: "zone", ZONE: zone}
     if namespace:  # an insight has that of its proxy, and Global computes the name from the labels
         labels[K8S_NAMESPACE] = namespace

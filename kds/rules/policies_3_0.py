@@ -54,7 +54,7 @@ def rewritten_policy(policy: Resource) -> Resource | Withheld:
     except _NoEqualForm as fault:
         return Withheld(policy.key, str(fault))
     new = replace(policy, spec=msgspec.convert(spec, KINDS[policy.kind].spec_type))
-    for path, reason in removed_forms.found(new):
+    for path, reason in removed_forms.find_removed_forms(new):
         return Withheld(policy.key, f"{path}: {reason}")
     return new
 

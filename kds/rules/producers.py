@@ -41,7 +41,7 @@ def only_zone(policy: Resource) -> str:
     return str((ref.tags or {}).get(ZONE_TAG, ""))
 
 
-def passed_on(policy: Resource, reader: Reader) -> Resource | Withheld:
+def forward_policy(policy: Resource, reader: Reader) -> Resource | Withheld:
     """A producer policy as other zones get it, or why they do not."""
     zone = policy.zone
     if not permissions_of(reader, zone).producer_policies:
@@ -65,11 +65,11 @@ def passed_on(policy: Resource, reader: Reader) -> Resource | Withheld:
 
 @lru_cache(maxsize=_CACHED_POLICIES)
 def _confined(policy: Resource) -> producers.Json:
-    return producers.confined(Meta(*policy.key, policy.labels), plain(policy.spec))
+    return producers.confine_spec(Meta(*policy.key, policy.labels), plain(policy.spec))
 
 
-def affected(before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
-    """The keys of the producer policies for which `passed_on` may have another result after a change of targets."""
+def affected_keys(before: View, after: View, changes: Changes) -> Iterator[ResourceKey]:
+    """The keys of the producer policies for which `forward_policy` may give another result after targets change."""
     zones: set[str] = set()
     for key in changes.keys:
         if key.kind in producers.TARGET_KINDS:

@@ -35,7 +35,7 @@ def changed_copies(rules: OutgoingRules, before: View, after: View, changes: Cha
     """What a change means for the receiver. changes: the differences between the views."""
     copies, removed, withheld = [], [], []
     for key in sorted(set(rules.affected(before, after, changes))):
-        was, now = converted(rules, key, before), converted(rules, key, after)
+        was, now = convert_source(rules, key, before), convert_source(rules, key, after)
         if isinstance(now, Resource) and now != was:
             copies.append(now)
         elif isinstance(now, Withheld) and now != was:
@@ -45,7 +45,7 @@ def changed_copies(rules: OutgoingRules, before: View, after: View, changes: Cha
     return Copies(tuple(copies), tuple(removed), tuple(withheld))
 
 
-def converted(rules: OutgoingRules, key: ResourceKey, view: View) -> Outgoing:
+def convert_source(rules: OutgoingRules, key: ResourceKey, view: View) -> Outgoing:
     """The copy of the source with that key."""
     resource = rules.sources.get(key, view)
     return rules.convert(resource, view) if resource is not None else None

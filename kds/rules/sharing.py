@@ -27,7 +27,7 @@ from mesh.view import Changes, View
 _WITH_ADDRESS = tuple(kind for kind, rows in zone_fields.FIELDS.items() if Rule.ADDRESS in rows.values())
 
 
-def passed_on(resource: Resource, reader: Reader, receiver: str) -> Resource | Withheld:
+def forward_resource(resource: Resource, reader: Reader, receiver: str) -> Resource | Withheld:
     """A resource of a zone as the zone `receiver` may get it, or why it does not."""
     zone = resource.zone
     permissions = permissions_of(reader, zone)
@@ -36,7 +36,7 @@ def passed_on(resource: Resource, reader: Reader, receiver: str) -> Resource | W
     if other := _other_source(resource, reader):
         return Withheld(resource.key, f"its copy would have the same name as that of {other}; rename it")
     if KINDS[resource.kind].is_policy:
-        return producers.passed_on(resource, reader)
+        return producers.forward_policy(resource, reader)
     for address in filter(is_local, zone_fields.values(resource, Rule.ADDRESS)):
         is_apart = _is_remote(reader, zone) or _is_remote(reader, receiver)
         if is_apart and not permissions.local_addresses:
@@ -48,7 +48,7 @@ def passed_on(resource: Resource, reader: Reader, receiver: str) -> Resource | W
     return zone_fields.for_other_zones(permitted)
 
 
-def held_back(reader: Reader, zone: str) -> Iterator[Withheld]:
+def list_withheld(reader: Reader, zone: str) -> Iterator[Withheld]:
     """What a zone offers to others and no other zone gets, with the reasons."""
     for kind in sorted(SHARED_KINDS - {"MeshService"}):  # those are many, and have no rule of their own
         for resource in filter(None, (reader.get(*key) for key in reader.lookup("by_zone", kind, zone))):
@@ -56,7 +56,7 @@ def held_back(reader: Reader, zone: str) -> Iterator[Withheld]:
                 KINDS[kind].is_policy and not producers.is_of_producer(resource)
             ):
                 continue
-            if isinstance(found := passed_on(resource, reader, zone), Withheld):
+            if isinstance(found := forward_resource(resource, reader, zone), Withheld):
                 yield found
             elif service := next(zone_fields.reserved_services(resource), ""):
                 reason = (
@@ -66,8 +66,8 @@ def held_back(reader: Reader, zone: str) -> Iterator[Withheld]:
 
 
 def affected(before: View, after: View, changes: Changes, receiver: str) -> Iterator[ResourceKey]:
-    """The keys of the resources for which `passed_on` may have another result after a change."""
-    yield from producers.affected(before, after, changes)
+    """The keys of the resources for which `forward_policy` may have another result after a change."""
+    yield from producers.affected_keys(before, after, changes)
     for key in changes.keys:
         if key.kind in SHARED_KINDS:
             for name in {copy_name(each) for each in (before.get(*key), after.get(*key)) if each is not None}:

@@ -121,7 +121,7 @@ def _suffix(kind: str) -> str:
 def _part(whole: Resource) -> Resource | None:
     if whole.kind != "Mesh":
         return inbound_part(whole)
-    fields = [path for path, _ in removed_forms.found(whole) if path not in _NOT_MISSED]
+    fields = [path for path, _ in removed_forms.find_removed_forms(whole) if path not in _NOT_MISSED]
     if not fields:
         return None
     reason = f"{', '.join(fields)}: Kuma 3.0 does not have this"

@@ -1,8 +1,8 @@
 """Who may set each label and field of a resource that a zone sends, and the checks that follow from it.
 
     stamped(copy, zone)          the copy as Global stores it: everything that names a zone names the sender
-    label_fault(copy)            why its labels are refused, or ""
-    name_fault(copy)             why its name is refused, or ""
+    label_error(copy)            why its labels are refused, or ""
+    name_error(copy)             why its name is refused, or ""
     values(resource, rule)       the values of the fields with a rule
     for_other_zones(resource)    without the entries that other zones must not get
 
@@ -22,7 +22,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.formats.dns_names import is_1123_label, label_key_faults
+from mesh.formats.dns_names import is_1123_label, label_key_errors
 from mesh.limits import NAME_CHARS_MAX
 from mesh.naming import copy_name, parse_service_tag
 from mesh.registry import policies_with
@@ -96,7 +96,7 @@ FIELDS: Mapping[str, Mapping[str, Rule]] = MappingProxyType(
 below its path. Zones can send no other kinds. A status is only shown: each zone computes its own."""
 
 
-def stamped(copy: Resource, zone: str) -> Resource:
+def stamp_copy(copy: Resource, zone: str) -> Resource:
     """The copy with the values that Global sets. zone: the authenticated name of the sender."""
     known = {ORIGIN: "zone", ZONE: zone, MESH: copy.mesh}
     labels = {**copy.labels, ORIGIN: "zone", ZONE: zone}
@@ -109,7 +109,7 @@ def stamped(copy: Resource, zone: str) -> Resource:
     return replace(copy, labels=labels, spec=_edited(copy.kind, spec, Rule.TAGS, in_zone))
 
 
-def label_fault(copy: Resource) -> str:
+def label_error(copy: Resource) -> str:
     """Why the labels of a copy are refused; "" if they are valid."""
     if len(copy.labels) > LABELS_MAX:
         return f"labels: has {len(copy.labels)}; at most {LABELS_MAX} are allowed"
@@ -126,10 +126,10 @@ def label_fault(copy: Resource) -> str:
 
 @lru_cache(maxsize=1024)
 def _is_label_key(key: str) -> bool:
-    return not any(label_key_faults(key))
+    return not any(label_key_errors(key))
 
 
-def name_fault(copy: Resource) -> str:
+def name_error(copy: Resource) -> str:
     """Why the name of a stamped copy is refused; "" if it is the one that Global computes."""
     if copy.name == copy_name(copy):
         return ""

@@ -74,7 +74,7 @@ def admit_document(
     before = reader or NoResources()
     previous = before.get(*decoded.key)
     # First, as all other checks take time. What is stored may be written again: a running proxy registers anew.
-    if (too_large := sizes.faults(decoded)) and not (previous and sizes.is_no_larger(decoded, previous)):
+    if (too_large := sizes.size_errors(decoded)) and not (previous and sizes.is_no_larger(decoded, previous)):
         return AdmissionResult(faults=too_large)
     # Clients cannot set the status: the control plane observes it.
     status = previous.status if previous is not None else None
@@ -82,12 +82,12 @@ def admit_document(
     if MESH.owns(resource) and resource.spec.compatibility is None:
         resource = _with_line(resource, previous, control_plane)
     try:
-        faults = [*_name_faults(decoded, control_plane), *labels.check(decoded, control_plane)]
+        faults = [*_name_errors(decoded, control_plane), *labels.check(decoded, control_plane)]
     except BadRequest as refused:
         return AdmissionResult(resource=resource, previous=previous, refusal=refused.detail, step="request")
     line = kuma_lines.line_of(resource, before, control_plane.compatibility)
     if line == "3.0" and not own:
-        faults += kuma_lines.faults(document, resource, previous)
+        faults += kuma_lines.validation_errors(document, resource, previous)
     step: Step = "document" if faults else "resource"
     if previous is not None and not faults:
         faults = labels.immutability(previous.labels, resource.labels)
@@ -126,8 +126,8 @@ def complete(resource: Resource, control_plane: ControlPlane, stored: Resource |
     resource = with_available_services(with_backend_settings(resource), stored)
     if control_plane.mode == "zone" and stored is not None and stored.zone in ("", control_plane.zone):
         resource = with_serving_kept(resource, stored)
-    resource = replace(resource, labels=labels.inherited(resource, stored, control_plane))
-    labelled = replace(resource, labels=labels.computed(resource, control_plane))
+    resource = replace(resource, labels=labels.inherit_labels(resource, stored, control_plane))
+    labelled = replace(resource, labels=labels.compute_labels(resource, control_plane))
     return with_zone(labelled, control_plane.zone) if control_plane.mode == "zone" else labelled
 
 
@@ -137,7 +137,7 @@ def _with_line(mesh: Resource[Mesh], previous: Resource | None, control_plane: C
     return replace(mesh, spec=msgspec.structs.replace(mesh.spec, compatibility=line))
 
 
-def _name_faults(resource: Resource, control_plane: ControlPlane) -> Iterator[FieldError]:
+def _name_errors(resource: Resource, control_plane: ControlPlane) -> Iterator[FieldError]:
     """On Global, a resource of a zone is named `<zone>.<name>`, which must not be too long either."""
     if control_plane.federated and len(f"{control_plane.zone}.{resource.name}") >= NAME_CHARS_MAX:
         yield FieldError("name", "the length of the name must be shorter")

@@ -50,7 +50,7 @@ def _rewritten(backend: Any, declared: type[Model] | None) -> Any:
         return _complete(backend)
     if declared is None or backend.conf is None:
         return backend
-    return msgspec.structs.replace(backend, conf=protobuf_json.normalized(declared, backend.conf))
+    return msgspec.structs.replace(backend, conf=protobuf_json.normalize(declared, backend.conf))
 
 
 def _complete(backend: Any) -> Any:

@@ -12,7 +12,7 @@ from typing import Any
 from mesh.admission.validation import NAMED_AS_LABELS
 from mesh.documents.codec import unknown_fields
 from mesh.errors import FieldError
-from mesh.formats.dns_names import label_1035_faults
+from mesh.formats.dns_names import label_1035_errors
 from mesh.kinds.mesh import MESH, KumaLine, Mesh
 from mesh.kinds.observability.meshmetric import MeshMetric
 from mesh.kinds.security.meshidentity import SpiffeId
@@ -51,7 +51,7 @@ def line_of(resource: Resource, reader: Reader, default: KumaLine) -> KumaLine:
     return default if mesh is None else mesh.spec.compatibility or "2.14"
 
 
-def faults(
+def validation_errors(
     document: Mapping[str, Any], resource: Resource, previous: Resource | None
 ) -> Iterator[FieldError]:
     """Why Kuma 3.0 refuses a decoded document. resource: as it will be stored."""
@@ -65,7 +65,7 @@ def faults(
                 f'labels["{label}"]', "is managed by the control plane and cannot be set here; remove it"
             )
     if resource.kind in NAMED_AS_LABELS and previous is None:
-        yield from (FieldError("name", fault) for fault in label_1035_faults(resource.name))
+        yield from (FieldError("name", fault) for fault in label_1035_errors(resource.name))
     if isinstance(resource.spec, MeshPassthrough):
         yield from _domains_without_port(resource.spec)
     for path in _changed_templates(resource, previous):

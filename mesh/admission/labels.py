@@ -4,7 +4,7 @@ A control plane labels what is written through it: its origin (`kuma.io/origin`,
 `kuma.io/zone`), mesh and environment.  KDS and policies rely on these labels, so three of
 them are immutable, and clients cannot set them to values of other control planes.
 
-`check` validates the labels as they were sent, `computed` returns those to store, and `immutability` compares
+`check` validates the labels as they were sent, `compute_labels` returns those to store, and `immutability` compares
 these with the labels of the stored resource. `mesh.admission.admit` calls them in this order.
 """
 
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from mesh.errors import BadRequest, FieldError
-from mesh.formats.dns_names import NOT_A_1035_LABEL, is_1035_label, label_key_faults, label_value_faults
+from mesh.formats.dns_names import NOT_A_1035_LABEL, is_1035_label, label_key_errors, label_value_errors
 from mesh.kinds.mesh import KumaLine
 from mesh.kinds.proxies.dataplane import DATAPLANE, Dataplane
 from mesh.registry import KINDS
@@ -121,13 +121,15 @@ def _location(resource: Resource, zone: str) -> Iterator[FieldError]:
 
 def _well_formed(labels: Mapping[str, str]) -> Iterator[FieldError]:
     for label in sorted(labels):
-        for fault in label_key_faults(label):
+        for fault in label_key_errors(label):
             yield FieldError(_field(label), fault)
-        for fault in label_value_faults(labels[label]):
+        for fault in label_value_errors(labels[label]):
             yield FieldError(_field(label), fault)
 
 
-def inherited(resource: Resource, stored: Resource | None, control_plane: ControlPlane) -> Mapping[str, str]:
+def inherit_labels(
+    resource: Resource, stored: Resource | None, control_plane: ControlPlane
+) -> Mapping[str, str]:
     """The labels of a document, and those that it cannot know.
 
     A zone that has left its Global may change the copies that it got from there, whose labels still have their origin
@@ -150,7 +152,7 @@ def inherited(resource: Resource, stored: Resource | None, control_plane: Contro
     )
 
 
-def computed(resource: Resource, control_plane: ControlPlane) -> dict[str, str]:
+def compute_labels(resource: Resource, control_plane: ControlPlane) -> dict[str, str]:
     """The labels to store: those of the resource, and those that the control plane adds."""
     kind = KINDS[resource.kind]
     labels = dict(resource.labels)

@@ -17,7 +17,7 @@ from mesh.limits import LIST_ITEMS_MAX, MAP_ENTRIES_MAX, RESOURCE_VALUES_MAX, RO
 from mesh.registry import KINDS
 from mesh.resource import Resource
 
-_FAULTS_MAX = 10
+_ERRORS_MAX = 10
 _SPLIT = "split it into several resources"
 
 LONG_LISTS: Mapping[str, int] = {
@@ -38,9 +38,9 @@ GENERATED = frozenset({"availableServices"})
 """The lists that the control plane fills in, whatever a document says."""
 
 
-def faults(resource: Resource) -> tuple[FieldError, ...]:
+def size_errors(resource: Resource) -> tuple[FieldError, ...]:
     """What is too large in a resource; () if nothing is."""
-    excess = islice(_excess(resource), _FAULTS_MAX)
+    excess = islice(_excess(resource), _ERRORS_MAX)
     return tuple(FieldError(field, reason) for field, _, reason in excess)
 
 

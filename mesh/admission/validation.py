@@ -12,7 +12,7 @@ from itertools import chain, islice
 
 from mesh import signing_secrets
 from mesh.errors import FieldError
-from mesh.formats.dns_names import is_1123_subdomain, label_1035_faults
+from mesh.formats.dns_names import is_1123_subdomain, label_1035_errors
 from mesh.kinds.security import secrets
 from mesh.kinds.security.accessrole import ACCESS_ROLE, AccessRole
 from mesh.limits import ERRORS_MAX, NAME_CHARS_MAX
@@ -37,7 +37,9 @@ def validate(resource: Resource, reader: Reader | None = None) -> list[FieldErro
     kind = KINDS[resource.kind]
     before = NoResources() if reader is None else reader
     found = chain(
-        _meta(resource, before), kind.validate(resource, before), signing_secrets.faults(resource, before)
+        _meta(resource, before),
+        kind.validate(resource, before),
+        signing_secrets.reference_errors(resource, before),
     )
     faults = list(islice(found, ERRORS_MAX))
     if reader is not None and kind.scope == "mesh" and reader.get("Mesh", "", resource.mesh) is None:
@@ -76,7 +78,7 @@ def warnings(resource: Resource) -> list[str]:
     """Deprecations in the resource, as sentences for its author."""
     found = []
     if resource.kind in NAMED_AS_LABELS:
-        faults = label_1035_faults(resource.name)
+        faults = label_1035_errors(resource.name)
         if faults:
             found.append(
                 f"Invalid {resource.kind} resource name: '{resource.name}'. It does not conform to the DNS "

@@ -170,9 +170,9 @@ def _typed(raw: bytes, kind: Kind) -> Resource:
 def _with_care(document: dict[str, Any], kind: Kind) -> Resource:
     """Decode a document in any spelling. Raise Invalid with all its faults."""
     if not kind.wrapped:
-        document = protobuf_json.normalized(kind.spec_type, document)
+        document = protobuf_json.normalize(kind.spec_type, document)
     document = _plain(document)
-    if found := _faults(document, kind):
+    if found := _validation_errors(document, kind):
         raise Invalid(found)
     try:
         return _typed(_encode(document), kind)
@@ -180,15 +180,15 @@ def _with_care(document: dict[str, Any], kind: Kind) -> Resource:
         raise Invalid([structural.from_msgspec(error, "spec" if kind.wrapped else "")]) from None
 
 
-def _faults(document: dict[str, Any], kind: Kind) -> list[FieldError]:
-    found = structural.faults(_HeadFields, document, "")
+def _validation_errors(document: dict[str, Any], kind: Kind) -> list[FieldError]:
+    found = structural.validation_errors(_HeadFields, document, "")
     if not kind.wrapped:
-        return found + structural.faults(kind.spec_type, document, "")
+        return found + structural.validation_errors(kind.spec_type, document, "")
     if "spec" not in document:
         return [*found, FieldError("spec", _without_spec(document, kind))]
-    found += structural.faults(kind.spec_type, document["spec"], "spec")
+    found += structural.validation_errors(kind.spec_type, document["spec"], "spec")
     if kind.status_type is not None and "status" in document:
-        found += structural.faults(kind.status_type, document["status"], "status")
+        found += structural.validation_errors(kind.status_type, document["status"], "status")
     return found
 
 
@@ -240,7 +240,7 @@ def unknown_fields(document: Mapping[str, Any]) -> list[str]:
         document = from_kubernetes(dict(document), kind)
     if not kind.wrapped:
         own = {key: value for key, value in document.items() if key not in {*_HEAD_NAMES, "status"}}
-        return structural.unknown_fields(kind.spec_type, protobuf_json.normalized(kind.spec_type, own), "")
+        return structural.unknown_fields(kind.spec_type, protobuf_json.normalize(kind.spec_type, own), "")
     beside = sorted(str(key) for key in document.keys() - _HEAD_NAMES - {"spec", "status", "snis"})
     return [*beside, *structural.unknown_fields(kind.spec_type, document.get("spec", {}), "spec")]
 

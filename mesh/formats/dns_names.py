@@ -55,19 +55,19 @@ def is_1123_subdomain(text: str) -> bool:
     return len(text) <= NAME_CHARS_MAX and _SUBDOMAIN_1123_RE.fullmatch(text) is not None
 
 
-def label_1035_faults(text: str) -> list[str]:
+def label_1035_errors(text: str) -> list[str]:
     """Reasons why `text` is not a DNS-1035 label; [] if it is one."""
     faults = [_too_long(LABEL_NAME_CHARS_MAX)] if len(text) > LABEL_NAME_CHARS_MAX else []
     return faults if _LABEL_1035_RE.fullmatch(text) else [*faults, NOT_A_1035_LABEL]
 
 
-def subdomain_faults(text: str) -> list[str]:
+def subdomain_errors(text: str) -> list[str]:
     """Reasons why `text` is not an RFC-1123 subdomain; [] if it is one."""
     faults = [_too_long(NAME_CHARS_MAX)] if len(text) > NAME_CHARS_MAX else []
     return faults if _SUBDOMAIN_1123_RE.fullmatch(text) else [*faults, NOT_A_SUBDOMAIN]
 
 
-def label_key_faults(key: str) -> Iterator[str]:
+def label_key_errors(key: str) -> Iterator[str]:
     """Faults of the key of a label: `[prefix/]name`."""
     prefix, slash, name = key.rpartition("/")
     if "/" in prefix:
@@ -79,7 +79,7 @@ def label_key_faults(key: str) -> Iterator[str]:
     if slash and not prefix:
         yield "prefix part must be non-empty"
     elif prefix:
-        for fault in subdomain_faults(prefix):
+        for fault in subdomain_errors(prefix):
             yield f"prefix part {fault}"
     if not name:
         yield "name part must be non-empty"
@@ -89,7 +89,7 @@ def label_key_faults(key: str) -> Iterator[str]:
         yield f"name part {_NOT_QUALIFIED}"
 
 
-def label_value_faults(value: str) -> Iterator[str]:
+def label_value_errors(value: str) -> Iterator[str]:
     """Faults of the value of a label."""
     if len(value) > LABEL_VALUE_CHARS_MAX:
         yield _too_long(LABEL_VALUE_CHARS_MAX)

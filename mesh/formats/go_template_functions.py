@@ -24,14 +24,14 @@ class TemplateError(ValueError):
     """A template that cannot be parsed, or that uses an unknown field, an absent label or a wrong value."""
 
 
-def limited(text: str) -> str:
+def check_length(text: str) -> str:
     """The text, unless it is too long for a name."""
     if len(text) > TEMPLATE_CHARS_MAX:
         raise TemplateError(f"template: the result is longer than {TEMPLATE_CHARS_MAX} characters")
     return text
 
 
-def printed(value: Any) -> str:
+def format_value(value: Any) -> str:
     """A value as an action prints it."""
     if value is None:
         return "<no value>"
@@ -48,15 +48,15 @@ def _print(*values: Any) -> str:
     text, before = "", ""
     for value in values:
         # Go separates operands when neither is a text.
-        text += " " * bool(text and not isinstance(value, str) and not isinstance(before, str)) + printed(
-            value
-        )
+        text += " " * bool(
+            text and not isinstance(value, str) and not isinstance(before, str)
+        ) + format_value(value)
         before = value
-    return limited(text)
+    return check_length(text)
 
 
 def _println(*values: Any) -> str:
-    return limited(" ".join(map(printed, values)) + "\n")
+    return check_length(" ".join(map(format_value, values)) + "\n")
 
 
 def _printf(form: Any, *values: Any) -> str:
@@ -77,8 +77,8 @@ def _printf(form: Any, *values: Any) -> str:
 
     text = _VERB.sub(replaced, _text("printf", form))
     if rest:
-        text += f"%!(EXTRA {', '.join(f'{_type(value)}={printed(value)}' for value in rest)})"
-    return limited(text)
+        text += f"%!(EXTRA {', '.join(f'{_type(value)}={format_value(value)}' for value in rest)})"
+    return check_length(text)
 
 
 def _formatted(verb: str, precision: str | None, value: Any, *, plus: bool) -> str:
@@ -86,7 +86,7 @@ def _formatted(verb: str, precision: str | None, value: Any, *, plus: bool) -> s
         text = value if precision is None else value[: int(precision or 0)]
         return json.dumps(text, ensure_ascii=False) if verb == "q" else text
     if verb == "v" or (verb == "t" and isinstance(value, bool)):
-        return printed(value)
+        return format_value(value)
     if verb == "T":
         return _type(value)
     if isinstance(value, int) and not isinstance(value, bool) and verb in "dxXob":
@@ -95,12 +95,12 @@ def _formatted(verb: str, precision: str | None, value: Any, *, plus: bool) -> s
         return ("+" if plus and value >= 0 else "") + format(value, f".{precision or 6}{verb}")
     if isinstance(value, str) and verb in "xX":
         return value.encode().hex() if verb == "x" else value.encode().hex().upper()
-    return f"%!{verb}({_type(value)}={printed(value)})"
+    return f"%!{verb}({_type(value)}={format_value(value)})"
 
 
 def _text(function: str, value: Any) -> str:
     if not isinstance(value, str):
-        raise TemplateError(f"template: {function} needs a string, not {printed(value)}")
+        raise TemplateError(f"template: {function} needs a string, not {format_value(value)}")
     return value
 
 
@@ -122,7 +122,7 @@ def _slice(text: Any, *positions: Any) -> str:
 
 def _position(value: Any, last: int) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= last:
-        raise TemplateError(f"template: index out of range: {printed(value)}")
+        raise TemplateError(f"template: index out of range: {format_value(value)}")
     return value
 
 
@@ -151,11 +151,11 @@ FUNCTIONS: Mapping[str, Callable[..., Any]] = MappingProxyType(
         "eq": _equal,
         "ge": lambda first, second: not _less(first, second),
         "gt": lambda first, second: _less(second, first),
-        "html": lambda *values: limited(
+        "html": lambda *values: check_length(
             html.escape(_print(*values)).replace("&quot;", "&#34;").replace("&#x27;", "&#39;")
         ),
         "index": _index,
-        "js": lambda *values: limited(json.dumps(_print(*values))[1:-1].replace("'", "\\'")),
+        "js": lambda *values: check_length(json.dumps(_print(*values))[1:-1].replace("'", "\\'")),
         "le": lambda first, second: not _less(second, first),
         "len": lambda text: len(_text("len", text).encode()),
         "lt": _less,
@@ -165,7 +165,7 @@ FUNCTIONS: Mapping[str, Callable[..., Any]] = MappingProxyType(
         "printf": _printf,
         "println": _println,
         "slice": _slice,
-        "urlquery": lambda *values: limited(quote_plus(_print(*values))),
+        "urlquery": lambda *values: check_length(quote_plus(_print(*values))),
     }
 )
 """By name. `and`, `or` and `label` depend on the template's scope."""

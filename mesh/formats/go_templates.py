@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
 
-from mesh.formats.go_template_functions import FUNCTIONS, TemplateError, limited, printed
+from mesh.formats.go_template_functions import FUNCTIONS, TemplateError, check_length, format_value
 from mesh.formats.go_template_tokens import Token, tokens_at
 from mesh.limits import TEMPLATE_CHARS_MAX
 
@@ -61,7 +61,7 @@ def parse(text: str) -> Template:
 
 
 def _joined(parts: tuple[_Part, ...], scope: _Scope) -> str:
-    return limited("".join(part if isinstance(part, str) else part(scope) for part in parts))
+    return check_length("".join(part if isinstance(part, str) else part(scope) for part in parts))
 
 
 class _Parser:
@@ -224,7 +224,9 @@ def _path(variable: str, names: list[str]) -> _Value:
         value = scope.dot if not variable else _ROOT if variable == "$" else scope.variables.get(variable)
         for name in names:
             if value is not _ROOT:
-                raise TemplateError(f"can't evaluate field {name}: {printed(value)[:60]!r} has no fields")
+                raise TemplateError(
+                    f"can't evaluate field {name}: {format_value(value)[:60]!r} has no fields"
+                )
             if name not in scope.fields:
                 known = ", ".join(f".{each}" for each in sorted(scope.fields))
                 raise TemplateError(f"unknown field .{name}; available fields: {known}")
@@ -241,7 +243,7 @@ def _shown(value: _Value) -> _Value:
         found = value(scope)
         if found is _ROOT:
             raise TemplateError("the dot is no text; name a field of it")
-        return printed(found)
+        return format_value(found)
 
     return show
 

@@ -1,7 +1,7 @@
 """Protobuf's JSON form, in which the flat kinds (Mesh, Dataplane, MeshGateway ...) may be written.
 
 It allows several spellings of one value: a number as a string, a member of an enumeration by its number, a field
-by its name in snake_case, bytes with line breaks, and null for the zero value. `normalized` rewrites them to the
+by its name in snake_case, bytes with line breaks, and null for the zero value. `normalize` rewrites them to the
 plain form that the declared types describe. What fits no type stays as it is, and `mesh.formats.structural`
 reports it.
 """
@@ -33,15 +33,15 @@ def may_vary(raw: bytes) -> bool:
     return _VARIANTS.search(raw) is not None
 
 
-def normalized(declared: Any, value: Any) -> Any:
+def normalize(declared: Any, value: Any) -> Any:
     """The JSON value in the plain form of a declared type. Unknown fields of objects are kept."""
     return _plain(_info(declared), value)
 
 
 def read(declared: type[_T], value: Any) -> _T:
     """The typed value of a JSON value. Raises Invalid with all its faults."""
-    plain = normalized(declared, value)
-    if found := structural.faults(declared, plain, ""):
+    plain = normalize(declared, value)
+    if found := structural.validation_errors(declared, plain, ""):
         raise Invalid(found)
     return msgspec.convert(plain, declared)
 

@@ -36,7 +36,7 @@ class Checked(NamedTuple):
     work: int = 0
 
 
-def fault(pattern: str) -> str:
+def pattern_error(pattern: str) -> str:
     """Return why RE2 does not compile a pattern, or why it exceeds a limit; "" if it is valid. Raises Overrun."""
     return check(pattern).fault
 
@@ -54,14 +54,14 @@ def check(pattern: str) -> Checked:
     return checked._replace(work=work)
 
 
-def matcher_fault(pattern: str) -> str:
+def matcher_error(pattern: str) -> str:
     """Return `fault` for the pattern of one of Envoy's matchers, which must not be empty either."""
-    return fault(pattern) if pattern else "must not be empty"
+    return pattern_error(pattern) if pattern else "must not be empty"
 
 
 def for_envoy(pattern: str) -> str:
     """Return the pattern for one of Envoy's matchers: itself if it is valid, otherwise NOTHING."""
-    return NOTHING if matcher_fault(pattern) else pattern
+    return NOTHING if matcher_error(pattern) else pattern
 
 
 def literal(text: str) -> str:
@@ -81,7 +81,7 @@ def substitution(text: str) -> str:
 
 def searcher(pattern: str) -> Callable[[str], bool]:
     """Return a function that tells in linear time whether a text contains a match. An invalid pattern has none."""
-    compiled = _compile(NOTHING if fault(pattern) else pattern)
+    compiled = _compile(NOTHING if pattern_error(pattern) else pattern)
     return lambda text: compiled.search(text) is not None
 
 

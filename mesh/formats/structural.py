@@ -30,7 +30,7 @@ _JSON_TYPES: tuple[tuple[type, str], ...] = (
 )
 
 
-def faults(declared: Any, value: Any, path: str) -> list[FieldError]:
+def validation_errors(declared: Any, value: Any, path: str) -> list[FieldError]:
     """All faults of the JSON value `value` against a declared type; [] if there are none."""
     found: list[FieldError] = []
     for error in _walk(_info(declared), value, path):

@@ -149,7 +149,9 @@ class _Mapping:
             return
         mappings = value if isinstance(value, list) else [value]
         if not all(isinstance(mapping, dict) for mapping in mappings):
-            raise _fault(event, "a merge key (<<) must have a mapping or a list of mappings as its value")
+            raise _yaml_error(
+                event, "a merge key (<<) must have a mapping or a list of mappings as its value"
+            )
         self._merged += mappings
 
     def _checked_key(self, event: yaml.NodeEvent, key: Any) -> Any:
@@ -157,9 +159,9 @@ class _Mapping:
             return _MERGE
         if not isinstance(key, str):
             shown = event.value[:80] if isinstance(event, yaml.ScalarEvent) else type(key).__name__
-            raise _fault(event, f"the key {shown!r} is not a string; put it in quotes")
+            raise _yaml_error(event, f"the key {shown!r} is not a string; put it in quotes")
         if key in self._fields:
-            raise _fault(event, f"duplicate key {key[:80]!r}")
+            raise _yaml_error(event, f"duplicate key {key[:80]!r}")
         return key
 
     def value(self) -> Any:
@@ -210,7 +212,7 @@ class _Composer:
     def _begin(self, event: yaml.CollectionStartEvent) -> None:
         is_list = isinstance(event, yaml.SequenceStartEvent)
         if event.tag not in (None, "!", _TAG + ("seq" if is_list else "map")):
-            raise _fault(event, f"the tag {event.tag[:80]!r} is not supported")
+            raise _yaml_error(event, f"the tag {event.tag[:80]!r} is not supported")
         self._count(event, 1, 1)
         if event.anchor is not None:
             self._anchors.pop(event.anchor, None)  # an anchor may be defined again
@@ -219,9 +221,9 @@ class _Composer:
     def _count(self, event: yaml.NodeEvent, size: int, height: int = 0) -> None:
         self._values += size
         if self._values > self._values_max:
-            raise _fault(event, f"the text has too many values; at most {self._values_max} are allowed")
+            raise _yaml_error(event, f"the text has too many values; at most {self._values_max} are allowed")
         if len(self._open) + height > DOCUMENT_DEPTH_MAX:
-            raise _fault(event, f"nested too deeply; at most {DOCUMENT_DEPTH_MAX} levels are allowed")
+            raise _yaml_error(event, f"nested too deeply; at most {DOCUMENT_DEPTH_MAX} levels are allowed")
 
     def _add(self, event: yaml.NodeEvent, done: _Anchored) -> None:
         """Add a complete value to its parent."""
@@ -239,11 +241,11 @@ class _Composer:
         if name not in self._anchors:
             inside = any(each.start.anchor == name for each in self._open)
             what = "refers to the value that contains it" if inside else "refers to an undefined anchor"
-            raise _fault(event, f"the alias *{name[:80]} {what}")
+            raise _yaml_error(event, f"the alias *{name[:80]} {what}")
         return self._anchors[name]
 
 
-def _fault(event: yaml.Event, reason: str) -> YamlError:
+def _yaml_error(event: yaml.Event, reason: str) -> YamlError:
     mark = event.start_mark
     return YamlError(reason, mark.line + 1, mark.column + 1) if mark else YamlError(reason)
 
@@ -259,7 +261,7 @@ def _scalar(event: yaml.ScalarEvent) -> Any:
     if tag == _TAG + "float" and type(value) is int:
         return float(value)
     if tag != _TAG + _TYPES.get(type(value), ""):
-        raise _fault(event, f"the tag {tag[:80]!r} is not supported here")
+        raise _yaml_error(event, f"the tag {tag[:80]!r} is not supported here")
     return value
 
 
@@ -276,12 +278,12 @@ def _plain(event: yaml.ScalarEvent, text: str) -> Any:
     if match := _INTEGER.fullmatch(text):
         return _integer(event, match)
     if _NOT_FINITE.fullmatch(text):
-        raise _fault(event, f"the number {text} cannot be represented in JSON")
+        raise _yaml_error(event, f"the number {text} cannot be represented in JSON")
     if not _FLOAT.fullmatch(text):
         return text
     number = float(text.replace("_", ""))
     if not math.isfinite(number):
-        raise _fault(event, f"the number {text[:80]} is too large")
+        raise _yaml_error(event, f"the number {text[:80]} is too large")
     return number
 
 
@@ -290,5 +292,5 @@ def _integer(event: yaml.ScalarEvent, match: re.Match[str]) -> Any:
     digits, base = next((part, base) for part, base in zip(written, _INTEGER_BASES, strict=True) if part)
     number = int(sign + (digits.replace("_", "") or "0"), base)
     if not -(2**63) <= number < 2**64:
-        raise _fault(event, "the number does not fit into 64 bits")
+        raise _yaml_error(event, "the number does not fit into 64 bits")
     return number

@@ -13,7 +13,7 @@ from mesh.health.proxies import ProxySummary
 from mesh.health.service_ports import problems_of
 from mesh.health.services import ServiceSummary
 from mesh.health.topology import Topology
-from mesh.health.trust import untrusted
+from mesh.health.trust import untrusted_domains
 from mesh.proxies.coverage import gap_of, has_issuing_identity
 from mesh.proxies.credential import Credential, credential_in
 from mesh.proxies.external_access import is_unreachable
@@ -67,7 +67,7 @@ def unenforced_policies(reader: Reader) -> Iterator[Diagnostic]:
 def untrusted_zones(reader: Reader, zone: str) -> Iterator[Diagnostic]:
     """The zones whose certificates other zones refuse. zone: the own one; "" on Global."""
     for mesh in reader.list("Mesh"):
-        for other, domain in untrusted(reader, mesh.name, zone):
+        for other, domain in untrusted_domains(reader, mesh.name, zone):
             message = (
                 f"has proxies in zone {other} whose CA is not trusted by {'this' if zone else 'every'} zone"
             )

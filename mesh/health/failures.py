@@ -27,7 +27,7 @@ def _suffix(key: ResourceKey) -> str:
     return hashlib.sha256("/".join(key).encode()).hexdigest()[:32]
 
 
-def recorded(reader: Reader) -> list[Failure]:
+def recorded_failures(reader: Reader) -> list[Failure]:
     """The failures of all records, also those that do not hold any more."""
     records = (reader.get(*key) for key in reader.lookup("failure_record"))
     return [failure for record in records if record and (failure := FAILURE.value_of(record))]
@@ -35,4 +35,4 @@ def recorded(reader: Reader) -> list[Failure]:
 
 def failures(reader: Reader) -> dict[ResourceKey, Failure]:
     """The present failures, by the key of their resource."""
-    return {failure.key: failure for failure in recorded(reader) if failure.holds(reader)}
+    return {failure.key: failure for failure in recorded_failures(reader) if failure.holds(reader)}

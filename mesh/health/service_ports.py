@@ -43,7 +43,7 @@ def problems_of(reader: Reader, dataplane: Resource) -> Iterator[tuple[str, str,
             )
 
 
-def warning(service: str, predicate: str, remedy: str) -> str:
+def format_warning(service: str, predicate: str, remedy: str) -> str:
     """One of the `problems_of` a Dataplane, for its author."""
     return f"{_PREFIX}{service} {predicate}; {remedy}"
 

@@ -21,7 +21,7 @@ from mesh.kinds.security import meshtls
 from mesh.kinds.security import meshtrafficpermission as permission
 from mesh.limits import ORDINARY_PORTS, SUBSTITUTE_BYTES_MAX
 from mesh.records.values import Failure, digest_of
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import DISPLAY_NAME, Resource, ResourceKey
 from mesh.view import Changes, View
@@ -70,7 +70,7 @@ def with_first_ports(proxy: Resource) -> Resource:
 
 def _can_be_recorded(resource: Resource) -> bool:
     """Records are small, and are not encrypted."""
-    is_secret = KINDS[resource.kind].admin_only or redacted(resource) != resource
+    is_secret = KINDS[resource.kind].admin_only or redact_resource(resource) != resource
     return not is_secret and len(encode_value(resource)) <= SUBSTITUTE_BYTES_MAX
 
 

@@ -12,7 +12,7 @@ from mesh.reader import Reader
 from mesh.resource import Resource
 
 
-def untrusted(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, str]]:
+def untrusted_domains(reader: Reader, mesh: str, own_zone: str) -> Iterator[tuple[str, str]]:
     """(zone, trust domain) of the proxies whose certificates another zone refuses. own_zone: "" on Global.
 
     None during a transition, which writes the MeshTrusts itself.

@@ -134,7 +134,7 @@ Validator = Callable[[Resource[SpecT], Reader], Iterable[FieldError]]
 Warner = Callable[[Resource[SpecT]], Iterable[str]]
 
 
-def no_faults(resource: Resource, reader: Reader) -> Iterable[FieldError]:
+def no_errors(resource: Resource, reader: Reader) -> Iterable[FieldError]:
     return ()
 
 
@@ -179,7 +179,7 @@ class Kind(Generic[SpecT]):
     holds_credentials: bool = False
     is_destination: bool = False
     has_insight: str = ""
-    validate: Validator[SpecT] = no_faults
+    validate: Validator[SpecT] = no_errors
     warn: Warner[SpecT] = no_warnings
     pattern_warnings: Warner[SpecT] = no_warnings
     description: str = ""

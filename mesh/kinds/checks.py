@@ -70,7 +70,7 @@ def address(path: str, text: str) -> Errors:
         yield FieldError(path, NOT_IP_OR_NAME)
 
 
-def protocol_fault(text: str) -> str:
+def protocol_error(text: str) -> str:
     """Why the application of an inbound cannot speak this protocol; "" if it can. Case does not matter."""
     if text.lower() in (*PROTOCOLS, *_OTHER_PROTOCOLS):
         return ""
@@ -122,7 +122,7 @@ def is_base64(text: str) -> bool:
     return True
 
 
-def quoted(names: Iterable[str]) -> str:
+def quote(names: Iterable[str]) -> str:
     return ", ".join(f'"{name}"' for name in names)
 
 
@@ -133,7 +133,7 @@ def warn_of_server_names(resource: Resource) -> Iterable[str]:
     ports = (match,) if match is not None else spec.ports
     for port in ports:
         section = section_of(getattr(port, "name", None), port.port)
-        fault = _label_fault(resource.display_name)
+        fault = _label_error(resource.display_name)
         if fault:
             yield (
                 f'Invalid {resource.kind} SNI (port "{section}"): name "{resource.display_name}" does not '
@@ -141,7 +141,7 @@ def warn_of_server_names(resource: Resource) -> Iterable[str]:
             )
 
 
-def _label_fault(name: str) -> str:
+def _label_error(name: str) -> str:
     if "." in name:
         return "must not contain dots"
     if len(name) > LABEL_NAME_CHARS_MAX:

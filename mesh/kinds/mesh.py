@@ -207,9 +207,9 @@ def validate(resource: Resource[Mesh], reader: Reader) -> Errors:
     if mesh.mtls is not None:
         yield from _mtls(mesh.mtls)
     if mesh.logging is not None:
-        yield from mesh_backends.logging(mesh.logging)
+        yield from mesh_backends.check_logging(mesh.logging)
     if mesh.tracing is not None:
-        yield from mesh_backends.tracing(mesh.tracing)
+        yield from mesh_backends.check_tracing(mesh.tracing)
     if mesh.metrics is not None:
         yield from mesh_backends.metrics(mesh.metrics)
     if mesh.constraints is not None:
@@ -228,7 +228,7 @@ def _mtls(mtls: Mtls) -> Errors:
         yield FieldError("mtls.backends", f"cannot have more than {_BACKENDS_MAX} backends")
     yield from mesh_backends.names("mtls.backends", mtls.backends, required=False)
     message = "has to be set to one of the backends in the mesh"
-    yield from mesh_backends.chosen("mtls.enabledBackend", mtls.enabled_backend, mtls.backends, message)
+    yield from mesh_backends.check_chosen("mtls.enabledBackend", mtls.enabled_backend, mtls.backends, message)
     for position, backend in enumerate(mtls.backends):
         yield from _ca(f"mtls.backends[{position}]", backend)
 

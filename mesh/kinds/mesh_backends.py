@@ -146,7 +146,7 @@ def names(path: str, backends: Sequence[_Backend], *, required: bool = True) -> 
         seen.add(backend.name)
 
 
-def chosen(path: str, name: str, backends: Sequence[_Backend], message: str) -> Errors:
+def check_chosen(path: str, name: str, backends: Sequence[_Backend], message: str) -> Errors:
     """Check that the backend that a mesh names is one of its backends."""
     if name and name not in {backend.name for backend in backends}:
         yield FieldError(path, message)
@@ -154,11 +154,11 @@ def chosen(path: str, name: str, backends: Sequence[_Backend], message: str) -> 
 
 def _types(path: str, backend: _Backend, known: Sequence[str]) -> Errors:
     if backend.type not in known:
-        message = f"unknown backend type. Available backends: {checks.quoted(known)}"
+        message = f"unknown backend type. Available backends: {checks.quote(known)}"
         yield FieldError(f"{path}.type", message)
 
 
-def logging(conf: Logging) -> Errors:
+def check_logging(conf: Logging) -> Errors:
     yield from names("logging.backends", conf.backends)
     for position, backend in enumerate(conf.backends):
         path = f"logging.backends[{position}]"
@@ -168,7 +168,7 @@ def logging(conf: Logging) -> Errors:
         elif backend.type == "file":
             yield from _file_logging(f"{path}.config", backend.conf)
     message = "has to be set to one of the logging backend in mesh"
-    yield from chosen("logging.defaultBackend", conf.default_backend, conf.backends, message)
+    yield from check_chosen("logging.defaultBackend", conf.default_backend, conf.backends, message)
 
 
 def _tcp_logging(path: str, conf: Conf | None) -> Errors:
@@ -195,7 +195,7 @@ def _is_host_port(address: str) -> bool:
     return bool(host) and not bare and port.isdecimal() and checks.is_port(int(port[:6]))
 
 
-def tracing(conf: Tracing) -> Errors:
+def check_tracing(conf: Tracing) -> Errors:
     yield from names("tracing.backends", conf.backends)
     for position, backend in enumerate(conf.backends):
         path = f"tracing.backends[{position}]"
@@ -208,7 +208,7 @@ def tracing(conf: Tracing) -> Errors:
         elif backend.type == "datadog":
             yield from _datadog(f"{path}.config", backend.conf)
     message = "has to be set to one of the tracing backend in mesh"
-    yield from chosen("tracing.defaultBackend", conf.default_backend, conf.backends, message)
+    yield from check_chosen("tracing.defaultBackend", conf.default_backend, conf.backends, message)
 
 
 def _zipkin(path: str, conf: Conf | None) -> Errors:
@@ -251,7 +251,7 @@ def metrics(conf: Metrics) -> Errors:
         if backend.type == "prometheus":
             yield from prometheus(f"{path}.conf", backend.conf)
     message = "has to be set to one of the backends in the mesh"
-    yield from chosen("metrics.enabledBackend", conf.enabled_backend, conf.backends, message)
+    yield from check_chosen("metrics.enabledBackend", conf.enabled_backend, conf.backends, message)
 
 
 def prometheus(path: str, conf: Conf | None) -> Errors:
@@ -264,7 +264,7 @@ def prometheus(path: str, conf: Conf | None) -> Errors:
         same = "disabled" if settings.skip_mtls else "activeMTLSBackend"
         if settings.tls.mode != same:
             yield FieldError(path, "skipMTLS and tls configuration cannot be defined together")
-    if settings.envoy is not None and (fault := regexes.fault(settings.envoy.filter_regex)):
+    if settings.envoy is not None and (fault := regexes.pattern_error(settings.envoy.filter_regex)):
         yield FieldError(f"{path}.envoy.filterRegex", f"provided regexp isn't correct: {fault}")
     seen: set[str] = set()
     for position, application in enumerate(settings.aggregate):

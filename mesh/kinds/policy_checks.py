@@ -165,7 +165,7 @@ def matches(given: Sequence[Match] | None, path: str) -> Errors:
 
 def identity(spiffe: SpiffeIDMatch | None, sni: SNIMatch | None, path: str) -> Errors:
     """Check a client identity and a server name."""
-    if spiffe is not None and (fault := _spiffe_fault(spiffe.value, spiffe.type)):
+    if spiffe is not None and (fault := _spiffe_error(spiffe.value, spiffe.type)):
         yield FieldError(f"{path}.spiffeID", f"must be a valid Spiffe ID: {fault}")
     if sni is not None and not sni.value:
         yield FieldError(f"{path}.sni.value", MUST_BE_SET)
@@ -177,7 +177,7 @@ _TRUST_DOMAIN = re.compile(r"[a-z0-9._-]+")
 _SPIFFE_SEGMENT = re.compile(r"[a-zA-Z0-9._-]+")
 
 
-def _spiffe_fault(value: str, kind: str) -> str:
+def _spiffe_error(value: str, kind: str) -> str:
     """The fault of a SPIFFE ID, or of the prefix of one; empty if there is none."""
     if not value:
         return "cannot be empty"
@@ -326,7 +326,7 @@ def unusable_pattern(
     path: str, pattern: str, consequence: str = "so this condition never matches"
 ) -> Iterator[str]:
     """Yield a warning if Envoy cannot use a pattern."""
-    if fault := regexes.matcher_fault(pattern):
+    if fault := regexes.matcher_error(pattern):
         yield f"{path}: invalid regular expression ({fault}), {consequence}; {regexes.REMEDY}"
 
 

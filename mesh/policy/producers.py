@@ -1,7 +1,7 @@
 """Producer policies, the only policies of a zone that apply in other zones, and their confinement to its services.
 
 A producer configures how others call the services in its own namespace. Role and namespace are labels that the zone
-sets; only the zone label is authenticated. So `confined` rewrites every reference to labels that include that zone.
+sets; only the zone label is authenticated. So `confine_spec` rewrites every reference to labels that include that zone.
 Such a reference cannot match a service of another zone or a service known by tags, now or later.
 
 Global applies this before it passes a policy on (kds/rules/producers.py). The receiving zone applies it again when it
@@ -30,7 +30,7 @@ class NotConfined(ValueError):
     """A policy could affect more than the calls to its zone's services. The message names the field."""
 
 
-def confined(policy: Meta, spec: Mapping[str, Any]) -> Json:
+def confine_spec(policy: Meta, spec: Mapping[str, Any]) -> Json:
     """The spec (JSON values) of a producer policy as other zones may apply it. Applying it twice changes nothing.
 
     Raises NotConfined.

@@ -15,7 +15,7 @@ from mesh.kinds.security.meshtls import KIND as MESH_TLS
 from mesh.policy.matching.proxy import item_of
 from mesh.policy.merging.inbound import inbound_rules
 from mesh.policy.precedence import sort_policies
-from mesh.proxies.identity import selecting, spiffe_id
+from mesh.proxies.identity import identities_selecting, spiffe_id
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -30,7 +30,7 @@ class Gap(NamedTuple):
 def intended_identity(reader: Reader, dataplane: Resource, *, on_global: bool = False) -> Resource | None:
     """The MeshIdentity that gives a proxy its certificate once it is ready. on_global: the reader has the resources
     of all zones."""
-    for identity in selecting(reader, dataplane):
+    for identity in identities_selecting(reader, dataplane):
         is_elsewhere = on_global and identity.origin == "zone" and identity.zone != dataplane.zone
         if identity.spec.provider is not None and not is_elsewhere:
             return identity

@@ -32,7 +32,7 @@ def stand_in(reader: Reader, mesh: str, zone: str, service: str) -> str:
     return next((each.name for each in found if each is not None and each.zone in ("", zone)), "")
 
 
-def opened_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:
+def services_open_to(reader: Reader, mesh: str, services: Iterable[str]) -> tuple[str, ...]:
     """The sorted names of the external services whose labels name one of a proxy's services."""
     found = (
         reader.lookup("by_label", "MeshExternalService", mesh, DIRECT_FROM + each, "true")

@@ -25,11 +25,11 @@ ID_CHARS_MAX = 2048
 
 def identity_for(reader: Reader, dataplane: Resource) -> Resource | None:
     """The first MeshIdentity that selects a proxy and is in use; without one, the first that has a provider."""
-    found = [each for each in selecting(reader, dataplane) if each.spec.provider is not None]
+    found = [each for each in identities_selecting(reader, dataplane) if each.spec.provider is not None]
     return next(filter(is_in_use, found), found[0] if found else None)
 
 
-def selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
+def identities_selecting(reader: Reader, dataplane: Resource) -> list[Resource]:
     """The MeshIdentities that select a proxy: those with the most labels first, then by name."""
     found = [
         (-len(labels), identity.name, identity)
@@ -61,7 +61,11 @@ def is_in_use(identity: Resource[MeshIdentity]) -> bool:
 def announced_ids(reader: Reader, dataplane: Resource, zone: str) -> tuple[str, ...]:
     """The SPIFFE IDs that a proxy may present, sorted. An identity without provider only adds its ID here, so that
     clients know it before the proxy changes to it."""
-    found = (each for each in selecting(reader, dataplane) if each.spec.provider is None or is_in_use(each))
+    found = (
+        each
+        for each in identities_selecting(reader, dataplane)
+        if each.spec.provider is None or is_in_use(each)
+    )
     return tuple(sorted({valid_id(each, dataplane, zone) for each in found} - {""}))
 
 

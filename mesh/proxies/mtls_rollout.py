@@ -36,7 +36,7 @@ OFF, SENDS_PLAIN, PERMISSIVE, SENDS_TLS, STRICT = range(5)
 def step_of(reader: HasRecords, mesh: str) -> int | None:
     """The step at which the proxies of a mesh are; None if the mode of the Mesh applies."""
     record = MTLS_STEP.stored(reader, mesh)
-    return None if record is None else recorded(record)
+    return None if record is None else recorded_step(record)
 
 
 def token_of(reader: HasRecords, mesh: str) -> str:
@@ -45,7 +45,7 @@ def token_of(reader: HasRecords, mesh: str) -> str:
     return "" if record is None or resource is None else f"mtls-{record.version}-{resource.version}"
 
 
-def recorded(record: Resource) -> int:
+def recorded_step(record: Resource) -> int:
     """The step in a record."""
     return SENDS_TLS if MTLS_STEP.value_of(record) == SENDS_TLS else SENDS_PLAIN
 

@@ -89,7 +89,7 @@ def outline(proxy: Resource) -> dict[str, Any]:
     return to_document(replace(proxy, spec=changed(proxy.spec, networking=networking)))
 
 
-def claimed(dataplane: Resource) -> Iterator[tuple[str, dict[str, str]]]:
+def claimed_labels(dataplane: Resource) -> Iterator[tuple[str, dict[str, str]]]:
     """(path, contents) of the labels and of each set of tags, without those that need no token."""
     for path, parent, key in fields_of(outline(dataplane), Rule.TAGS):
         free = LABELS if key == "labels" else TAGS

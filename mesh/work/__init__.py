@@ -1,6 +1,6 @@
 """Counted budgets of work: no input can keep a function busy for long (ADR 68).
 
-`metered(meter, function, ...)` runs a function under a budget. Loops whose cost grows faster than their input call
+`run_metered(meter, function, ...)` runs a function under a budget. Loops whose cost grows faster than their input call
 `spend`, which raises Overrun when the budget is used up. One unit is about a microsecond on a current processor, but it
 is counted, not measured: the same input gives the same result on every replica, however busy its machine is.
 """
@@ -50,7 +50,7 @@ def spend(units: int) -> None:
         meter.spend(units)
 
 
-def metered(meter: Meter, function: Callable[..., R], *args: Any) -> R:
+def run_metered(meter: Meter, function: Callable[..., R], *args: Any) -> R:
     """Call a function under a budget. Raises Overrun.
 
     The watchdog may interrupt the function at any point, so it must not change state that outlives it.

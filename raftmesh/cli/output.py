@@ -71,7 +71,7 @@ def is_terminal(stream: TextIO) -> bool:
     return stream.isatty()
 
 
-def styled(text: str, colour: str, stream: TextIO | None = None) -> str:
+def style_text(text: str, colour: str, stream: TextIO | None = None) -> str:
     """Return printable text for `write_raw`, in one of click's colours if the stream (standard output) shows them."""
     has_colours = (
         is_terminal(stream or sys.stdout)
@@ -84,12 +84,12 @@ def styled(text: str, colour: str, stream: TextIO | None = None) -> str:
 
 def print_coloured(line: str) -> None:
     """Print a line of a plan or a diff, coloured by its first word."""
-    write_raw(styled(line, _COLOURS.get(line.lstrip().partition(" ")[0], "")) + "\n")
+    write_raw(style_text(line, _COLOURS.get(line.lstrip().partition(" ")[0], "")) + "\n")
 
 
 def warn(message: str) -> None:
     """Print a warning to standard error, in colour at a terminal."""
-    write_raw(styled(f"Warning: {message}", "yellow", sys.stderr) + "\n", sys.stderr)
+    write_raw(style_text(f"Warning: {message}", "yellow", sys.stderr) + "\n", sys.stderr)
 
 
 def render(document: Any, output: str) -> str:
@@ -118,7 +118,7 @@ def narration(output: str) -> contextlib.AbstractContextManager[object]:
     return contextlib.redirect_stdout(sys.stderr if output in _DOCUMENT_FORMATS else sys.stdout)
 
 
-def confirmed(yes: bool) -> bool:
+def confirm_write(yes: bool) -> bool:
     """Return whether to write: by --yes, or by the reply to a question on a terminal."""
     if yes:
         return True

@@ -24,7 +24,7 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return text
 
 
-def fitted(columns: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str]) -> str:
+def fit_table(columns: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str]) -> str:
     """A table whose lines fit `width` characters: columns of `spare` are dropped, the first ones first, until they do.
 
     If that is not enough, the longest column is cut. The last lines name the dropped columns.

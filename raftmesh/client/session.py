@@ -22,7 +22,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 import msgspec
 
 from cp.limits import PAGE_SIZE_MAX
-from cp.net.api_response import Answer, AnswerTooLarge
+from cp.net.api_response import ApiResponse, ResponseTooLarge
 from cp.net.headers import INDEX_HEADER, MIN_INDEX_HEADER, REQUEST_ID_HEADER
 from mesh.formats.urls import is_confidential
 from raftmesh.client.contexts import ControlPlane
@@ -96,7 +96,7 @@ class Session:
         params: Mapping[str, str] | None = None,
         headers: Mapping[str, str] | None = None,
         missing_ok: bool = False,
-    ) -> Answer:
+    ) -> ApiResponse:
         """Send any request of the API, with `body` as JSON, and return the status, decoded body and headers.
 
         A 304 counts as success; with `missing_ok`, a 404 does too.
@@ -151,12 +151,12 @@ class Session:
             Unreachable: No replica responded, or the connection broke while the body was read.
         """
 
-        def receive(response: Response) -> Response | Answer:
+        def receive(response: Response) -> Response | ApiResponse:
             return response if response.status == 200 else response.read()
 
         request = self._request("GET", path, params or {}, {}, None)
         response = self._with_failover(request, receive, self._timeout_s if silence_s is None else silence_s)
-        if isinstance(response, Answer):
+        if isinstance(response, ApiResponse):
             raise self._error(response)
         with contextlib.closing(response):
             try:
@@ -191,11 +191,11 @@ class Session:
         silence_s: float | None,
         *,
         is_write: bool = False,
-    ) -> T | Answer:
+    ) -> T | ApiResponse:
         """Return what `receive` reads from the first replica that serves the request, else the last 5xx response."""
         path = request.url.partition("?")[0]
         failures: list[str] = []
-        unavailable: Answer | None = None
+        unavailable: ApiResponse | None = None
         may_be_applied = False
         for address in tuple(self._addresses):
             if may_be_applied:
@@ -208,10 +208,10 @@ class Session:
                 if response.status not in TRY_ANOTHER and (response.status < 300 or not may_be_applied):
                     received = receive(response)
                     self._addresses.sort(key=lambda each: each != address)
-                    self._index = max(self._index, Answer(response.status, None, response.headers).index)
+                    self._index = max(self._index, ApiResponse(response.status, None, response.headers).index)
                     return received
                 unavailable = response.read()
-            except AnswerTooLarge as error:
+            except ResponseTooLarge as error:
                 raise Error(f"{error}; use --size and --offset") from None
             except RequestFailed as error:
                 failures.append(f"{address}: {error}")
@@ -261,7 +261,7 @@ class Session:
         url, token, problem = local_access(address, self._tls, self._timeout_s)
         return _Target(url, headers | ({"Authorization": f"Bearer {token}"} if token else {}), problem)
 
-    def _error(self, answer: Answer) -> ApiError:
+    def _error(self, answer: ApiResponse) -> ApiError:
         """Return the error for a response; with the remedy, if access was denied for lack of the local token."""
         error = api_error(answer.status, answer.body)
         if self._target.problem and answer.status in (401, 403):

@@ -17,7 +17,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
 from cp.auth.login.local_token import LocalAccess, find_token
-from cp.net.api_response import CONNECT_S, READ_BYTES, Answer, certificate_problem, check_size, decoded_body
+from cp.net.api_response import (
+    CONNECT_S,
+    READ_BYTES,
+    ApiResponse,
+    certificate_problem,
+    check_size,
+    decoded_body,
+)
 
 if TYPE_CHECKING:
     from urllib3 import HTTPResponse
@@ -83,14 +90,14 @@ class Response:
                 return
             yield chunk
 
-    def read(self) -> Answer:
-        """Read and decode the whole body. Raises RequestFailed or AnswerTooLarge."""
+    def read(self) -> ApiResponse:
+        """Read and decode the whole body. Raises RequestFailed or ResponseTooLarge."""
         content = bytearray()
         with contextlib.closing(self):
             for chunk in self.chunks():
                 content += chunk
                 check_size(content)
-        return Answer(self.status, decoded_body(content), self.headers)
+        return ApiResponse(self.status, decoded_body(content), self.headers)
 
     def close(self) -> None:
         """Close the connection."""

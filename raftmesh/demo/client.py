@@ -12,7 +12,7 @@ import aiohttp
 
 from cp.auth.login.local_token import find_token
 from cp.net.api_client import FAILURES, ApiClient
-from cp.net.api_response import Answer
+from cp.net.api_response import ApiResponse
 from cp.net.headers import REQUEST_ID_HEADER
 
 TIMEOUT_S = 10.0
@@ -48,8 +48,8 @@ class Api:
         path: str,
         document: Mapping[str, Any] | None = None,
         headers: Mapping[str, str] | None = None,
-    ) -> Answer:
-        async def send() -> Answer:
+    ) -> ApiResponse:
+        async def send() -> ApiResponse:
             sent = {**self._credentials.get(replica, {}), **(headers or {})}
             return await self._client.ask(method, replica + path, body=document, headers=sent)
 

@@ -76,21 +76,21 @@ class Changes:
 
     async def faults(self, replica: Replica) -> list[str]:
         """What the history of a zone's replica has wrong."""
-        return faults_in(await history(self.api, replica), self.written)
+        return violations_in(await history(self.api, replica), self.written)
 
 
-def faults_in(events: Sequence[Mapping[str, Any]], written: int) -> list[str]:
+def violations_in(events: Sequence[Mapping[str, Any]], written: int) -> list[str]:
     """One line for each kind of fault in the events of a zone. written: the number of changes on Global."""
     puts = Counter(number_of(event["resource"]) for event in events if _is_counted(event))
     found: dict[str, list[Any]] = {
         "lost": sorted(set(range(written)) - set(puts)),
         "doubled": sorted(number for number, times in puts.items() if times > 1),
-        "deleted": deleted(events),
+        "deleted": deleted_resources(events),
     }
     return [f"{len(each)} {what}: {each[:5]}" for what, each in found.items() if each]
 
 
-def deleted(events: Iterable[Mapping[str, Any]]) -> list[str]:
+def deleted_resources(events: Iterable[Mapping[str, Any]]) -> list[str]:
     """The lasting resources that were deleted."""
     return [f"{e['type']} {e['name']}" for e in events if e["op"] == "delete" and e["type"] in LASTING]
 

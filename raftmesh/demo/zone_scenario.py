@@ -15,7 +15,7 @@ from raftmesh.demo.cluster import Cluster, Replica
 from raftmesh.demo.proxies import MESH
 from raftmesh.demo.scenario import ScenarioFailed, until
 from raftmesh.demo.traffic import Traffic
-from raftmesh.demo.zone_changes import POLICIES, Changes, deleted, history
+from raftmesh.demo.zone_changes import POLICIES, Changes, deleted_resources, history
 from raftmesh.demo.zones import LocalZone, LocalZones
 
 AWAY_S = 5.0  # how long traffic is watched while Global is away
@@ -123,7 +123,7 @@ class ZoneScenario:
         for zone in self._mesh.zones:
             if faults := await self._changes.faults(zone.cluster.running_replicas()[0]):
                 raise ScenarioFailed(f"{zone.name}: {'; '.join(faults)}")
-        if gone := deleted(await history(self._api, self._mesh.issuer())):
+        if gone := deleted_resources(await history(self._api, self._mesh.issuer())):
             raise ScenarioFailed(f"Global: deleted {', '.join(gone[:5])}")
         self._say(
             f"all {self._changes.written:,} changes are in the log of each zone once; nothing was deleted"
@@ -133,7 +133,7 @@ class ZoneScenario:
 
     async def linked(self) -> bool:
         """Whether Global says that all zones are connected."""
-        return await linked(self._api, self._mesh)
+        return await all_zones_connected(self._api, self._mesh)
 
     async def _have_all(self) -> bool:
         found = [await self._changes.has_all(zone.cluster.running_replicas()[0]) for zone in self._mesh.zones]
@@ -164,7 +164,7 @@ class ZoneScenario:
             raise ScenarioFailed(f"{tally.failed} of {total} requests failed, the last: {tally.failures[-1]}")
 
 
-async def linked(api: Api, mesh: LocalZones) -> bool:
+async def all_zones_connected(api: Api, mesh: LocalZones) -> bool:
     """Whether Global says that all zones are connected."""
     running = mesh.global_.running_replicas()
     if len(running) < len(mesh.global_.replicas):

@@ -62,7 +62,7 @@ class GroupCommit:
         self._closed = False
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """Why this replica should not lead: its disk is full or stalls. "" if neither is the case."""
         if self.full or self.under_way is None:
             return self.full

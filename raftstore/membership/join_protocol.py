@@ -44,7 +44,7 @@ VALID_S_MAX = 7 * 24 * 3600
 MESSAGE_BYTES_MAX = 64 * 1024
 
 
-class BadAnswer(StoreError):
+class BadResponse(StoreError):
     """The response is not from the token's cluster."""
 
 
@@ -122,23 +122,23 @@ def sealed_request(token: Token, node_id: str, address: str, csr: str) -> dict[s
     return _sealed(token.key, request)
 
 
-def check_answer(
+def check_response(
     token: Token, node_id: str, key: ec.EllipticCurvePrivateKey, answer: Mapping[str, Any]
 ) -> tuple[bytes, bytes, dict[str, str]]:
-    """(ca.pem, certificate, voters: id -> address) of a valid response. Raises BadAnswer."""
+    """(ca.pem, certificate, voters: id -> address) of a valid response. Raises BadResponse."""
     if not _is_sealed(token.key, answer):
-        raise BadAnswer("the response is not from the join token's cluster: do not trust that address")
+        raise BadResponse("the response is not from the join token's cluster: do not trust that address")
     try:
         ca, certificate = str(answer["ca"]).encode(), str(answer["certificate"]).encode()
         voters = {str(k): str(v) for k, v in dict(answer["voters"]).items()}
         authorities = x509.load_pem_x509_certificates(ca)
         leaf = x509.load_pem_x509_certificate(certificate)
     except (KeyError, ValueError, TypeError) as error:
-        raise BadAnswer(f"the response cannot be read ({error!r})") from error
+        raise BadResponse(f"the response cannot be read ({error!r})") from error
     if _fingerprint(authorities[0]) != token.cluster_id:
-        raise BadAnswer("the CA in the response is not the join token's: do not trust that address")
+        raise BadResponse("the CA in the response is not the join token's: do not trust that address")
     if leaf.public_key() != key.public_key() or not any(_signed_by(leaf, one) for one in authorities):
-        raise BadAnswer(f"the certificate in the response is not issued by that CA for {node_id}")
+        raise BadResponse(f"the certificate in the response is not issued by that CA for {node_id}")
     return ca, certificate, voters
 
 
@@ -193,7 +193,7 @@ def sign(tls_dir: str, request: Mapping[str, Any], node_id: str) -> tuple[str, s
     return (directory / CA_CERT).read_text(), certificate.decode()
 
 
-def make_answer(
+def make_response(
     grant: Grant, ca: str, certificate: str, voters: Mapping[str, str], settings: str = ""
 ) -> dict[str, Any]:
     """settings: text that the new replica gets, authenticated like the rest, but not encrypted."""

@@ -109,7 +109,7 @@ class Joining:
             await self._membership.add(
                 node_id, address, voter=grant.voter, replaces=grant.replaces, others=others, wait=False
             )
-        return json.dumps(join_protocol.make_answer(grant, ca, certificate, voters, self._settings))
+        return json.dumps(join_protocol.make_response(grant, ca, certificate, voters, self._settings))
 
     def _refuse_known(self, node_id: str) -> None:
         """A token admits a new replica; it must not create a second one with the name of an existing member."""

@@ -160,7 +160,7 @@ class Link(asyncio.Protocol):
     def _take(self, value: Value) -> bool:
         """Deliver one value. Returns False if the link was closed because of it."""
         if self.peer is None:
-            fault = self._owner.fault_in_hello(value, self)
+            fault = self._owner.hello_error(value, self)
             if fault:
                 self.refuse(fault)
                 return False
@@ -311,7 +311,7 @@ class Transport:
         if node_id == self._me.node_id:
             raise BadCertificate(f"its certificate names {node_id}, which is this replica")
 
-    def fault_in_hello(self, value: Value, link: Link) -> str | None:
+    def hello_error(self, value: Value, link: Link) -> str | None:
         """Returns why the hello is refused, or None."""
         if not isinstance(value, dict) or "protocol" not in value:
             return "its first frame is not a hello"
@@ -325,9 +325,9 @@ class Transport:
             return f"it expects {value['to']!r}, and this is {self._me.node_id!r}"
         if link.claimed not in self._addresses:
             return f"{link.claimed} is not a peer of this replica"
-        return self._fault_in_versions(value, link)
+        return self._versions_error(value, link)
 
-    def _fault_in_versions(self, hello: Mapping[str, object], link: Link) -> str | None:
+    def _versions_error(self, hello: Mapping[str, object], link: Link) -> str | None:
         current, newest = hello["protocol"], hello.get("version", build.FIRST_VERSION)
         if (
             type(current) is not int

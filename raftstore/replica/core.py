@@ -267,7 +267,7 @@ class ReplicaCore:
             self._wake_lightly()
 
     def _raft_message(self, peer: str, message: dict[str, Any]) -> None:
-        too_much = self.disk.trouble and self.wal.pending_bytes > limits.UNWRITTEN_BYTES_MAX
+        too_much = self.disk.problem and self.wal.pending_bytes > limits.UNWRITTEN_BYTES_MAX
         if self.rejoin.silent or (too_much and message.get("entries")):
             return
         bad = self.node.receive(peer, message)
@@ -383,7 +383,7 @@ class ReplicaCore:
             node.advance()
         elif node.is_leader:
             self._announcer.commit(now)
-        node.pause_writes(self.disk.trouble)
+        node.pause_writes(self.disk.problem)
         is_held_back = node.has_unsent
         if not is_held_back and self._answers_soon():
             # A writer is waiting for it. The answer is sent in the next iteration, other messages in the one after.
@@ -426,8 +426,8 @@ class ReplicaCore:
 
     def _refusal(self) -> str:
         """The reason why nothing may be written through this replica as the leader, or ""."""
-        if self.disk.trouble:
-            return self.disk.trouble
+        if self.disk.problem:
+            return self.disk.problem
         if not self.node.is_leader:
             return "this replica is no longer the leader"
         if self.node.transferring:

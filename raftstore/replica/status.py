@@ -46,7 +46,7 @@ class StatusReporter:
             durable_index=self._storage.wal.durable_index,
             has_quorum=has_quorum,
             members=tuple(self._member(peer) for peer in self._present()),
-            read_only_reason=self._disk.trouble or self._membership.excluded,
+            read_only_reason=self._disk.problem or self._membership.excluded,
         )
 
     def why_no_leader(self) -> str:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import inspect as mi
 
 from cp.runtime.settings.kuma_names import WITHOUT_EFFECT
-from cp.runtime.settings.loader import SCHEMA, redacted
+from cp.runtime.settings.loader import SCHEMA, redact_settings
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.shared import flat
 from mesh.documents.json_schema import meanings
@@ -20,7 +20,7 @@ _HEAD = """\
 `raftmesh cp run --config FILE` reads them from YAML, in which each dot of a name is one level. An environment variable
 takes precedence; it may also begin with `KUMA_`. Durations are written as `500ms`, `10s` or `72h`. A change needs a
 restart. `raftmesh doctor --config FILE` checks a file, and `GET /config` shows the values in force."""
-_DEFAULTS = flat(redacted(Config()))
+_DEFAULTS = flat(redact_settings(Config()))
 
 
 class Row(NamedTuple):

@@ -20,8 +20,8 @@ from tests.agreement.hops import cluster_stem
 from tests.agreement.policies import is_for_route, markers, markers_in
 from tests.agreement.worlds import World
 from tests.support.zones.documents import Json
-from xds.envoy.explain.answer import why
 from xds.envoy.explain.causes import Probe
+from xds.envoy.explain.explanation import why
 from xds.types import CLUSTER, LISTENER, ROUTE
 
 OF_CLUSTERS = frozenset({"MeshCircuitBreaker", "MeshHealthCheck", "MeshLoadBalancingStrategy", "MeshTimeout"})

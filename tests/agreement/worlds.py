@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, TypeVar
 
-from cp.pki.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_ca
 from mesh.resource import DISPLAY_NAME, K8S_NAMESPACE, ORIGIN, PROTOCOL_TAG, SERVICE_TAG, WORKLOAD, ZONE
 from tests.support.zones.documents import IDENTITY, TRANSPARENT, Json, of
 
@@ -28,7 +28,7 @@ FEATURES = ("feature-unified-resource-naming", "feature-dynamic-routes")
 @cache
 def authority() -> str:
     """The certificate that stands for all CAs: trust is compared by trust domain."""
-    return new_authority("agreement", 0, 1, bits=2048).certificate.decode()
+    return new_ca("agreement", 0, 1, bits=2048).certificate.decode()
 
 
 @dataclass

@@ -23,7 +23,7 @@ import aiohttp
 
 from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
-from cp.pki.certificates.provisioned_authorities import admin_bundle
+from cp.pki.certificates.provisioned_cas import admin_bundle
 from cp.process.worker import Worker
 from cp.runtime.settings.loader import load
 from mesh.documents.codec import decode

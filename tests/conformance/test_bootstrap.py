@@ -16,7 +16,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from chaos.memory.admission import AdmitAll
 from cp.proxies.server.bootstrap import Bootstrap, Settings
-from dp.envoy.reconnection import reconnecting_soon
+from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 from mesh.documents.codec import decode
 from mesh.resource import Resource
@@ -149,5 +149,5 @@ async def test_every_bootstrap_equals_its_golden() -> None:
             # The only differences: shorter pauses between attempts, and faster patterns (docs/compatibility.md).
             for tag in golden["statsConfig"]["statsTags"]:
                 tag["regex"] = FASTER.get(tag["regex"], tag["regex"])
-            score.check(path.name, await answer(golden, ca(golden)), reconnecting_soon(golden))
+            score.check(path.name, await answer(golden, ca(golden)), add_retry_policy(golden))
     score.finish()

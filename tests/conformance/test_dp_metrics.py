@@ -9,9 +9,9 @@ import msgspec
 import yaml
 
 from dp.metrics.families import parse, write
-from dp.metrics.merging import merged
-from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope, converted
-from dp.metrics.profiles import selected
+from dp.metrics.merging import merge_families
+from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope, convert_families
+from dp.metrics.profiles import select_families
 from mesh.kinds.observability.meshmetric import PolicyConfig
 from tests.conformance.policy_cases import suite_folder
 from tests.conformance.score import Score
@@ -39,7 +39,9 @@ def test_clusters_of_a_service_are_merged() -> None:
         if golden.exists():
             with score.case(given.stem):
                 score.check(
-                    given.stem, lines(write(merged(parse(given.read_text())))), lines(golden.read_text())
+                    given.stem,
+                    lines(write(merge_families(parse(given.read_text())))),
+                    lines(golden.read_text()),
                 )
     score.finish()
 
@@ -50,7 +52,9 @@ def test_profiles() -> None:
         with score.case(given.stem):
             policy = yaml.safe_load(given.with_suffix(".yaml").read_text())
             sidecar = msgspec.convert(policy["default"], PolicyConfig).sidecar
-            families = selected(parse(given.read_text()), sidecar.profiles if sidecar is not None else None)
+            families = select_families(
+                parse(given.read_text()), sidecar.profiles if sidecar is not None else None
+            )
             score.check(given.stem, lines(write(families)), lines(given.with_suffix(".golden").read_text()))
     score.finish()
 
@@ -59,7 +63,7 @@ def test_conversion_to_open_telemetry() -> None:
     score = Score(f"{SUITE}/otel")
     for given in sorted((suite_folder(SUITE) / "otel").glob("*.in")):
         with score.case(given.stem):
-            found = converted(parse(given.read_text()), Scope("kuma", "0.0.0"), EXTRA)
+            found = convert_families(parse(given.read_text()), Scope("kuma", "0.0.0"), EXTRA)
             golden = json.loads(given.with_suffix(".golden.json").read_text())
             score.check(given.stem, in_order([as_golden(*each) for each in found.items()]), in_order(golden))
     score.finish()

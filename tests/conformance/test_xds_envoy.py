@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from chaos.stored_resources import unvalidated
-from cp.pki.certificates.x509 import Authority, Pair, new_authority
+from cp.pki.certificates.x509 import Ca, Pair, new_ca
 from mesh.registry import KINDS as MESH_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -135,8 +135,8 @@ def snapshot(found: Given, issued: Issued) -> Snapshots | None:
 
 async def test_a_real_envoy_accepts_what_we_make_of_every_input(tmp_path: Path) -> None:
     now = time.time()
-    pair = new_authority("conformance", now, 86400.0, key_type="ecdsa")
-    leaf = Authority(pair).issue(now, 3600.0, uris=["spiffe://default/any"])
+    pair = new_ca("conformance", now, 86400.0, key_type="ecdsa")
+    leaf = Ca(pair).issue(now, 3600.0, uris=["spiffe://default/any"])
     issued = Issued(leaf.pair, pair.certificate)
     failed: list[str] = []
     count = resources = 0

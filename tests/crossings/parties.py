@@ -17,7 +17,7 @@ from chaos.outages.clusters import PROXY_PORT, START_S
 from chaos.outages.machines import THIS_BUILD, Machine
 from dp.dns.message import A, wire
 from dp.envoy.admin import admin_address
-from dp.http.client import Address, requested
+from dp.http.client import Address, request_async
 from dp.workdir import BOOTSTRAP
 from tests.crossings.services import SERVICE, Target
 from tests.support.process.hosts import PROXY_UID, as_user
@@ -68,7 +68,7 @@ class Party:
         address = admin_address(self.bootstrap.read_bytes())
         if address.path:  # patiently: a request that is repeated would only queue behind the first
             address = Address(path=str(self.file(Path(address.path))))
-            return (await requested(address, "GET", path, timeout_s=START_S)).text
+            return (await request_async(address, "GET", path, timeout_s=START_S)).text
         return (await proxies.get(self.machine, address.port, path))[1]
 
     async def has_forwarded(self, target: Target) -> bool:

@@ -35,7 +35,7 @@ from typing import Any, ParamSpec, TypeVar
 
 from mesh.reader import Reader
 from mesh.resource import Resource, ResourceKey
-from mesh.work import Meter, Overrun, metered
+from mesh.work import Meter, Overrun, run_metered
 from xds.engine import limits
 from xds.engine.derivation import Derivation, IndexKey, Key, Query
 from xds.engine.edges import Edges, with_edge, without_edge
@@ -268,7 +268,7 @@ class Engine:
             raise _Unwind
         self.runs[meter.name] += 1
         try:
-            return metered(meter, node.query.derivation.fn, recorder, *node.query.args), None
+            return run_metered(meter, node.query.derivation.fn, recorder, *node.query.args), None
         except Overrun as overrun:
             failure = DerivationFailed(node.query, overrun.with_traceback(None))
             if self._yield_at is None or not self.halt(failure.summary):

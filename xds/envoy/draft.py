@@ -72,7 +72,7 @@ def _built(value: Any) -> Any:
     return value
 
 
-def copied(draft: Draft) -> Draft:
+def copy_draft(draft: Draft) -> Draft:
     """A draft that can be edited without changing this one."""
     return copy.deepcopy(draft)
 
@@ -80,7 +80,7 @@ def copied(draft: Draft) -> Draft:
 # --- values ------------------------------------------------------------------------------------
 
 
-def wrapped(value: Any) -> Draft:
+def wrap_value(value: Any) -> Draft:
     """A google.protobuf.UInt32Value, BoolValue, … that holds `value`."""
     return {"value": value}
 
@@ -113,7 +113,7 @@ ADS: Draft = {"ads": {}, "resource_api_version": "V3"}
 """A ConfigSource that uses the same ADS stream."""
 
 
-def named(name: str, type_name: str, fields: Mapping[str, Any] | None = None) -> Draft:
+def named_extension(name: str, type_name: str, fields: Mapping[str, Any] | None = None) -> Draft:
     """An extension: `{name, typed_config}`."""
     return {"name": name, "typed_config": Typed(type_name, fields)}
 

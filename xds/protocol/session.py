@@ -194,7 +194,7 @@ class Session(ABC):
         is_served = self._snapshot is not None and self._is_withheld is None
         return is_served and all(each.quiet() for each in self._ordered if each.started)
 
-    def has_answered(self, type_url: str, *others: str) -> bool:
+    def has_responded(self, type_url: str, *others: str) -> bool:
         """Whether the client has subscribed to a type, and has accepted or rejected all that it should have of that
         type and of the others."""
         first = self._subscriptions.get(type_url)

@@ -186,7 +186,7 @@ class EventsEnd(End):
 
     async def write(self, *sent: frames.Frame, counted: bool = True) -> None:
         """Send frames as one message, whatever the credit. counted: it uses up credit. Raises Ended."""
-        await self._write(self._stream, frames.encoded(sent, counted=counted))
+        await self._write(self._stream, frames.encode_message(sent, counted=counted))
 
     def _comparison(self, copies: Sequence[Copy] = ()) -> list[frames.Frame]:
         self._index = index = self._index + 1

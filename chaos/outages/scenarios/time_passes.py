@@ -13,7 +13,7 @@ from chaos.trials import Patches, until
 STALL_S = 25.0
 DAY_S = 86_400.0
 WAITS_FOR_NOBODY: Patches = {
-    "cp.pki.controllers.mtls_rollout:awaited": lambda original: lambda view, mesh: {}
+    "cp.pki.controllers.mtls_rollout:awaited_proxies": lambda original: lambda view, mesh: {}
 }
 OWN_CLOCK = {"cp.runtime.view.clock:Clock.observe": lambda original: lambda self, others, asked_at: None}
 

@@ -63,7 +63,7 @@ SKIPS: dict[str, Patches] = {
     VersionsAgree,
     broken={
         "finishes-beside-older-replicas": {
-            "cp.runtime.view.cluster_version:obstacles": lambda _: lambda status: []
+            "cp.runtime.view.cluster_version:upgrade_blockers": lambda _: lambda status: []
         }
     },
     quick=True,

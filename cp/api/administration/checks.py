@@ -1,7 +1,7 @@
 """`GET /cluster/checks`: what `raftmesh doctor` prints about a replica.
 
 Each check names what it is about, its status and what to do. `error`: something does not work, or will stop working
-within days; `warning`: something that the operator should know.
+within days; `format_warning`: something that the operator should know.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ from cp.restore.witnesses import DIFFERS, held_proxies
 from cp.runtime.settings.loader import check as check_settings
 from cp.runtime.settings.schema import Config
 from cp.runtime.settings.shared import flat, shared_settings
-from cp.runtime.view.cluster_version import obstacles, target_of
+from cp.runtime.view.cluster_version import target_of, upgrade_blockers
 from cp.runtime.view.live import Unreadable
-from cp.runtime.view.unreadable import REMEDY, described
+from cp.runtime.view.unreadable import REMEDY, describe_unreadable
 from cp.version import version
-from cp.write.denied_traffic import denies_everything, warning
+from cp.write.denied_traffic import denies_everything, format_warning
 from cp.write.lost_identities import some_of
 from kds.budget import EXCEEDED
 from kds.link_status import count_of, holder_of
-from kds.rules.sharing import held_back
+from kds.rules.sharing import list_withheld
 from kds.rules.token_keys import is_private
 from kds.takeover import is_of_earlier_release
 from mesh.admission import sizes
@@ -180,7 +180,7 @@ async def _checks_of_cluster(context: Context) -> list[Check]:
         *_traffic(view),
         *(_held_changes(view) if context.config.mode == "zone" else ()),
         *(Check("mTLS", "warning", message) for message in waiting_messages(view)),
-        *_authorities(context),
+        *_check_cas(context),
         *_encryption(context, status),
         *link_checks(context.config, view),
     ]
@@ -210,11 +210,11 @@ def version_checks(
     """Whether an upgrade is unfinished, and whether the view lacks records."""
     current, target = cluster_version(reader), target_of(status)
     if current < target:
-        before = "".join(f"{each}; " for each in obstacles(status))
+        before = "".join(f"{each}; " for each in upgrade_blockers(status))
         text = f"the upgrade is not finished, so the features of cluster version {target} are off; {before}"
         yield Check("upgrade", "warning", f"{text}to finish it, run `raftmesh cluster finish-upgrade`")
     if unreadable:
-        yield Check("log", "error", f"cannot read {described(unreadable)}; {REMEDY}")
+        yield Check("log", "error", f"cannot read {describe_unreadable(unreadable)}; {REMEDY}")
 
 
 def _held_changes(view: View) -> Iterator[Check]:
@@ -228,7 +228,7 @@ def _held_changes(view: View) -> Iterator[Check]:
         )
 
 
-def _authorities(context: Context) -> Iterator[Check]:
+def _check_cas(context: Context) -> Iterator[Check]:
     for name, problem in context.external.states(context.live.view):
         yield Check("authorities", "error" if problem else "ok", f"{name}: {problem or 'no request fails'}")
 
@@ -243,7 +243,7 @@ def _encryption(context: Context, status: Status) -> Iterator[Check]:
 def size_checks(view: View) -> list[Check]:
     """The first few stored resources that exceed the limits of a write. It reads every resource."""
     written = (each for each in view.unordered() if KINDS[each.kind].path and not KINDS[each.kind].read_only)
-    large = ((each, error) for each in written for error in sizes.faults(each)[:1])
+    large = ((each, error) for each in written for error in sizes.size_errors(each)[:1])
     return [
         Check(
             "sizes", "warning", f"{each.kind} {each.name} in mesh {each.mesh!r}: {error.field} {error.reason}"
@@ -254,7 +254,7 @@ def size_checks(view: View) -> list[Check]:
 
 def _traffic(view: View) -> Iterable[Check]:
     return [
-        Check("traffic", "warning", warning(mesh.name))
+        Check("traffic", "warning", format_warning(mesh.name))
         for mesh in view.list("Mesh")
         if denies_everything(mesh.name, view)
     ]
@@ -324,7 +324,7 @@ def link_checks(config: Config, reader: View) -> Iterator[Check]:
 def _containment(reader: Reader, link: LinkStatus) -> Iterator[Check]:
     """What Global does not take from a zone, or does not pass on."""
     more = f"see `raftmesh zone status {link.zone}`"
-    if kept := list(held_back(reader, link.zone)):
+    if kept := list(list_withheld(reader, link.zone)):
         first = f"{kept[0].key.kind} {kept[0].key.name}: {kept[0].reason}"
         yield Check(
             "zones",

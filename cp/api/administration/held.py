@@ -17,7 +17,7 @@ from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING
 from cp.auth.rights import Right
 from cp.net.request_body import read_object
-from cp.pki.controllers.mtls_rollout import awaited, skip_document
+from cp.pki.controllers.mtls_rollout import awaited_proxies, skip_document
 from cp.problems import Problem, not_valid
 from cp.restore.epoch import CONFIRMED_MAX, epoch_number, epoch_of
 from cp.restore.witnesses import held_proxies
@@ -58,7 +58,7 @@ async def confirm_held_changes(request: web.Request, context: Context) -> Json:
 async def get_mtls_step(request: web.Request, context: Context, mesh: str) -> Json:
     """Show the proxies that a switch of mTLS waits for."""
     view = await view_for(request, context)
-    return {"awaited": awaited(view, mesh)}
+    return {"awaited": awaited_proxies(view, mesh)}
 
 
 @route("POST /cluster/mtls-steps/{mesh}/skip", right=Right.OPERATE, tag="cluster", body=ANYTHING)
@@ -66,7 +66,7 @@ async def skip_proxies(request: web.Request, context: Context, mesh: str) -> Jso
     """Switch mTLS without some proxies."""
     names = await _read_strings(request, context, "proxies")
     view = await view_for(request, context)
-    skipped = sorted(awaited(view, mesh).keys() & set(names))
+    skipped = sorted(awaited_proxies(view, mesh).keys() & set(names))
     if skipped:
         await _write(request, context, skip_document(view, mesh, skipped))
     return {"skipped": skipped}

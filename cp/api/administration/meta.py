@@ -26,7 +26,7 @@ from cp.api.schemas import (
 from cp.auth.rights import Right
 from cp.net.responses import json_response
 from cp.runtime.metrics import CONTENT_TYPE
-from cp.runtime.settings.loader import redacted
+from cp.runtime.settings.loader import redact_settings
 from cp.version import BASED_ON_KUMA, PRODUCT, version
 from mesh.documents.codec import rfc3339
 from mesh.features import cluster_version
@@ -91,7 +91,7 @@ async def get_index(context: Context) -> Json:
 @route("GET /config", right=Right.METADATA)
 async def get_config(context: Context) -> Json:
     """The settings in effect, without secrets."""
-    return redacted(context.config)
+    return redact_settings(context.config)
 
 
 @route("GET /healthy", right=Right.NOTHING, response=obj({"status": TEXT}))

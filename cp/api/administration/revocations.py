@@ -19,7 +19,7 @@ from cp.api.routing import Json, route
 from cp.api.schemas import TEXT, array, obj, one_of
 from cp.auth.revocations import ID, Revocations
 from cp.auth.rights import Right
-from cp.auth.tokens import LOGIN, SKEW_S, USER, ZONE, Keys, of_dataplanes, revoked, unverified_claims
+from cp.auth.tokens import LOGIN, SKEW_S, USER, ZONE, Keys, of_dataplanes, read_revocations, unverified_claims
 from cp.limits import INDEX_WAIT_S, WRITE_RACES_MAX
 from cp.net.request_body import read_object
 from cp.net.responses import json_response
@@ -147,7 +147,7 @@ async def _change(
 
 def _operations(context: Context, keys: Keys, change: Callable[[Revocations], Revocations]) -> list[PutOp]:
     view = context.live.view
-    value = change(revoked(view, keys).pruned(context.live.clock.now())).encode()
+    value = change(read_revocations(view, keys).pruned(context.live.clock.now())).encode()
     if len(value) > LIST_BYTES_MAX:
         raise Problem(
             409, TITLE, f"{keys.revocations} is full; rotate the signing key, then delete this secret"

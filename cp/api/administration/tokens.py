@@ -285,7 +285,7 @@ async def issued_token(context: Context, keys: Keys, claims: dict[str, Any], val
 
     await _wait_for_key(context, keys)
     # The mesh may have been created a moment ago, through another replica.
-    return await context.resources.judged(issued)
+    return await context.resources.check_with_view(issued)
 
 
 async def _wait_for_key(context: Context, keys: Keys) -> None:

@@ -14,7 +14,7 @@ from cp.api.schemas import NUMBER, TEXT, array, obj
 from cp.auth.rights import Right
 from cp.limits import INDEX_WAIT_S
 from cp.problems import Problem
-from cp.runtime.view.cluster_version import obstacles, raising, target_of
+from cp.runtime.view.cluster_version import target_of, upgrade_blockers, upgrade_txn
 from mesh.features import cluster_version
 from raftstore.limits import TXN_GUARDS_MAX, TXN_WRITES_MAX
 from raftstore.types import Delete, Key, Txn, VersionIs
@@ -35,9 +35,9 @@ async def finish_upgrade(request: web.Request, context: Context) -> Json:
     view, status = context.live.view, await context.store.status()
     before, target = cluster_version(view), target_of(status)
     if target > before:
-        if found := obstacles(status):
+        if found := upgrade_blockers(status):
             raise Problem(409, "Could not finish the upgrade", "; ".join(found))
-        await _commit(context, raising(view, target, actor, "the upgrade is finished"))
+        await _commit(context, upgrade_txn(view, target, actor, "the upgrade is finished"))
     return {"previousVersion": before, "version": max(before, target)}
 
 

@@ -26,16 +26,16 @@ from cp.zones.admission import is_zone_name
 from cp.zones.claims import is_connected, waiting_rival
 from kds.events.limits import PROBLEMS_MAX
 from kds.link_status import (
-    allowed,
     allowed_deletions,
     epoch_of,
     holder_of,
     is_current,
     permissions_of,
     plan_of,
+    read_allowed,
 )
-from kds.rules.sharing import held_back
-from kds.takeover import confirmed, takeover_of, why_refused
+from kds.rules.sharing import list_withheld
+from kds.takeover import confirm_takeover, takeover_of, why_refused
 from mesh.errors import FieldError
 from mesh.features import Feature
 from mesh.reader import Reader
@@ -105,7 +105,7 @@ async def confirm_differences(request: web.Request, context: Context, zone: str)
     if not kinds:
         raise Problem(409, TITLE, f"the link of {zone} holds nothing that can be confirmed here")
     operations = [
-        PutOp(record.document(allowed(view, zone, record).with_all(chosen), zone))
+        PutOp(record.document(read_allowed(view, zone, record).with_all(chosen), zone))
         for record, held in sides.items()
         if (chosen := [each for each in held if each.kind in kinds])
     ]
@@ -146,7 +146,7 @@ async def take_over(request: web.Request, context: Context) -> web.Response:
     view = await view_for(request, context)
     operations: list[Operation] = []
     wanted, is_stale = (
-        confirmed(view, zone),
+        confirm_takeover(view, zone),
         epoch_of(view.index) and not is_current(view, ZONE_TAKEOVER.key(zone)),
     )
     known = takeover_of(view, zone)
@@ -188,7 +188,7 @@ def _link(context: Context, view: View, zone: str) -> LinkStatus:
 def document_of(link: LinkStatus, view: View) -> dict[str, Any]:
     """The record, and what the operator decided about the link. Resources of the zone that Global does not pass on
     count as withheld."""
-    kept = [LinkProblem(*each.key, each.reason) for each in held_back(view, link.zone)]
+    kept = [LinkProblem(*each.key, each.reason) for each in list_withheld(view, link.zone)]
     problems = (*link.problems, *kept[:PROBLEMS_MAX])
     link = msgspec.structs.replace(link, withheld=link.withheld + len(kept), problems=problems)
     document: dict[str, Any] = msgspec.to_builtins(link)

@@ -17,7 +17,7 @@ from cp.limits import DOCUMENTS_BYTES_MAX
 from mesh.documents.codec import to_json
 from mesh.policy.inspection.telemetry_backends import KINDS as COMPUTED
 from mesh.records.values import Failure
-from mesh.redaction import may_hold_keys, redacted
+from mesh.redaction import may_hold_keys, redact_resource
 from mesh.resource import Resource, ResourceKey
 
 SeesKeys = Callable[[Resource], bool]
@@ -54,7 +54,7 @@ class Documents:
         known = self._known.get(key)
         if known is not None:
             return known[1]
-        text = to_json(resource if with_keys else redacted(resource))
+        text = to_json(resource if with_keys else redact_resource(resource))
         if (
             len(text) > self._bytes_max or resource.kind in COMPUTED
         ):  # a computed status makes a new object each time

@@ -40,9 +40,9 @@ class Messages:
 
 def message(event: str, index: int, body: Any) -> bytes:
     """One message. Its id is an index, from which a browser's EventSource resumes."""
-    return encoded(event, index, orjson.dumps(body))
+    return encode_message(event, index, orjson.dumps(body))
 
 
-def encoded(event: str, index: int, body: bytes) -> bytes:
+def encode_message(event: str, index: int, body: bytes) -> bytes:
     """One message, from a body that is already JSON."""
     return b"id: %d\nevent: %b\ndata: %b\n\n" % (index, event.encode(), body)

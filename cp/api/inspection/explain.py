@@ -40,9 +40,9 @@ from mesh.view import View
 from raftstore.types import Commit
 from xds.config_source import NodeInfo
 from xds.engine import DerivationFailed, Engine, Query
-from xds.envoy.explain.answer import Cause, Undone, Why, why
 from xds.envoy.explain.causes import Probe
 from xds.envoy.explain.dependencies import item_names
+from xds.envoy.explain.explanation import Cause, Undone, Why, why
 from xds.envoy.explain.json_paths import ABSENT, Path, parse, pointer
 from xds.envoy.explain.unused_policies import PassedOver, verdicts
 from xds.envoy.limits import COMMITS_TRIED_MAX
@@ -99,7 +99,7 @@ async def explain_proxy(request: web.Request, context: Context, mesh: str, name:
     view = effective(await view_for(request, context))
     question = _question(request, context, view)
     async with context.state(Queue).next():
-        return await asyncio.to_thread(_answer, question)
+        return await asyncio.to_thread(_build_response, question)
 
 
 class Queue:
@@ -194,7 +194,7 @@ def _past(history: History, view: View) -> list[Undone]:
 # --- the answer ---------------------------------------------------------------------------------------
 
 
-def _answer(question: _Question) -> Json:
+def _build_response(question: _Question) -> Json:
     """The response. It derives the configuration several times. Raises Problem for an unknown resource."""
     head = {"mesh": question.dataplane.mesh, "name": question.dataplane.name, "index": question.view.index}
     try:

@@ -58,10 +58,10 @@ async def get_proxy_config(request: web.Request, context: Context, mesh: str, na
 
 
 def _document(view: View, node: NodeInfo, config: Config, shadow: bool, with_diff: bool) -> Json:
-    found = derived(view, node, config, shadow=shadow)
+    found = derive_config(view, node, config, shadow=shadow)
     if not with_diff:
         return {"xds": found}
-    return {"diff": diff(derived(view, node, config, shadow=False), found, tested=True), "xds": found}
+    return {"diff": diff(derive_config(view, node, config, shadow=False), found, tested=True), "xds": found}
 
 
 def shadow_of(request: web.Request) -> bool:
@@ -95,7 +95,7 @@ def _node(view: View, context: Context, mesh: str, name: str) -> NodeInfo:
     return NodeInfo(f"{mesh}.{name}", metadata=insight.spec.metadata or {})
 
 
-def derived(view: View, node: NodeInfo, config: Config, *, shadow: bool) -> Json:
+def derive_config(view: View, node: NodeInfo, config: Config, *, shadow: bool) -> Json:
     """All resources of a proxy: type URL -> name -> JSON. Secrets are redacted to their names."""
     source = DerivedConfigSource(
         view,

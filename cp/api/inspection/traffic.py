@@ -18,7 +18,7 @@ from cp.api.requests.kinds import allowed_for, may_see_proxies
 from cp.api.requests.parameters import flag, seconds
 from cp.api.routing import Json, route
 from cp.api.schemas import ANYTHING, DURATION, FLAG, NUMBER, TEXT, TIME, array, obj, one_of, query
-from cp.api.summaries.topology import limited, topology_for
+from cp.api.summaries.topology import limit_diagnostics, topology_for
 from cp.auth.rights import Right
 from cp.observability.traffic.coverage import coverage_document, gaps
 from cp.observability.traffic.diagnosis import denied_calls, failing_calls
@@ -94,7 +94,9 @@ async def get_rates(request: web.Request, context: Context) -> Json:
             summary.series = more.series
             summary.warnings = list(dict.fromkeys(summary.warnings + more.warnings))
     if with_diagnostics:
-        body["diagnostics"] = to_builtins(limited(await _diagnose(request, context, wanted, summary)))
+        body["diagnostics"] = to_builtins(
+            limit_diagnostics(await _diagnose(request, context, wanted, summary))
+        )
     return body | await asyncio.to_thread(traffic_document, summary, context.config.multizone.zone.name, at)
 
 

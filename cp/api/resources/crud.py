@@ -46,7 +46,7 @@ from mesh.documents.codec import to_kubernetes
 from mesh.health.failures import failures
 from mesh.naming import parse_kri
 from mesh.policy.inspection.telemetry_backends import with_status
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from mesh.registry import KINDS, Kind
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -120,7 +120,7 @@ async def put_resource(request: web.Request, context: Context) -> web.Response:
             {"warnings": [f"{kind.name} has no effect: the control plane computes it itself"]}
         )
     origin = origin_of(request, context)
-    await context.resources.judged(lambda view: check_target(view, context.config, key, allowed))
+    await context.resources.check_with_view(lambda view: check_target(view, context.config, key, allowed))
     operation = PutOp(await read_object(request), kind.name, key.mesh or None, key.name, expectation(request))
     written = await context.resources.write([operation], origin, allowed)
     result = written.results[0]
@@ -232,7 +232,7 @@ def _resource_response(
     form = request.query.get("format", "universal")
     with_keys = sees_keys(request, context)(resource)
     if form in ("k8s", "kubernetes"):
-        manifest = to_kubernetes(resource if with_keys else redacted(resource))
+        manifest = to_kubernetes(resource if with_keys else redact_resource(resource))
         return json_response(manifest, 200, {"ETag": etag}, with_keys=with_keys)
     if form != "universal":
         raise bad_parameter("format", f"{form!r} is not allowed; allowed: universal, kubernetes, k8s")

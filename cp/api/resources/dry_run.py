@@ -30,7 +30,7 @@ from cp.write.impact import Impact, Impacts, ProxyChange, meshes_of
 from cp.write.operations import Operation
 from cp.write.plan import Plan
 from cp.write.planner import plan
-from cp.write.writer import checked
+from cp.write.writer import run_check
 from mesh.documents.codec import to_document
 from mesh.records import IDENTITY_ARRIVALS
 from mesh.registry import KINDS
@@ -47,7 +47,7 @@ async def dry_run(request: web.Request, context: Context, operations: list[Opera
     with_proxies = flag(request, "proxies", otherwise=True)
     view = await view_for(request, context)
     allowed = allowed_for(request, context)
-    made = await checked(lambda base: plan(base, operations, context.config, allowed=allowed), view)
+    made = await run_check(lambda base: plan(base, operations, context.config, allowed=allowed), view)
     changes = list(changes_of(view, made))
     body: Json = {
         "dryRun": True,

@@ -25,7 +25,7 @@ from cp.net.responses import json_response
 from cp.problems import Problem, bad_parameter
 from mesh.documents.codec import to_document
 from mesh.records.record import RECORD_KIND
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import View
@@ -61,7 +61,7 @@ async def plan_rollback(request: web.Request, context: Context) -> web.Response:
     for key in keys:
         allowed(KINDS[key.kind], key)
         old = then.get(*key)
-        shown = old if old is None or with_keys(old) else redacted(old)
+        shown = old if old is None or with_keys(old) else redact_resource(old)
         operations.append(_operation(key, shown, now.get(*key)))
     return json_response({"operations": operations, "warnings": warnings}, with_keys=True)
 

@@ -21,7 +21,7 @@ from aiohttp import web
 
 from cp.api.context import Context
 from cp.api.encoding.documents import Documents
-from cp.api.encoding.sse_messages import encoded, message
+from cp.api.encoding.sse_messages import encode_message, message
 from cp.api.requests.auth import while_authenticated
 from cp.api.requests.consistency import moment
 from cp.limits import WATCH_BOOKMARK_S, WATCH_CHUNK
@@ -154,4 +154,4 @@ def _snapshot(
         items = b",".join([documents.of(resource) for resource in found[start : start + WATCH_CHUNK]])
         last = b"true" if start + WATCH_CHUNK >= len(found) else b"false"
         body = b'{"index":%d,"items":[%b],"last":%b}' % (view.index, items, last)
-        yield encoded("snapshot", view.index, body)
+        yield encode_message("snapshot", view.index, body)

@@ -17,7 +17,7 @@ from cp.api.schemas import NUMBER, READ, TEXT, array, obj, query
 from cp.auth.rights import Right
 from cp.limits import INVENTORY_MAX
 from cp.problems import Problem
-from cp.runtime.settings.loader import redacted
+from cp.runtime.settings.loader import redact_settings
 from cp.runtime.settings.schema import Config
 from mesh.documents.codec import rfc3339
 from mesh.documents.json_schema import document_schema
@@ -61,7 +61,7 @@ async def get_schema(kind: str) -> Json:
 @route("GET /config/defaults", right=Right.METADATA, tag="summaries")
 async def get_default_settings() -> Json:
     """The default settings."""
-    return redacted(Config())
+    return redact_settings(Config())
 
 
 @route("GET /_rights", right=Right.READ, tag="summaries", response=obj({"user": TEXT, "rights": array(TEXT)}))

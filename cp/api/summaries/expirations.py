@@ -23,10 +23,10 @@ from cp.api.routing import Json, route
 from cp.api.schemas import FLAG, NUMBER, READ, SELECTION, TEXT, TIME, array, obj, one_of
 from cp.auth.rights import Right
 from cp.limits import DIAGNOSTICS_MAX
-from cp.pki.certificates.authorities import ReadFile
+from cp.pki.certificates.ca_backends import ReadFile
 from cp.pki.certificates.issuer import backend_of_issuer
 from cp.pki.certificates.server_tls import existing_files
-from cp.pki.certificates.x509 import NoAuthority
+from cp.pki.certificates.x509 import InvalidCa
 from cp.runtime.settings.data_source_files import Unreadable
 from cp.runtime.settings.schema import Config
 from mesh.documents.codec import rfc3339
@@ -174,7 +174,7 @@ def of_file(replica: str, path: Path, pem: bytes) -> Expiration:
 
 def _of_cas(reader: Reader, read_file: ReadFile) -> Iterator[Expiration]:
     for owner in (*MESH.list(reader), *MESH_IDENTITY.list(reader)):
-        with contextlib.suppress(NoAuthority, Unreadable, ValueError):
+        with contextlib.suppress(InvalidCa, Unreadable, ValueError):
             if backend := backend_of_issuer(reader, f"{owner.mesh}/{owner.name}".lstrip("/"), read_file):
                 mesh, end_s = owner.mesh or owner.name, _end_s(backend.pair.certificate)
                 yield Expiration("ca", owner.kind, mesh, owner.name, end_s, source=backend.name)

@@ -72,7 +72,7 @@ class HandshakeCheck:
     async def _take(self, view: View, topology: Topology) -> None:
         self._reads = 0
         candidates = by_turns(topology.proxies.items())
-        keys, self._position = chosen(candidates, self._sample.diagnostics, self._position)
+        keys, self._position = choose_sample(candidates, self._sample.diagnostics, self._position)
         rises = await asyncio.gather(
             *(lasting_rise(partial(self._read, view, topology, key)) for key in keys)
         )
@@ -116,7 +116,7 @@ def by_turns(proxies: Iterable[tuple[ResourceKey, ProxySummary]]) -> list[Resour
     return [key for _, key in sorted(turns)]
 
 
-def chosen(
+def choose_sample(
     candidates: list[ResourceKey], failing: Collection[ResourceKey], position: int
 ) -> tuple[list[ResourceKey], int]:
     """The proxies of a sample, and the position of the next. Those that failed last time take up to half of it."""

@@ -83,7 +83,7 @@ async def list_diagnostics(request: web.Request, context: Context) -> Diagnostic
     found = _diagnose(context, view, await topology_for(context, view), _time_ms(request, context, view))
     if mesh := request.query.get("mesh"):
         found = [each for each in found if each.mesh in (mesh, "")]
-    return limited(found)
+    return limit_diagnostics(found)
 
 
 @route(
@@ -100,7 +100,7 @@ async def list_handshake_failures(request: web.Request, context: Context) -> Sam
         sample = await context.state(HandshakeCheck).sample(view, await topology_for(context, view))
     if mesh := request.query.get("mesh"):
         sample = sample.of_mesh(mesh)
-    listed = limited(list(sample.diagnostics.values()))
+    listed = limit_diagnostics(list(sample.diagnostics.values()))
     return SampledDiagnostics(listed.total, listed.items, len(sample.read), len(sample.proxies))
 
 
@@ -141,7 +141,7 @@ async def get_topology(request: web.Request, context: Context) -> Json:
         "services": topology.services,
         "proxies": [proxies[key] for key in keys if key in proxies],
         "removed": [list(key) for key in keys if key not in proxies],
-        "troubles": limited(_diagnose(context, view, topology, time_ms)),
+        "troubles": limit_diagnostics(_diagnose(context, view, topology, time_ms)),
     }
     return dict(to_builtins(body))
 
@@ -186,7 +186,7 @@ def _diagnose(context: Context, view: View, topology: Topology, time_ms: int) ->
     )
 
 
-def limited(diagnostics: list[Diagnostic]) -> Diagnostics:
+def limit_diagnostics(diagnostics: list[Diagnostic]) -> Diagnostics:
     """Return as many diagnostics as a response has room for, and their total."""
     return Diagnostics(len(diagnostics), diagnostics[:DIAGNOSTICS_MAX])
 

@@ -40,18 +40,18 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
     proxies = Counter(each for each in sources if each is not None)
     seconds = {each: summary.observed_s(each) for each in proxies}
     if never := [each.name for each in proxies if not seconds[each]]:
-        yield f"the calls of {listed(never)} are unknown: no proxy has reported them"
+        yield f"the calls of {format_names(never)} are unknown: no proxy has reported them"
     if briefly := [f"{each.name} ({period(s)})" for each, s in seconds.items() if 0 < s < observed_s / 2]:
-        yield f"some callers were observed for less than half of that time: {listed(briefly)}"
+        yield f"some callers were observed for less than half of that time: {format_names(briefly)}"
     if silent := [each.name for each in proxies if seconds[each] and summary.proxies[each] < proxies[each]]:
-        yield f"not all proxies of {listed(silent)} report now"
+        yield f"not all proxies of {format_names(silent)} report now"
     zones = {zone_of_proxy(each) for each in view.list("ZoneIngress")}
     zones |= {each.zone for mesh in meshes for each in view.list("MeshService", mesh)}
     if others := zones - {"", zone}:
-        yield f"callers in other zones ({listed(others)}) report to their own control plane, and are not included"
+        yield f"callers in other zones ({format_names(others)}) report to their own control plane, and are not included"
 
 
-def listed(names: Iterable[str]) -> str:
+def format_names(names: Iterable[str]) -> str:
     """The first names in order, and the number of the others."""
     found = sorted(set(names))
     more = len(found) - _NAMES_SHOWN

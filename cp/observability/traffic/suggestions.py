@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from cp.observability.traffic.coverage import listed
+from cp.observability.traffic.coverage import format_names
 from cp.observability.traffic.edges import TAGGED, Source, Target
 from cp.observability.traffic.reachability import Reachability
 from cp.observability.traffic.summary import Summary
@@ -61,7 +61,7 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
                 if not found:
                     lost.append(f"{source.name} to {target}")
             items.append(_limited(dataplane, sorted(filter(None, wanted)), reach.view))
-    notes = [f"left out, because they are not reachable now: calls from {listed(lost)}"] if lost else []
+    notes = [f"left out, because they are not reachable now: calls from {format_names(lost)}"] if lost else []
     if items:
         notes.append(
             "a proxy that runs with --dataplane-file registers that file again: change it there, too"
@@ -135,16 +135,22 @@ def _permission_notes(
     reach: Reachability, mesh: str, own: Mapping[str, object], denied: list[str], unknown: list[str]
 ) -> Iterator[str]:
     if denied:
-        yield f"left out, because they are denied now, for some proxies or all: calls from {listed(denied)}"
+        yield f"left out, because they are denied now, for some proxies or all: calls from {format_names(denied)}"
     if unknown:
-        yield f"left out, because one side has no ready sidecar in this zone and mesh: calls from {listed(unknown)}"
+        yield (
+            "left out, because one side has no ready sidecar in this zone and mesh: calls from "
+            f"{format_names(unknown)}"
+        )
     if not any(each.uris for each in reach.paths.callers.values()):
         yield f"permissions have no effect until mTLS is enabled in mesh {mesh!r}"
     others = [each for each in reach.view.list(PERMISSION, mesh) if own and each.name not in own]
     if staying := [each.name for each in others if each.spec.rules]:
-        yield f"what these permissions allow stays allowed until they are deleted: {listed(staying)}"
+        yield f"what these permissions allow stays allowed until they are deleted: {format_names(staying)}"
     if replaced := [each.name for each in others if not each.spec.rules]:
-        yield f"these permissions use `from`, and lose their effect where a suggested one applies: {listed(replaced)}"
+        yield (
+            "these permissions use `from`, and lose their effect where a suggested one applies: "
+            f"{format_names(replaced)}"
+        )
 
 
 def _identity(source: Source, caller: Caller) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from cp.pki.certificates.authorities import (
+from cp.pki.certificates.ca_backends import (
     LEAF_LIFETIME,
     LEAF_LIFETIME_S_MIN,
     Backend,
@@ -12,11 +12,11 @@ from cp.pki.certificates.authorities import (
     secret_value,
 )
 from cp.pki.certificates.source_files import NotReadYet
-from cp.pki.certificates.x509 import NoAuthority, Pair
+from cp.pki.certificates.x509 import InvalidCa, Pair
 from cp.runtime.settings.data_source_files import Unreadable
 from mesh.formats.durations import parse_s
 from mesh.formats.pem import certificates_in
-from mesh.kinds.security.meshidentity import SecureDataSource, authority_secrets, bundled_of
+from mesh.kinds.security.meshidentity import SecureDataSource, bundled_of, ca_secret_names
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.naming import kri_of
 from mesh.reader import Reader
@@ -29,13 +29,13 @@ ENV_PREFIX = "MESH_CA_"
 def bundled_backend(reader: Reader, identity: Resource, read_file: ReadFile) -> Backend | None:
     """The authority of an identity, named by its KRI; None with another provider.
 
-    Raises NoAuthority if a part is missing, NotReadYet while one of its files is being read.
+    Raises InvalidCa if a part is missing, NotReadYet while one of its files is being read.
     """
     bundled = bundled_of(identity)
     if bundled is None:
         return None
     if bundled.ca is None:
-        certificate, key = (secret_value(reader, identity.mesh, name) for name in authority_secrets(identity))
+        certificate, key = (secret_value(reader, identity.mesh, name) for name in ca_secret_names(identity))
     else:
         certificate = _source(reader, identity.mesh, bundled.ca.certificate, "certificate", read_file)
         key = _source(reader, identity.mesh, bundled.ca.private_key, "privateKey", read_file)
@@ -56,9 +56,9 @@ def _source(
             return inline.value.encode()
         case SecureDataSource(type="EnvVar", env_var=variable) if variable is not None:
             if not variable.name.startswith(ENV_PREFIX):
-                raise NoAuthority(f"{path}.envVar.name: must begin with {ENV_PREFIX}")
+                raise InvalidCa(f"{path}.envVar.name: must begin with {ENV_PREFIX}")
             if variable.name not in os.environ:
-                raise NoAuthority(f"{path}.envVar: {variable.name} is not set; set it on every replica")
+                raise InvalidCa(f"{path}.envVar: {variable.name} is not set; set it on every replica")
             return os.fsencode(os.environ[variable.name])
         case SecureDataSource(type="File", file=file) if file is not None:
             try:
@@ -66,5 +66,5 @@ def _source(
             except NotReadYet:
                 raise
             except Unreadable as error:
-                raise NoAuthority(f"{path}.file: {error}") from None
-    raise NoAuthority(f"{path}: must be defined")
+                raise InvalidCa(f"{path}.file: {error}") from None
+    raise InvalidCa(f"{path}: must be defined")

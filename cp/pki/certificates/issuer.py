@@ -13,12 +13,12 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from cp.pki.certificates.authorities import Backend, ReadFile, backend_of
 from cp.pki.certificates.bundled import bundled_backend
+from cp.pki.certificates.ca_backends import Backend, ReadFile, backend_of
 from cp.pki.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
-from cp.pki.certificates.signing import IssueRemotely, NotSigned, Signing, authority_of
+from cp.pki.certificates.signing import IssueRemotely, NotSigned, Signing, ca_of
 from cp.pki.certificates.source_files import NotReadYet, SourceFiles
-from cp.pki.certificates.x509 import KeyType, NoAuthority
+from cp.pki.certificates.x509 import InvalidCa, KeyType
 from cp.runtime.view.clock import Clock
 from cp.runtime.view.live import LiveView
 from mesh.kinds.security.meshtls import KIND as MESH_TLS
@@ -26,7 +26,7 @@ from mesh.kinds.security.transition import rotating_roots
 from mesh.reader import Reader
 from mesh.view import Changes, View
 from raftstore.types import Commit
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.model.identity.provider import Identity
 from xds.types import Encoded
 
@@ -74,7 +74,7 @@ class Handle:
             found.append(certificate_secret(identity.identity_secret, leaf.pair.certificate, leaf.pair.key))
         roots = rotating or (signer.authority.roots if signer is not None else b"")
         if identity.ca_secret and roots:
-            found.append(authority_secret(identity.ca_secret, roots))
+            found.append(ca_secret(identity.ca_secret, roots))
         before, self._secrets = self._secrets, {secret.name: secret for secret in found}
         return before != self._secrets
 
@@ -192,7 +192,7 @@ class Issuer:
             self._problems.pop(issuer, None)
         except NotReadYet:
             return
-        except NoAuthority as error:
+        except InvalidCa as error:
             self._schedule.set_signer(issuer, None)
             if self._problems.get(issuer) != str(error):
                 log.warning("cannot issue certificates for mesh %s: %s", issuer, error)
@@ -274,7 +274,7 @@ def signer_of(reader: Reader, issuer: str, read_file: ReadFile, known: Signer | 
     key = key_type(reader, mesh)
     if known is not None and known.backend == backend:
         return known if known.key == key else Signer(backend, key, known.authority)
-    return Signer(backend, key, authority_of(backend))
+    return Signer(backend, key, ca_of(backend))
 
 
 def backend_of_issuer(reader: Reader, issuer: str, read_file: ReadFile) -> Backend | None:

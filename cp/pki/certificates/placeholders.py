@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from cp.pki.certificates.authorities import backend_of
-from cp.pki.certificates.x509 import NoAuthority
+from cp.pki.certificates.ca_backends import backend_of
+from cp.pki.certificates.x509 import InvalidCa
 from mesh.reader import Reader
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.model.identity.provider import Identity
 from xds.types import Encoded
 
@@ -42,10 +42,10 @@ class Placeholders:
     def open(self, identity: Identity, on_change: Callable[[], None]) -> _Secrets:
         try:
             issues = not identity.provider and bool(backend_of(self._reader, identity.mesh, _empty_file))
-        except NoAuthority:
+        except InvalidCa:
             issues = False
         if not issues:
             return _Secrets({})
         own, ca = identity.identity_secret, identity.ca_secret
         found = {own: certificate_secret(own, b"", b"")}
-        return _Secrets(found | ({ca: authority_secret(ca, b"")} if ca else {}))
+        return _Secrets(found | ({ca: ca_secret(ca, b"")} if ca else {}))

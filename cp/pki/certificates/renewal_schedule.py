@@ -14,9 +14,9 @@ import heapq
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from cp.pki.certificates.authorities import Backend
+from cp.pki.certificates.ca_backends import Backend
 from cp.pki.certificates.signing import Remote
-from cp.pki.certificates.x509 import Authority, KeyType, Leaf
+from cp.pki.certificates.x509 import Ca, KeyType, Leaf
 from cp.runtime.reconciliation.work_queue import WorkQueue
 from xds.model.identity.provider import Identity
 
@@ -32,7 +32,7 @@ class Signer:
 
     backend: Backend
     key: KeyType
-    authority: Authority | Remote = field(compare=False, repr=False)
+    authority: Ca | Remote = field(compare=False, repr=False)
 
 
 @dataclass(eq=False)

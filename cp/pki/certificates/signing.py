@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
-from cp.pki.certificates.authorities import Backend, External
-from cp.pki.certificates.x509 import Authority, KeyType, Leaf
+from cp.pki.certificates.ca_backends import Backend, External
+from cp.pki.certificates.x509 import Ca, KeyType, Leaf
 from cp.runtime.view.clock import Clock
 
 
@@ -41,10 +41,10 @@ IssueRemotely = Callable[[Remote, Order], Awaitable[Leaf]]
 """Gets a certificate from an external authority (cp/pki/external/). Raises NotSigned."""
 
 
-def authority_of(backend: Backend) -> Authority | Remote:
-    """What signs for a backend. Raises NoAuthority."""
+def ca_of(backend: Backend) -> Ca | Remote:
+    """What signs for a backend. Raises InvalidCa."""
     if backend.external is None:
-        return Authority(backend.pair)
+        return Ca(backend.pair)
     return Remote(backend.external, backend.pair.certificate)
 
 
@@ -58,12 +58,12 @@ class Signing:
         self._slow_thread = ThreadPoolExecutor(1, "slow certificates")
 
     async def issue(
-        self, authority: Authority | Remote, mesh: str, lifetime_s: float, uris: Sequence[str], key: KeyType
+        self, authority: Ca | Remote, mesh: str, lifetime_s: float, uris: Sequence[str], key: KeyType
     ) -> Leaf:
         """A new key with its certificate. Raises NotSigned; ValueError for invalid names or an expired authority."""
         await self._clock.check()
         begin_s, now_s = self._clock.valid_from(), self._clock.latest()
-        if isinstance(authority, Authority):
+        if isinstance(authority, Ca):
             return await asyncio.get_running_loop().run_in_executor(
                 self._slow_thread if authority.slow else self._thread,
                 lambda: authority.issue(now_s, lifetime_s, begin_s=begin_s, uris=uris, key=key),

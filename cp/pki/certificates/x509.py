@@ -45,7 +45,7 @@ warnings.filterwarnings("ignore", message="Parsed a (negative )?serial number")
 _PEM = serialization.Encoding.PEM
 
 
-class NoAuthority(Exception):
+class InvalidCa(Exception):
     """A certificate and key cannot be used as an authority; the message gives the reason."""
 
 
@@ -66,23 +66,23 @@ class Leaf:
     not_after_s: float
 
 
-class Authority:
-    """A pair that can sign. Raises NoAuthority for invalid ones."""
+class Ca:
+    """A pair that can sign. Raises InvalidCa for invalid ones."""
 
     def __init__(self, pair: Pair) -> None:
         if len(pair.certificate) > CERTIFICATES_BYTES_MAX:
-            raise NoAuthority(f"the certificate chain is longer than {CERTIFICATES_BYTES_MAX} bytes of PEM")
+            raise InvalidCa(f"the certificate chain is longer than {CERTIFICATES_BYTES_MAX} bytes of PEM")
         try:
             chain = x509.load_pem_x509_certificates(pair.certificate)
             self.certificate = chain[0]
             certified = self.certificate.public_key()
             key = load_private_key(pair.key)
         except (ValueError, UnsupportedAlgorithm) as error:
-            raise NoAuthority(f"a certificate and its private key are required, both PEM: {error}") from None
+            raise InvalidCa(f"a certificate and its private key are required, both PEM: {error}") from None
         if key.public_key() != certified:
-            raise NoAuthority("the private key does not belong to the certificate")
+            raise InvalidCa("the private key does not belong to the certificate")
         if not _may_sign(self.certificate):
-            raise NoAuthority("the certificate is not one of a certificate authority (basic constraints)")
+            raise InvalidCa("the certificate is not one of a certificate authority (basic constraints)")
         self._key = key
         # Whether signing is so slow that it must not delay others.
         self.slow = isinstance(key, rsa.RSAPrivateKey) and key.key_size > RSA_BITS_FAST_MAX
@@ -135,7 +135,7 @@ class Authority:
         return Leaf(Pair(chain, private_pem(private, is_traditional=True)), begin, end)
 
 
-def new_authority(
+def new_ca(
     name: str,
     now_s: float,
     lifetime_s: float,

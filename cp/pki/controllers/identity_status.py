@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from cp.pki.certificates.authorities import ReadFile, enabled
 from cp.pki.certificates.bundled import bundled_backend
+from cp.pki.certificates.ca_backends import ReadFile, enabled_backend
 from cp.pki.certificates.source_files import NotReadYet
-from cp.pki.certificates.x509 import Authority, NoAuthority, has_root
+from cp.pki.certificates.x509 import Ca, InvalidCa, has_root
 from mesh.admission.admit import complete
 from mesh.admission.labels import ControlPlane
 from mesh.formats.go_templates import TemplateError
@@ -83,7 +83,7 @@ def _status_and_trust(
     try:
         domain = trust_domain(identity, zone)
         roots = _roots(reader, identity, read_file, now_s)
-    except (NoAuthority, TemplateError) as error:
+    except (InvalidCa, TemplateError) as error:
         fault = Condition("Provider", "False", "ProviderValidationError", str(error))
         return MeshIdentityStatus((fault, _FAILED), fixed), None
     if not creates_trust(identity):
@@ -103,23 +103,23 @@ def _status_and_trust(
 
 
 def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile, now_s: float) -> bytes:
-    """The certificates of a usable bundled authority; b"" for SPIRE. Raises NoAuthority."""
+    """The certificates of a usable bundled authority; b"" for SPIRE. Raises InvalidCa."""
     if required(identity.spec.provider).type == "Extension":
-        raise NoAuthority("spec.provider.type: raftmesh has no extensions; use Bundled or Spire")
+        raise InvalidCa("spec.provider.type: raftmesh has no extensions; use Bundled or Spire")
     if reason := unbridgeable(reader, identity.mesh):
-        raise NoAuthority(reason)
+        raise InvalidCa(reason)
     backend, bundled = bundled_backend(reader, identity, read_file), bundled_of(identity)
     if backend is None or bundled is None:
         return b""
-    authority = Authority(backend.pair)
+    authority = Ca(backend.pair)
     if authority.not_after_s <= now_s:
-        raise NoAuthority("the certificate of the authority has expired; see `raftmesh mesh rotate-ca`")
+        raise InvalidCa("the certificate of the authority has expired; see `raftmesh mesh rotate-ca`")
     if authority.is_self_signed and not bundled.insecure_allow_self_signed:
-        raise NoAuthority(
+        raise InvalidCa(
             "the authority is self-signed; set spec.provider.bundled.insecureAllowSelfSigned to allow it"
         )
     if creates_trust(identity) and not has_root(authority.roots):
-        raise NoAuthority(
+        raise InvalidCa(
             "spec.provider.bundled.ca.certificate: append its issuers up to the root, which Envoy needs"
         )
     return authority.roots
@@ -127,7 +127,7 @@ def _roots(reader: Reader, identity: Resource[MeshIdentity], read_file: ReadFile
 
 def unbridgeable(reader: Reader, mesh: str) -> str:
     """Why the CA of `Mesh.mtls` cannot be in the trust bundle; "" if it can, or there is none."""
-    backend = enabled(reader, mesh)
+    backend = enabled_backend(reader, mesh)
     source = (backend.conf or {}).get("cert") if backend is not None else None
     if isinstance(source, dict) and source.get("file"):
         return (

@@ -17,10 +17,10 @@ from cp.proxies.lifecycle.presence import is_open, newest
 from cp.runtime.reconciliation.controller import Context, Controller
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from cp.write.lost_identities import some_of
-from kds.submission import put_of, unchanged
+from kds.submission import guard_unchanged, put_of
 from mesh.features import FIRST, cluster_version
 from mesh.kinds.mesh import MESH
-from mesh.proxies.mtls_rollout import next_step, recorded, token_of
+from mesh.proxies.mtls_rollout import next_step, recorded_step, token_of
 from mesh.proxies.serving import said_goodbye
 from mesh.records import MTLS_SKIPPED, MTLS_STEP
 from mesh.records.record import RECORD_KIND
@@ -44,10 +44,10 @@ def step_writes(view: View, name: str) -> Writes | None:
     step ends would switch all proxies at once.
     """
     record, mesh = MTLS_STEP.stored(view, name), MESH.get(view, "", name)
-    if record is None or awaited(view, name):
+    if record is None or awaited_proxies(view, name):
         return None
-    guards = unchanged(view, record.key), unchanged(view, ResourceKey("Mesh", "", name))
-    if mesh is not None and (step := next_step(recorded(record), mesh.spec)):
+    guards = guard_unchanged(view, record.key), guard_unchanged(view, ResourceKey("Mesh", "", name))
+    if mesh is not None and (step := next_step(recorded_step(record), mesh.spec)):
         put = put_of(replace(MTLS_STEP.resource(step, name), labels=record.labels))
         return Writes((put,), guards, CAUSE, is_progress=True)
     end = Delete(Key(*record.key)), Delete(Key(*MTLS_SKIPPED.key(name)))
@@ -55,7 +55,7 @@ def step_writes(view: View, name: str) -> Writes | None:
     return Writes(end, guards, CAUSE, is_progress=True, on_applied=done)
 
 
-def awaited(view: View, mesh: str) -> dict[str, str]:
+def awaited_proxies(view: View, mesh: str) -> dict[str, str]:
     """The proxies that the present step of a mesh waits for, each with the reason; none if there is no step."""
     token, found = token_of(view, mesh), {}
     skipped = set(_skipped(view, mesh))
@@ -82,7 +82,7 @@ def awaited(view: View, mesh: str) -> dict[str, str]:
 def waiting_message(view: View, mesh: str) -> str:
     """For whom the present step of a mesh waits, and the way out; "" if for nobody."""
     by_reason: dict[str, list[str]] = {}
-    for name, reason in awaited(view, mesh).items():
+    for name, reason in awaited_proxies(view, mesh).items():
         by_reason.setdefault(reason, []).append(name)
     who = "; ".join(f"{some_of(names)} ({reason})" for reason, names in by_reason.items())
     remedy = f"to go on without them, run `raftmesh mesh skip-proxies --mesh {mesh}`"

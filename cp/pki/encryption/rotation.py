@@ -69,7 +69,7 @@ def member_ids(status: Status) -> list[str]:
     return [each.id for each in status.members if each.role != "removed"]
 
 
-def lacking(inventory: Inventory, members: Sequence[str], key_id: str) -> list[str]:
+def replicas_without_key(inventory: Inventory, members: Sequence[str], key_id: str) -> list[str]:
     """The replicas that have not reported a master key."""
     return [each for each in members if key_id not in inventory.report(each).master_keys]
 
@@ -84,9 +84,9 @@ async def rotate(store: EncryptedStore, key_id: str = "", *, force: bool = False
     members = [] if force else member_ids(await store.status())
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(2 * LOOK_S):  # the key may have been added a moment ago
-            while lacking(store.inventory, members, master.id):
+            while replicas_without_key(store.inventory, members, master.id):
                 await asyncio.sleep(LOOK_S / 20)
-    if without := lacking(store.inventory, members, master.id):
+    if without := replicas_without_key(store.inventory, members, master.id):
         raise KeyProblem(
             f"master key {master.id} is missing on {', '.join(without)}; add it there, "
             "or use --force, which locks them until they have it"
@@ -145,7 +145,7 @@ class Rotation:
 
     async def _switch_on(self, key_id: str) -> bool:
         status = await self._store.status()
-        if without := lacking(self._store.inventory, member_ids(status), key_id):
+        if without := replicas_without_key(self._store.inventory, member_ids(status), key_id):
             self._warn(f"secrets are not encrypted until {', '.join(without)} have master key {key_id}, too")
         elif self._leadership.is_leader:
             await rotate(self._store, key_id)

@@ -27,8 +27,8 @@ class _InProgress(ExternalError):
     """The certificate is not ready yet."""
 
 
-class AcmPcaAuthority:
-    """An ExternalAuthority. botocore blocks, so it has threads of its own."""
+class AcmPcaCa:
+    """An ExternalCa. botocore blocks, so it has threads of its own."""
 
     def __init__(self, settings: AcmPca) -> None:
         self._settings = settings

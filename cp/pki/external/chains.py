@@ -41,7 +41,7 @@ def roots_of(chain: bytes, now_s: float) -> bytes:
     return _pem(usable)
 
 
-def verified(answer: bytes, key: PrivateKey, uris: Sequence[str], roots: bytes, now_s: float) -> Leaf:
+def verify_chain(answer: bytes, key: PrivateKey, uris: Sequence[str], roots: bytes, now_s: float) -> Leaf:
     """The certificate with its intermediates, valid while all of them are. Raises ExternalError with the remedy."""
     leaf, *others = _parsed(answer, "the answer")
     if leaf.public_key() != key.public_key():

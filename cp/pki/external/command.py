@@ -17,7 +17,7 @@ from asyncio.subprocess import PIPE
 from collections.abc import Sequence
 from typing import cast
 
-from cp.pki.external.interface import ANSWER_BYTES_MAX, ExternalError
+from cp.pki.external.interface import RESPONSE_BYTES_MAX, ExternalError
 
 _INHERITED = ("PATH", "HOME", "LANG", "TMPDIR")
 
@@ -31,7 +31,7 @@ class _Output(asyncio.SubprocessProtocol):
         self.ended, self.exited = asyncio.Event(), asyncio.Event()
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
-        if len(self.printed[fd]) + len(data) > ANSWER_BYTES_MAX:
+        if len(self.printed[fd]) + len(data) > RESPONSE_BYTES_MAX:
             self.is_too_long = True
             self.ended.set()
         else:
@@ -44,8 +44,8 @@ class _Output(asyncio.SubprocessProtocol):
         self.ended.set()
 
 
-class CommandAuthority:
-    """An ExternalAuthority. command: the program and its first arguments, from the settings."""
+class CommandCa:
+    """An ExternalCa. command: the program and its first arguments, from the settings."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self._command = command
@@ -88,7 +88,7 @@ class CommandAuthority:
                     await output.exited.wait()
             process.close()
         if output.is_too_long:
-            raise ExternalError(f"{name}: printed more than {ANSWER_BYTES_MAX} bytes")
+            raise ExternalError(f"{name}: printed more than {RESPONSE_BYTES_MAX} bytes")
         if status := process.get_returncode():
             raise ExternalError(f"{name}: exit status {status}: {output.printed[2].decode(errors='replace')}")
         return bytes(output.printed[1])

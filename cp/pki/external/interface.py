@@ -7,7 +7,7 @@ from typing import Protocol
 from mesh.redaction import without_keys
 
 # A chain has a few KiB.
-ANSWER_BYTES_MAX = 256 << 10
+RESPONSE_BYTES_MAX = 256 << 10
 MESSAGE_CHARS_MAX = 500
 
 
@@ -18,7 +18,7 @@ class ExternalError(Exception):
         super().__init__(" ".join(without_keys(message).split())[:MESSAGE_CHARS_MAX])
 
 
-class ExternalAuthority(Protocol):
+class ExternalCa(Protocol):
     """All bytes are PEM. Calls may be cancelled, and raise ExternalError."""
 
     async def chain(self, mesh: str) -> bytes:

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from cp.net.fetch import FetchError, fetch_json, open_session
-from cp.pki.external.interface import ANSWER_BYTES_MAX, ExternalError
+from cp.pki.external.interface import RESPONSE_BYTES_MAX, ExternalError
 from cp.runtime.settings.schema import VaultPki, VaultServer
 from mesh.redaction import HIDDEN
 
@@ -90,7 +90,7 @@ class Vault:
                 self._open_session(),
                 url,
                 _Response,
-                bytes_max=ANSWER_BYTES_MAX,
+                bytes_max=RESPONSE_BYTES_MAX,
                 json=body,
                 headers={name: value for name, value in headers.items() if value},
             )
@@ -135,8 +135,8 @@ class _Signed(Struct):
     ca_chain: tuple[str, ...] | None = None
 
 
-class VaultAuthority:
-    """An ExternalAuthority: one role of a PKI engine."""
+class VaultCa:
+    """An ExternalCa: one role of a PKI engine."""
 
     def __init__(self, settings: VaultPki) -> None:
         self._settings = settings

@@ -12,7 +12,7 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
 from dp.metrics.families import Family, parse
-from dp.metrics.open_telemetry import Metric, Scope, converted
+from dp.metrics.open_telemetry import Metric, Scope, convert_families
 
 _SCOPE = Scope("raftmesh", "")
 _CUMULATIVE = otel.AggregationTemporality.CUMULATIVE
@@ -41,7 +41,7 @@ def metrics_data(text: str, resource: Resource, started_ns: int, now_ns: int) ->
     )
     metrics = [
         otel.Metric(each.name, each.help, "", _data(each, started_ns, now_ns))
-        for each in converted(families, _SCOPE, {}).get(_SCOPE, ())
+        for each in convert_families(families, _SCOPE, {}).get(_SCOPE, ())
         if each.points or each.distributions
     ]
     scope = otel.ScopeMetrics(InstrumentationScope(_SCOPE.name), metrics, "")

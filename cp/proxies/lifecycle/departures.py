@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
 
-from cp.auth.tokens import ZONE, of_dataplanes, revoked
+from cp.auth.tokens import ZONE, of_dataplanes, read_revocations
 from cp.proxies.lifecycle.presence import (
     PROXIES,
     belongs_to_proxy,
@@ -41,7 +41,7 @@ from cp.proxies.lifecycle.presence import (
     reconnect_s,
     slot_of,
 )
-from cp.proxies.lifecycle.served_proxies import closing
+from cp.proxies.lifecycle.served_proxies import disconnect_writes
 from cp.runtime.reconciliation.reconciler import Result, Writes
 from mesh.proxies.credential import credential_in
 from mesh.proxies.serving import said_goodbye
@@ -207,7 +207,7 @@ class Departures:
 
     def _silence(self, key: ResourceKey, insight: Resource, at: float, now: float) -> Writes | float:
         """Mark a proxy as silent at a time."""
-        return at if now < at else closing(key, insight, self._wall_time(), is_late=True)
+        return at if now < at else disconnect_writes(key, insight, self._wall_time(), is_late=True)
 
     def _expiry(
         self, proxy: Resource, insight: Resource, seen: _Seen, view: View, now: float
@@ -267,7 +267,7 @@ def _is_revoked(proxy: Resource, insight: Resource, view: View) -> bool:
         return False
     token = credential_in(insight)
     claims = {"jti": token.id, "iat": token.issued, "Name": token.name}
-    return revoked(view, of_dataplanes(proxy.mesh) if proxy.mesh else ZONE).covers(claims)
+    return read_revocations(view, of_dataplanes(proxy.mesh) if proxy.mesh else ZONE).covers(claims)
 
 
 def _removal(

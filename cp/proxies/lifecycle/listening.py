@@ -33,12 +33,12 @@ _WITH_PORT = re.compile(r"(?:inbound:.*:|self_inbound_z[ie]_|[^:]+:(?:HTTPS?|TCP
 
 
 class Listening(NamedTuple):
-    """What a stream shows. has_started: Envoy has listeners. has_answered: it has accepted or rejected those of this
+    """What a stream shows. has_started: Envoy has listeners. has_responded: it has accepted or rejected those of this
     stream. refused: ports without a working listener. doubtful: ports for which Envoy rejects something of which it
     may have an earlier version; what is recorded for them stays."""
 
     has_started: bool = False
-    has_answered: bool = False
+    has_responded: bool = False
     refused: frozenset[int] = frozenset()
     doubtful: frozenset[int] = frozenset()
 
@@ -51,9 +51,9 @@ def listening_of(session: Session, proxy: Resource, *, had_answered: bool) -> Li
         lacking, unknown = session.lacking(type_url)
         refused.update(_ports(type_url, lacking, proxy))
         doubtful.update(_ports(type_url, unknown, proxy))
-    has_answered = had_answered or session.has_answered(LISTENER, ROUTE, SECRET)
-    has_started = has_answered or session.had_some(LISTENER)
-    return Listening(has_started, has_answered, frozenset(refused), frozenset(doubtful))
+    has_responded = had_answered or session.has_responded(LISTENER, ROUTE, SECRET)
+    has_started = has_responded or session.had_some(LISTENER)
+    return Listening(has_started, has_responded, frozenset(refused), frozenset(doubtful))
 
 
 def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[int]:
@@ -79,7 +79,7 @@ def _ports(type_url: str, names: Collection[str], proxy: Resource) -> Iterator[i
             yield inbound.port
 
 
-def continued(
+def continue_subscription(
     stream: DiscoverySubscription, last: DiscoverySubscription | None, *, may_listen: bool
 ) -> DiscoverySubscription:
     """A stream with the state in which it is first recorded.
@@ -105,7 +105,7 @@ def with_listening(stream: DiscoverySubscription, found: Listening) -> Discovery
     """A recorded stream with what it has shown since."""
     if not found.has_started:
         return stream
-    kept = found.doubtful.intersection(stream.refused_ports) if found.has_answered else stream.refused_ports
+    kept = found.doubtful.intersection(stream.refused_ports) if found.has_responded else stream.refused_ports
     refused = found.refused.union(kept)
     state = None if stream.state == "starting" else stream.state
     return replace(stream, state=state, refused_ports=tuple(sorted(refused))[:PORTS_MAX])
@@ -122,7 +122,7 @@ class ListeningObserver:
 
     def stream_opened(self, stream: Stream) -> None:
         self._shown[stream.id] = Listening()
-        self._loop.call_later(LOOK_S, self._look_until_answered, stream)
+        self._loop.call_later(LOOK_S, self._poll_until_response, stream)
 
     def stream_effect(self, stream: Stream, effect: Effect) -> None:
         shown = self._shown.get(stream.id)
@@ -134,20 +134,20 @@ class ListeningObserver:
     def stream_closed(self, stream: Stream) -> None:
         self._shown.pop(stream.id, None)
 
-    def _look_until_answered(self, stream: Stream) -> None:
-        if stream.id in self._shown and not self._look(stream).has_answered:
-            self._loop.call_later(LOOK_S, self._look_until_answered, stream)
+    def _poll_until_response(self, stream: Stream) -> None:
+        if stream.id in self._shown and not self._look(stream).has_responded:
+            self._loop.call_later(LOOK_S, self._poll_until_response, stream)
 
     def _look(self, stream: Stream) -> Listening:
         assert stream.node is not None
         before, proxy = self._shown[stream.id], self._view().get(*key_of(stream.node))
         if proxy is None:
             return before
-        found = listening_of(stream.session, proxy, had_answered=before.has_answered)
+        found = listening_of(stream.session, proxy, had_answered=before.has_responded)
         if found != before:
             self._shown[stream.id] = _ALL_WELL if found == _ALL_WELL else found
             self._report(stream.peer, self._shown[stream.id])
         return found
 
 
-_ALL_WELL = Listening(has_started=True, has_answered=True)
+_ALL_WELL = Listening(has_started=True, has_responded=True)

@@ -106,7 +106,7 @@ def is_open(subscription: DiscoverySubscription | None) -> bool:
     return subscription is not None and not subscription.disconnect_time
 
 
-def connected(insight: Insight, stream: DiscoverySubscription, now: str) -> Insight:
+def record_connect(insight: Insight, stream: DiscoverySubscription, now: str) -> Insight:
     """The insight with `stream` as its newest; the oldest subscriptions are dropped.
 
     Other streams that are still open in the insight are closed: their control plane may have failed, and a
@@ -120,7 +120,7 @@ def connected(insight: Insight, stream: DiscoverySubscription, now: str) -> Insi
     return replace(insight, subscriptions=(*ended, stream)[-SUBSCRIPTIONS_KEPT:])
 
 
-def disconnected(
+def record_disconnect(
     insight: Insight,
     now: str,
     status: DiscoverySubscriptionStatus | None = None,
@@ -139,7 +139,7 @@ def disconnected(
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
 
 
-def reported(insight: Insight, status: DiscoverySubscriptionStatus) -> Insight:
+def record_status(insight: Insight, status: DiscoverySubscriptionStatus) -> Insight:
     """The insight with a new status of its newest stream."""
     last = replace(insight.subscriptions[-1], status=status)
     return replace(insight, subscriptions=(*insight.subscriptions[:-1], last))
@@ -233,7 +233,7 @@ def same_status(old: DiscoverySubscriptionStatus | None, new: DiscoverySubscript
     return old is not None and replace(old, last_update_time=new.last_update_time) == new
 
 
-def certified(old: MtlsInsight | None, issued: MtlsInsight, backends: Sequence[str]) -> MtlsInsight:
+def record_certificate(old: MtlsInsight | None, issued: MtlsInsight, backends: Sequence[str]) -> MtlsInsight:
     """The certificate data of an insight.
 
     issued: the backend and the times of the certificate. backends: those of the mesh. Each new certificate counts

@@ -26,25 +26,25 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from cp.pki.certificates.authorities import enabled
+from cp.pki.certificates.ca_backends import enabled_backend
 from cp.problems import Problem
-from cp.proxies.lifecycle.listening import Listening, continued, with_listening
+from cp.proxies.lifecycle.listening import Listening, continue_subscription, with_listening
 from cp.proxies.lifecycle.node_identity import NodeIdentity
 from cp.proxies.lifecycle.presence import (
     PROXIES,
     THIS_VERSION,
     Slot,
     belongs_to_proxy,
-    certified,
-    connected,
-    disconnected,
     insight_key,
     is_open,
     newest,
     proxy_key,
     reconnect_s,
+    record_certificate,
+    record_connect,
+    record_disconnect,
+    record_status,
     registered_version,
-    reported,
     same_status,
     version_kept,
 )
@@ -201,7 +201,7 @@ class ServedProxies:
             if last is not None and last.id in streams.open:
                 streams.open[last.id].recorded = True
             if last is not None:
-                _doubt_superseded(streams, last)
+                _probe_superseded(streams, last)
             self.reconciler.enqueue(proxy)
         elif self._is_open_here(last):
             self.reconciler.enqueue(proxy)
@@ -308,8 +308,8 @@ class ServedProxies:
         """The insight with the stream as the newest: it has begun, or was closed in the log by mistake."""
         status = registration.report.status if registration.report else DiscoverySubscriptionStatus()
         last = spec.subscriptions[-1] if spec.subscriptions else None
-        stream = continued(registration.stream, last, may_listen=registration.proxy.may_listen)
-        spec = connected(spec, replace(stream, status=status), self._wall_time())
+        stream = continue_subscription(registration.stream, last, may_listen=registration.proxy.may_listen)
+        spec = record_connect(spec, replace(stream, status=status), self._wall_time())
         return replace(spec, metadata=registration.proxy.recorded)
 
     def _absent(self, key: ResourceKey, insight: Resource | None, view: View, now: float) -> Result:
@@ -319,15 +319,15 @@ class ServedProxies:
             return None
         streams = self._streams.get(key)
         if streams is not None and last.id in streams.ended:
-            return closing(key, insight, self._wall_time(), streams.ended[last.id])
+            return disconnect_writes(key, insight, self._wall_time(), streams.ended[last.id])
         if not self._slot.has_served(last):
             return None
         if now < self._stale_at:
             return self._stale_at
-        return closing(key, insight, self._wall_time(), is_late=True)
+        return disconnect_writes(key, insight, self._wall_time(), is_late=True)
 
 
-def _doubt_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
+def _probe_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
     """Probe the streams that the log has left behind. Their clients may have gone unnoticed, and then they must not
     take the place of the newer stream when that ends."""
     for stream, registration in streams.open.items():
@@ -338,7 +338,7 @@ def _doubt_superseded(streams: _Streams, last: DiscoverySubscription) -> None:
             registration.probe()
 
 
-def closing(
+def disconnect_writes(
     key: ResourceKey,
     insight: Resource,
     now: str,
@@ -352,7 +352,7 @@ def closing(
     """
     silent = is_late and not said_goodbye(insight)
     spec = replace(insight.spec, registered_version=registered_version(insight))
-    write = Put(Key(*insight.key), _encoded(key, disconnected(spec, now, status, silent=silent)))
+    write = Put(Key(*insight.key), _encoded(key, record_disconnect(spec, now, status, silent=silent)))
     cause = "proxies fell silent" if silent else "proxies disconnected"
     return Writes((write,), (_unchanged(key, insight), Exists(Key(*key))), cause)
 
@@ -390,7 +390,7 @@ def _with_report(spec: Any, registration: Registration, view: View) -> Any:
     if report is None or last.id != registration.stream.id:
         return spec
     if not same_status(last.status, report.status):
-        spec = reported(spec, report.status)
+        spec = record_status(spec, report.status)
     if registration.proxy.kind != "Dataplane":
         return spec
     mtls = _certificate(spec.mtls, report.issued, view, registration.proxy.key)
@@ -401,7 +401,7 @@ def _certificate(
     recorded: MtlsInsight | None, issued: MtlsInsight | None, view: View, key: ResourceKey
 ) -> MtlsInsight | None:
     """The certificate data for a proxy's insight. recorded: that in the insight now."""
-    dataplane, backend = view.get(*key), enabled(view, key.mesh)
+    dataplane, backend = view.get(*key), enabled_backend(view, key.mesh)
     identity = identity_for(view, dataplane) if dataplane is not None else None
     if identity is None and backend is None:
         return None
@@ -410,7 +410,7 @@ def _certificate(
     if issued is None:
         return recorded  # it was not issued yet, or on another worker
     trusted = [kri_of(each) for each in MESH_TRUST.list(view, key.mesh)]
-    return certified(recorded, issued, [backend.name, *trusted] if backend is not None else trusted)
+    return record_certificate(recorded, issued, [backend.name, *trusted] if backend is not None else trusted)
 
 
 def refusal(problem: Problem) -> str:

@@ -204,7 +204,7 @@ def _can_leave(connection: Connection) -> bool:
     return (
         session.only_certificates
         or session.had_some(LISTENER)
-        or session.has_answered(LISTENER, ROUTE, SECRET)
+        or session.has_responded(LISTENER, ROUTE, SECRET)
     )
 
 

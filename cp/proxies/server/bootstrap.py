@@ -38,7 +38,7 @@ from cp.proxies.server.bootstrap_config import (
     features_of,
     to_yaml,
 )
-from cp.proxies.server.bootstrap_request import BootstrapError, BootstrapRequest, decoded, metadata_of
+from cp.proxies.server.bootstrap_request import BootstrapError, BootstrapRequest, decode_request, metadata_of
 from dp.control_plane import RENEWAL_FEATURE
 from dp.envoy.token_file import can_read_token, reading_token
 from mesh.admission.validation import validate
@@ -125,7 +125,7 @@ class Bootstrap:
     async def handle(self, request: web.Request) -> web.Response:
         """The HTTP handler."""
         try:
-            asked = decoded(await read_body(request))
+            asked = decode_request(await read_body(request))
             # kuma-dp does not repeat the host in the body.
             asked.host = asked.host or _host(request.headers.get("Host", ""))
             answer = await self.respond(asked, plain_address(request.remote) if request.remote else "")
@@ -347,7 +347,7 @@ def _yaml_document(text: str) -> object:
         raise BootstrapError(
             422, f"dataplaneResource: must be JSON, or YAML of at most {YAML_INLINE_BYTES_MAX} characters"
         )
-    with _faults():
+    with _convert_errors():
         documents = parse_yaml_inline(text.encode())
     return documents[0] if len(documents) == 1 else documents
 
@@ -359,12 +359,12 @@ def checked_dataplane(document: dict[str, Any]) -> Resource:
 
 
 def _check_values(document: dict[str, Any]) -> None:
-    with _faults():
+    with _convert_errors():
         check_document(document)
 
 
 @contextlib.contextmanager
-def _faults() -> Iterator[None]:
+def _convert_errors() -> Iterator[None]:
     """Convert a Problem of the document into a BootstrapError."""
     try:
         yield

@@ -18,7 +18,7 @@ from typing import Any
 
 import yaml
 
-from dp.envoy.reconnection import reconnecting_soon
+from dp.envoy.reconnection import add_retry_policy
 from dp.envoy.stats_tags import FASTER
 
 TYPE = "type.googleapis.com/envoy."
@@ -143,7 +143,7 @@ def build(p: Parameters) -> dict[str, Any]:
     overload = _overload(p)
     if overload["resourceMonitors"]:
         config["overloadManager"] = overload
-    return reconnecting_soon(config)
+    return add_retry_policy(config)
 
 
 def socket_path(workdir: str, kind: str, name: str, mesh: str) -> str:

@@ -86,7 +86,7 @@ class BootstrapRequest(_Camel):
         return (int(found[1]), int(found[2])) if found else (0, 0)
 
 
-def decoded(body: bytes) -> BootstrapRequest:
+def decode_request(body: bytes) -> BootstrapRequest:
     """The request from JSON. Raises BootstrapError."""
     try:
         return msgspec.json.decode(body, type=BootstrapRequest)

@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 
 from cp.auth.tokens import InvalidToken, NoSigningKey, token_in, unverified_claims
-from cp.enrollment.join_tokens import CannotEnroll, enroll, verified
+from cp.enrollment.join_tokens import CannotEnroll, enroll, verify_join_token
 from cp.limits import INDEX_WAIT_S
 from cp.proxies.server.bootstrap import checked_dataplane, read_body
 from cp.proxies.server.bootstrap_request import BootstrapError
@@ -53,7 +53,7 @@ class Enroller:
         token = token_in(request.headers)
         mesh = str(unverified_claims(token).get("Mesh", ""))
         try:
-            verified(self._live.view, mesh, token, self._live.clock.now())
+            verify_join_token(self._live.view, mesh, token, self._live.clock.now())
             if not self._config.dp_server.authn.dp_proxy.dp_token.enable_issuer:
                 raise CannotEnroll(
                     "this control plane does not issue dataplane tokens (enableIssuer is false)"

@@ -35,7 +35,7 @@ import orjson
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from cp.net.fetch import open_session, read_at_most, send
-from cp.pki.certificates.provisioned_authorities import admin_client
+from cp.pki.certificates.provisioned_cas import admin_client
 from cp.problems import Problem
 from cp.proxies.lifecycle import reported_admin
 from cp.proxies.lifecycle.node_identity import key_of

@@ -90,12 +90,12 @@ class TokenAdmission:
 
     def check(self, node: NodeInfo, headers: Mapping[str, str]) -> None:
         """Raises StreamRefused. For a proxy without a stored or sent Dataplane, only mesh and name are checked."""
-        self._judge(node, headers, is_served=isinstance(headers, AdmittedHeaders))
+        self._evaluate(node, headers, is_served=isinstance(headers, AdmittedHeaders))
 
     def identify(self, node: NodeInfo, headers: Mapping[str, str]) -> NodeIdentity:
         """The proxy, with its credential and what it may register of its resource. Raises StreamRefused."""
         sends = bool(node.metadata.get("dataplane.resource"))
-        proxy, claims, binding, stored, by_operator, left_out = self._judge(
+        proxy, claims, binding, stored, by_operator, left_out = self._evaluate(
             node, headers, is_served=not sends
         )
         if claims is None:
@@ -127,7 +127,7 @@ class TokenAdmission:
             log.warning("proxy %s: ignored %r, which its token does not contain", node.id, credential.ignored)
         return replace(proxy, document=document, credential=credential)
 
-    def _judge(self, node: NodeInfo, headers: Mapping[str, str], *, is_served: bool) -> _Verdict:
+    def _evaluate(self, node: NodeInfo, headers: Mapping[str, str], *, is_served: bool) -> _Verdict:
         """is_served: the proxy gets the configuration of the stored resource, and is not about to replace it."""
         proxy, view = proxy_of(node), self._live.view
         stored = view.get(*proxy.key)

@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from cp.auth.renewal import NotRenewable, Renewal, obstacle, renew
+from cp.auth.renewal import NotRenewable, Renewal, refusal_reason, renew
 from cp.auth.token_keys import Verifier, stream_verifier
 from cp.auth.tokens import ZONE, InvalidToken, Keys, of_dataplanes, token_in, unverified_claims
 from cp.proxies.lifecycle.presence import insight_key, registered_version
@@ -74,7 +74,7 @@ class TokenRenewal:
     def renews(self, node: NodeInfo, token: str) -> bool:
         """Whether the runner of an admitted proxy will renew its token."""
         features = node.metadata.get("features")
-        return isinstance(features, list | tuple) and RENEWAL_FEATURE in features and not self.obstacle(token)
+        return isinstance(features, list | tuple) and RENEWAL_FEATURE in features and not self.refusal(token)
 
     async def _record(self, query: Mapping[str, str], renewal: Renewal) -> None:
         """Write the new expiry to the insight of the proxy, whose stream keeps the token with which it was opened.
@@ -91,13 +91,15 @@ class TokenRenewal:
                     outcome = await self._store.submit(txn)
                     await self._live.wait_for(outcome.index, RECORD_S)
 
-    def obstacle(self, token: str) -> str:
+    def refusal(self, token: str) -> str:
         """Why the token of an admitted proxy cannot be renewed here; "" if it can."""
         try:
             keys, verifier, is_issuer = self._type_of(token)
         except NotRenewable as error:
             return str(error)
-        return obstacle(self._live.view, keys, token, unverified_claims(token), verifier, is_issuer=is_issuer)
+        return refusal_reason(
+            self._live.view, keys, token, unverified_claims(token), verifier, is_issuer=is_issuer
+        )
 
     def _renewed(self, token: str, now_s: float) -> Renewal:
         keys, verifier, is_issuer = self._type_of(token)

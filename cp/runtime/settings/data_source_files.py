@@ -31,7 +31,7 @@ def check_name(directory: str, name: str) -> None:
         raise Unreadable(f"must be in {directory} ({SETTING})")
 
 
-def file_faults(mesh: Resource, directory: str) -> Iterator[FieldError]:
+def file_errors(mesh: Resource, directory: str) -> Iterator[FieldError]:
     """Errors for the files in the CAs of a Mesh that the control plane must not read.
 
     directory: `general.dataSourceDir`.

@@ -40,7 +40,7 @@ def why_unusable(config: Config, kind: str, name: str, mesh: str) -> str:
     return ""
 
 
-def unusable_authorities(mesh: Resource[Mesh], config: Config) -> Iterator[FieldError]:
+def unusable_ca_errors(mesh: Resource[Mesh], config: Config) -> Iterator[FieldError]:
     """Faults of a Mesh that names an authority which it cannot use. Global needs one only to fetch the roots."""
     for backend in external_backends(mesh):
         conf = backend.conf or {}
@@ -73,7 +73,7 @@ def check_external_services(config: Config) -> Iterator[str]:
         path = f"externalAuthorities[{position}]"
         if not authority.name or authority.name in names[:position]:
             yield f"{path}.name: must be set, and differ from the names of the others"
-        yield from _check_authority(path, authority)
+        yield from _check_ca(path, authority)
     encryption = config.encryption
     if encryption.vault != VaultTransit():
         yield from _check_vault("encryption.vault", encryption.vault)
@@ -89,7 +89,7 @@ def _types(authority: AuthoritySettings) -> list[str]:
     return [kind for kind in EXTERNAL_TYPES if getattr(authority, kind)]
 
 
-def _check_authority(path: str, authority: AuthoritySettings) -> Iterator[str]:
+def _check_ca(path: str, authority: AuthoritySettings) -> Iterator[str]:
     if len(_types(authority)) != 1:
         yield f"{path}: exactly one of {', '.join(EXTERNAL_TYPES)} must be set"
     if not authority.meshes:

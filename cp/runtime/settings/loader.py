@@ -113,7 +113,7 @@ def load_tree(tree: Mapping[str, Any]) -> Config:
     return loader.build()
 
 
-def redacted(config: Config) -> dict[str, Any]:
+def redact_settings(config: Config) -> dict[str, Any]:
     """The effective settings as `/config` shows them: camelCase, durations as text, no secrets."""
     return SCHEMA.document(config)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from cp.runtime.settings.loader import SCHEMA, redacted
+from cp.runtime.settings.loader import SCHEMA, redact_settings
 from cp.runtime.settings.schema import Config
 
 # Settings of the machine: addresses, ports, files, and what the replica itself needs.
@@ -19,7 +19,7 @@ _OWN_ENDINGS = ("interface", "port", "Port", "File", "Dir")
 def shared_settings(config: Config) -> dict[str, Any]:
     """The shared settings that differ from their defaults, as the tree of a file. Secret ones are omitted, because
     the answer to a joining replica is not encrypted."""
-    present, defaults = flat(redacted(config)), flat(redacted(Config()))
+    present, defaults = flat(redact_settings(config)), flat(redact_settings(Config()))
     return tree_of(
         {path: value for path, value in present.items() if value != defaults[path] and _is_shared(path)}
     )

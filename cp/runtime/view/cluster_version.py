@@ -7,7 +7,7 @@ import contextlib
 
 from cp.limits import CATCH_UP_RETRY_S, INDEX_WAIT_S
 from cp.runtime.view.live import LiveView
-from kds.submission import put_of, unchanged
+from kds.submission import guard_unchanged, put_of
 from mesh.features import version_record
 from mesh.records import CLUSTER_VERSION
 from mesh.view import View
@@ -18,10 +18,10 @@ from raftstore.state.cluster_version import put_version
 from raftstore.types import Txn
 
 
-def raising(view: View, version: int, actor: str, cause: str) -> Txn:
+def upgrade_txn(view: View, version: int, actor: str, cause: str) -> Txn:
     """The transaction that sets the version for views and for stores, unless it has changed since `view`."""
     writes = (put_of(version_record(version)), put_version(version))
-    return Txn(writes, (unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
+    return Txn(writes, (guard_unchanged(view, CLUSTER_VERSION.key()),), actor=actor, cause=cause)
 
 
 def target_of(status: Status) -> int:
@@ -29,7 +29,7 @@ def target_of(status: Status) -> int:
     return max(member.version for member in status.members)
 
 
-def obstacles(status: Status) -> list[str]:
+def upgrade_blockers(status: Status) -> list[str]:
     """Why the cluster cannot move to `target_of`: a sentence with the remedy for each voter or observer in the way."""
     target = target_of(status)
     return [
@@ -48,7 +48,7 @@ async def start_at_newest(store: Store, live: LiveView, actor: str) -> None:
         if len(live.view):
             return
         with contextlib.suppress(StoreError):
-            outcome = await store.submit(raising(live.view, build.VERSION, actor, "a new cluster"))
+            outcome = await store.submit(upgrade_txn(live.view, build.VERSION, actor, "a new cluster"))
             if await live.wait_for(outcome.index, INDEX_WAIT_S) and len(live.view):
                 return
         await asyncio.sleep(CATCH_UP_RETRY_S)

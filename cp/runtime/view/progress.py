@@ -11,7 +11,7 @@ from raftstore.port import Workers
 _QUERY = b"index of the view"
 
 
-def answering(live: LiveView, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
+def make_query_handler(live: LiveView, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
     """The function that answers the queries of workers. other: answers those that are not for index or clock."""
     own = {_QUERY: lambda: b"%d" % live.view.index, clock.QUERY: live.clock.answer}
     return lambda query: own[query]() if query in own else other(query)

@@ -43,7 +43,7 @@ class UnreadableRecords:
         self.has_withdrawn = False
         live.before_skipping = self._decide
 
-    def answering(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
+    def wrap_query_handler(self, other: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
         """The function that answers the queries of workers. other: answers those that are not about records."""
         return lambda query: self._answer(query) if query.startswith(_QUERY) else other(query)
 
@@ -67,12 +67,12 @@ class UnreadableRecords:
             await asyncio.sleep(ATTEMPT_S if attempt else 0)
             if ahead := _having(await self._ask(), _READ, _GONE):
                 raise Unavailable(self._stop(ahead))
-        log.error("no replica can read %s; %s", described(self._live.unreadable), REMEDY)
+        log.error("no replica can read %s; %s", describe_unreadable(self._live.unreadable), REMEDY)
 
     def _stop(self, readers: list[str]) -> str:
         self.has_withdrawn = True
         reason = (
-            f"this replica does not serve, because it cannot read {described(self._live.unreadable)}, "
+            f"this replica does not serve, because it cannot read {describe_unreadable(self._live.unreadable)}, "
             f"unlike {', '.join(readers)}; run the same release here"
         )
         self._withdraw(reason)
@@ -104,7 +104,7 @@ REMEDY = (
 )
 
 
-def described(records: Mapping[ResourceKey, Unreadable]) -> str:
+def describe_unreadable(records: Mapping[ResourceKey, Unreadable]) -> str:
     """The number of records, and the first names with their reasons."""
     named = (
         f"{'/'.join(filter(None, key))} at index {each.version}: {each.reason}"

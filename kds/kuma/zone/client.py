@@ -19,14 +19,14 @@ import grpc.aio
 
 from kds.apply.writer import CopyWriter
 from kds.kuma import messages
-from kds.kuma.answering import AnsweringSession
-from kds.kuma.answering_call import answer
+from kds.kuma.responding import RespondingSession
+from kds.kuma.responding_call import serve_call
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
 from kds.kuma.zone.identity import ZoneIdentity
 from kds.kuma.zone.link_check import reason_of
 from kds.kuma.zone.ordered_reading import OrderedReading
-from kds.kuma.zone.proxy_answers import Inspect, answer_requests
+from kds.kuma.zone.proxy_responses import Inspect, serve_requests
 from kds.port import CallRefused, LiveViews
 from mesh.tasks.concurrency import run_all
 
@@ -106,7 +106,7 @@ async def run_connection(calls: ZoneCalls, inspect: Inspect, exchange: Callable[
 
     def answering(method: str) -> Awaitable[None]:
         async def serve(read: Read, write: Write) -> None:
-            await answer_requests(method, inspect, read, write)
+            await serve_requests(method, inspect, read, write)
 
         return calls.stream(method, serve)
 
@@ -123,7 +123,7 @@ class KumaExchange:
     """
 
     live: LiveViews
-    sending: AnsweringSession
+    sending: RespondingSession
     receiving: SubscribingSession
     copies: CopyWriter
     introduced: Callable[[bytes], None]
@@ -150,7 +150,7 @@ class KumaExchange:
         async def read_on() -> bytes | None:
             return unread.pop() if unread else await read()
 
-        await answer(self.sending, self.live, read_on, write, self.on_progress)
+        await serve_call(self.sending, self.live, read_on, write, self.on_progress)
 
 
 async def _optional(call: Awaitable[None]) -> None:

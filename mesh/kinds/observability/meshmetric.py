@@ -118,7 +118,7 @@ class MeshMetric(Model):
     default: PolicyConfig = msgspec.field(default_factory=PolicyConfig)
 
 
-_PORT_FAULT = "port must be a valid (1-65535)"
+_PORT_ERROR = "port must be a valid (1-65535)"
 
 
 def validate(resource: Resource[MeshMetric], reader: Reader) -> Errors:
@@ -128,7 +128,7 @@ def validate(resource: Resource[MeshMetric], reader: Reader) -> Errors:
     yield from _patterns(spec)
     for index, application in enumerate(config.applications or ()):
         if not 1 <= application.port <= 65535:
-            yield FieldError(f"{path}.applications.application[{index}]", _PORT_FAULT)
+            yield FieldError(f"{path}.applications.application[{index}]", _PORT_ERROR)
     for index, backend in enumerate(config.backends or ()):
         yield from _backend(backend, f"{path}.backends.backend[{index}]")
 
@@ -160,7 +160,7 @@ def _backend(backend: Backend, path: str) -> Errors:
         if backend.prometheus is None:
             yield FieldError(f"{path}.prometheus", policy_checks.DEFINED)
         elif not 1 <= backend.prometheus.port <= 65535:
-            yield FieldError(f"{path}.port", _PORT_FAULT)
+            yield FieldError(f"{path}.port", _PORT_ERROR)
     elif backend.open_telemetry is None:
         yield FieldError(f"{path}.openTelemetry", policy_checks.DEFINED)
     else:

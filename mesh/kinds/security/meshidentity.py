@@ -204,7 +204,7 @@ def generated_names(display_name: str) -> tuple[str, str]:
     return f"{display_name}-root-ca", f"{display_name}-private-key"
 
 
-def authority_secrets(identity: Resource) -> tuple[str, str]:
+def ca_secret_names(identity: Resource) -> tuple[str, str]:
     """The Secrets with the certificate and the key of an identity's authority; "" for a part that is elsewhere."""
     bundled = bundled_of(identity)
     if bundled is None:

@@ -9,8 +9,8 @@ from mesh.errors import FieldError
 from mesh.kinds import checks
 from mesh.kinds.base import Kds, KeyBytes, KeyMaterial, Kind, Model
 from mesh.kinds.checks import Errors
-from mesh.kinds.security.meshidentity import authority_secrets
-from mesh.kinds.security.transition import RECORD, parsed
+from mesh.kinds.security.meshidentity import ca_secret_names
+from mesh.kinds.security.transition import RECORD, parse_transition
 from mesh.reader import Reader
 from mesh.resource import Resource
 
@@ -37,7 +37,9 @@ class ConfigSpec(Model):
 def validate(resource: Resource, reader: Reader) -> Errors:
     if not checks.is_base64(resource.spec.data):
         yield FieldError("data", "has to be base64-encoded bytes")
-    elif (resource.kind, resource.name) == ("Secret", RECORD) and parsed(resource.spec.value()) is None:
+    elif (resource.kind, resource.name) == ("Secret", RECORD) and parse_transition(
+        resource.spec.value()
+    ) is None:
         yield FieldError(
             "name", "is reserved for `raftmesh mesh migrate-identity` and `rotate-ca`; choose another"
         )
@@ -46,7 +48,7 @@ def validate(resource: Resource, reader: Reader) -> Errors:
 def in_use(secret: Resource, reader: Reader) -> Errors:
     """Faults of deleting a Secret that holds a certificate authority of its mesh."""
     for identity in reader.list("MeshIdentity", secret.mesh):
-        if secret.name in authority_secrets(identity):
+        if secret.name in ca_secret_names(identity):
             yield FieldError(
                 "name", f'holds the authority of MeshIdentity "{identity.display_name}"; delete that first'
             )

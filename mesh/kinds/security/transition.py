@@ -63,10 +63,10 @@ class Transition(msgspec.Struct, frozen=True, rename="camel"):
 def transition_of(reader: Reader, mesh: str) -> Transition | None:
     """The transition that is under way in a mesh."""
     record = reader.get("Secret", mesh, RECORD)
-    return None if record is None else parsed(record.spec.value())
+    return None if record is None else parse_transition(record.spec.value())
 
 
-def parsed(value: bytes) -> Transition | None:
+def parse_transition(value: bytes) -> Transition | None:
     """The transition in the value of a Secret; None for anything else."""
     try:
         return msgspec.json.decode(value, type=Transition)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesh.errors import FieldError
-from mesh.formats.dns_names import subdomain_faults
+from mesh.formats.dns_names import subdomain_errors
 from mesh.formats.go_templates import TemplateError, parse
 from mesh.kinds.base import Kds, Kind, Model
 from mesh.kinds.checks import Errors
@@ -82,7 +82,7 @@ def _template(text: str) -> Errors:
     except TemplateError as error:
         yield FieldError(_TEMPLATE, f"couldn't render template with stub values: {error}")
         return
-    for fault in subdomain_faults(rendered):
+    for fault in subdomain_errors(rendered):
         message = f'template renders to "{rendered}" which is not a valid DNS name: {fault}'
         yield FieldError(_TEMPLATE, message)
 

@@ -20,7 +20,7 @@ from mesh.kinds.proxies.dataplane import Dataplane
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
 from mesh.policy.limits import ITEMS_KEPT
 from mesh.policy.metadata import Meta, Origin, Role
-from mesh.policy.producers import NotConfined, confined
+from mesh.policy.producers import NotConfined, confine_spec
 from mesh.policy.values import Item
 from mesh.reader import Reader
 from mesh.registry import KINDS
@@ -85,7 +85,7 @@ def _item(meta: Meta, spec: Mapping[str, Any]) -> Item:
     if not (meta.role is Role.PRODUCER and meta.is_of_other_zone and KINDS[meta.kind].is_policy):
         return Item(meta, spec)
     try:
-        return Item(meta, confined(meta, spec))
+        return Item(meta, confine_spec(meta, spec))
     except NotConfined as error:
         return Item(changed(meta, not_confined=str(error)), {})
 

@@ -181,7 +181,7 @@ def _select_by_tags(tags: Mapping[str, str], proxy: Proxy) -> Selection:
 def _select_gateway(policy: Meta, ref: TargetRef, proxy: Proxy) -> Selection:
     name = ref.get("name") or ""
     gateway = proxy.gateway_meta
-    if gateway is None or not referenced(policy, name, gateway):
+    if gateway is None or not is_referenced(policy, name, gateway):
         return Selection((), "selects the gateway {!r}", (name,))
     tags = ref.get("tags") or {}
     endpoints = tuple(endpoint for endpoint in proxy.endpoints if has_tags(tags, endpoint.tags))
@@ -213,10 +213,10 @@ def find_route(reader: Reader, policy: Meta, name: str) -> Item | None:
         if (copy := reader.get(*key)) is not None:
             candidates.append(copy)
     routes = (item_of(candidate) for candidate in candidates)
-    return next((route for route in routes if referenced(policy, name, route.meta)), None)
+    return next((route for route in routes if is_referenced(policy, name, route.meta)), None)
 
 
-def referenced(by: Meta, name: str, resource: Meta) -> bool:
+def is_referenced(by: Meta, name: str, resource: Meta) -> bool:
     """Whether a plain name in `by` refers to `resource`, by its name here or at its origin."""
     zones = {zone for zone in (by.written_in, resource.written_in) if zone}
     if resource.is_of_other_zone and not by.written_in:

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple, TypeVar
 import msgspec
 
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import printable, styled, write_raw
+from raftmesh.cli.output import printable, style_text, write_raw
 from raftmesh.cli.tables import table
 
 T = TypeVar("T")
@@ -62,7 +62,9 @@ def print_fitted(results: Sequence[CheckResult], columns: int, *, folds_ok: bool
     for each in sorted([*folded, *others], key=lambda each: _ORDER.index(each.status)):
         texts = (f"{each.where}: {each.name}", " ".join(each.message.split()))
         lines = [line for text in texts for line in wrapper.wrap(printable(text))]
-        write_raw(styled(each.status, _COLOURS[each.status]) + "\n".join(lines)[len(each.status) :] + "\n")
+        write_raw(
+            style_text(each.status, _COLOURS[each.status]) + "\n".join(lines)[len(each.status) :] + "\n"
+        )
     print(_totals(results), end="")
 
 

@@ -10,13 +10,13 @@ from typing import NamedTuple
 
 from cryptography import x509
 
-from cp.pki.certificates.authorities import BUILTIN, ca_settings, cert_secret, key_secret
-from cp.pki.certificates.x509 import Pair, key_id, new_authority
-from cp.write.provided_authorities import PROVIDED, pair_faults
+from cp.pki.certificates.ca_backends import BUILTIN, ca_settings, cert_secret, key_secret
+from cp.pki.certificates.x509 import Pair, key_id, new_ca
+from cp.write.provided_cas import PROVIDED, pair_errors
 from mesh.formats.pem import certificates_in
 from mesh.kinds.mesh import EXTERNAL_TYPES
 from mesh.kinds.proxies.meshgateway import MESH_GATEWAY
-from mesh.kinds.security.meshidentity import authority_secrets, bundled_of, generated_names
+from mesh.kinds.security.meshidentity import bundled_of, ca_secret_names, generated_names
 from mesh.kinds.security.secrets import SECRET
 from mesh.kinds.security.transition import Side, Transition
 from mesh.proxies.coverage import intended_identity, needs_identity
@@ -123,7 +123,7 @@ def _check(replacement: Replacement, now_s: float) -> None:
     chain = certificates_in(replacement.certificate)
     if replacement.certificate and not chain:
         raise CommandError("--cert-file: has no certificate in PEM")
-    for fault in pair_faults("--cert-file", b"".join(chain), replacement.key) if kind == PROVIDED else ():
+    for fault in pair_errors("--cert-file", b"".join(chain), replacement.key) if kind == PROVIDED else ():
         raise CommandError(f"{fault.field}: {fault.reason}")
     for each in map(x509.load_pem_x509_certificate, chain):
         begin, end = each.not_valid_before_utc, each.not_valid_after_utc
@@ -148,9 +148,7 @@ def _rotate_mesh_ca(
     pair = Pair(b"".join(certificates_in(replacement.certificate)), replacement.key)
     if kind == BUILTIN:
         bits, lifetime_s = ca_settings(state.resource.spec.enabled_ca)
-        pair = new_authority(
-            f"{mesh[:48]} {int(now_s)}", now_s, lifetime_s, uri=f"spiffe://{mesh}", bits=bits
-        )
+        pair = new_ca(f"{mesh[:48]} {int(now_s)}", now_s, lifetime_s, uri=f"spiffe://{mesh}", bits=bits)
     _check_distinct(current, pair.certificate)
     new = backend
     if (kind, backend["type"]) != (BUILTIN, BUILTIN):
@@ -211,8 +209,8 @@ def _rotate_identity(state: MeshState, identity: Resource, replacement: Replacem
     # Only its own MeshTrust shows that the new authority is trusted.
     settings |= {"meshTrustCreation": "Enabled"} | ({} if secrets else _GENERATED)
     new = old | {"name": name, "spec": old["spec"] | {"provider": {"type": "Bundled", "bundled": settings}}}
-    is_ours = bundled.ca is not None and authority_secrets(identity) == generated_names(identity.name)
-    old_secrets = _stored_secrets(state, authority_secrets(identity)) if is_ours else {}
+    is_ours = bundled.ca is not None and ca_secret_names(identity) == generated_names(identity.name)
+    old_secrets = _stored_secrets(state, ca_secret_names(identity)) if is_ours else {}
     return Transition(ROTATE, Side(None, old_secrets, (old,)), Side(None, secrets, (new,)))
 
 

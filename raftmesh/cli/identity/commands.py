@@ -22,25 +22,25 @@ from mesh.kinds.security.transition import RECORD, Side, Transition, transition_
 from mesh.limits import CERTIFICATES_BYTES_MAX
 from mesh.proxies.coverage import allows_plain_text, gap_of
 from mesh.proxies.identity import is_ready
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from raftmesh.cli.command import group
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity import beginnings
-from raftmesh.cli.identity.driver import TITLES, Driver, refuse_obstacles, title_of
-from raftmesh.cli.identity.obstacles import renamings
+from raftmesh.cli.identity.blockers import renamings
+from raftmesh.cli.identity.driver import TITLES, Driver, refuse_if_blocked, title_of
 from raftmesh.cli.identity.steps import (
     Document,
     MeshState,
-    aborted,
+    abort_step,
     document_of,
     operations,
     shared_trusts,
     undone,
 )
-from raftmesh.cli.identity.waiting import awaited, fault_of, held
+from raftmesh.cli.identity.waiting import failure_message, held_proxies, wait_reasons
 from raftmesh.cli.names import complete_names, mesh_option
-from raftmesh.cli.output import confirmed, narration, render, show
+from raftmesh.cli.output import confirm_write, narration, render, show
 from raftmesh.cli.parameters import (
     DURATION,
     FILE,
@@ -222,9 +222,9 @@ def _first_step(
                 f"`raftmesh mesh {running.command}` is under way; finish it, or run it with --abort"
             )
         _check_place(driver, state, running)
-        step = aborted(running) if flags.abort and not running.aborted else running
+        step = abort_step(running) if flags.abort and not running.aborted else running
         print(f"continuing the recorded transition: from {_issuers(step.old)} to {_issuers(step.new)}")
-        if not confirmed(flags.yes):
+        if not confirm_write(flags.yes):
             return None
         return running if step is running and not undone(state, step) else driver.write(state, step)
     transition = None if flags.abort else begin(state)
@@ -233,14 +233,14 @@ def _first_step(
         return None
     _check_place(driver, state, transition)
     print(*_plan_lines(state, transition), sep="\n")
-    if not flags.force and (names := held(state, transition)):
+    if not flags.force and (names := held_proxies(state, transition)):
         raise CommandError(
             f"{some_of(names)}: held after a restore, and would be sent no step; "
             "run `raftmesh cluster confirm` in their zone first"
         )
-    refuse_obstacles(state, transition)
+    refuse_if_blocked(state, transition)
     driver.write(state, transition, dry_run=True)
-    return driver.write(state, transition) if confirmed(flags.yes) else None
+    return driver.write(state, transition) if confirm_write(flags.yes) else None
 
 
 def _check_place(driver: Driver, state: MeshState, transition: Transition) -> None:
@@ -285,7 +285,7 @@ def _to_keep(state: MeshState, transition: Transition) -> Iterator[str]:
     if changed and not transition.aborted:
         gone = "".join(f'remove MeshIdentity "{each["name"]}", and ' for each in transition.old.identities)
         yield f"If you apply this mesh from files, {gone}use these:"
-        yield from ("---\n" + render(document_of(redacted(each)), "yaml").rstrip() for each in changed)
+        yield from ("---\n" + render(document_of(redact_resource(each)), "yaml").rstrip() for each in changed)
 
 
 @mesh_group.command()
@@ -316,7 +316,7 @@ def skip_proxies(mesh: str, yes: bool, output: str, connection: Connection) -> i
     with narration(output):
         print(*_awaited_lines(proxies), sep="\n")
         print("If they are running, their requests fail until they get the new configuration.")
-        if not confirmed(yes):
+        if not confirm_write(yes):
             return 1
     path = f"/cluster/mtls-steps/{quote(mesh, safe='')}/skip"
     skipped = client.call("POST", path, body={"proxies": list(proxies)}).body["skipped"]
@@ -347,7 +347,10 @@ def _status_document(state: MeshState) -> dict[str, Any]:
         "mtls": backend and {"type": backend.type, "name": backend.name, "mode": backend.mode},
         "permissive": allows_plain_text(state.view, state.mesh),
         "identities": [
-            {"name": each.display_name, "status": "ready" if is_ready(each) else fault_of(each) or unknown}
+            {
+                "name": each.display_name,
+                "status": "ready" if is_ready(each) else failure_message(each) or unknown,
+            }
             for each in state.all("MeshIdentity")
         ],
         "trusts": [
@@ -361,7 +364,7 @@ def _status_document(state: MeshState) -> dict[str, Any]:
             "command": transition.command,
             "step": transition.step,
             "title": title_of(transition),
-            "waiting": list(awaited(state, transition)) if sees_all else None,
+            "waiting": list(wait_reasons(state, transition)) if sees_all else None,
         },
     }
 
@@ -404,7 +407,7 @@ def trust_zones(mesh: str, yes: bool, output: str, connection: Connection) -> No
             print(f'MeshTrust "{trust["name"]}": all zones trust {trust["spec"]["trustDomain"]}')
         if not trusts:
             print("nothing to do: all authorities that zones have reported are trusted")
-        is_confirmed = bool(trusts) and confirmed(yes)
+        is_confirmed = bool(trusts) and confirm_write(yes)
     if is_confirmed:
         driver.client.call("POST", "/transactions", body={"operations": found})
     show(output, {"written": [trust["name"] for trust in trusts] if is_confirmed else []})

@@ -19,9 +19,9 @@ from mesh.kinds.security.transition import RECORD, Transition, transition_of
 from mesh.registry import KINDS
 from mesh.view import View
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.identity.obstacles import KINDS_BY_CLIENT, obstacles
-from raftmesh.cli.identity.steps import MeshState, following, operations, undone, wanted
-from raftmesh.cli.identity.waiting import Ignored, awaited
+from raftmesh.cli.identity.blockers import KINDS_BY_CLIENT, find_blockers
+from raftmesh.cli.identity.steps import MeshState, next_step, operations, undone, wanted_resources
+from raftmesh.cli.identity.waiting import Ignored, wait_reasons
 from raftmesh.cli.output import Progress
 from raftmesh.cli.resources.preconditions import version_of
 from raftmesh.client.client import Client, path_of
@@ -45,7 +45,7 @@ _OF_PROGRESS = (
     "DataplaneInsight",
     "ZoneEgressInsight",
 )
-_OF_OBSTACLES = ("MeshExternalService", "MeshGateway", "MeshTLS", *KINDS_BY_CLIENT)
+_OF_BLOCKERS = ("MeshExternalService", "MeshGateway", "MeshTLS", *KINDS_BY_CLIENT)
 
 
 class Driver:
@@ -63,7 +63,7 @@ class Driver:
         """Whether the control plane is a zone of a Global."""
         return bool(self._zone and self.client.call("GET", "/global-link").body["by"])
 
-    def read(self, more: Iterable[str] = _OF_OBSTACLES) -> MeshState:
+    def read(self, more: Iterable[str] = _OF_BLOCKERS) -> MeshState:
         """The present state. more: kinds beside those that show the progress."""
         mesh, found = self._mesh, {}
         for path in (f"/meshes/{mesh}", f"/meshes/{mesh}/secrets/{RECORD}"):
@@ -96,7 +96,7 @@ class Driver:
         self.client.call(
             "POST",
             "/transactions",
-            body={"operations": operations(state, wanted(state, written))},
+            body={"operations": operations(state, wanted_resources(state, written))},
             params={"dryRun": "true", "proxies": "false"} if dry_run else {},
             headers={REASON_HEADER: reason},
         )
@@ -125,7 +125,7 @@ class Driver:
                 raise CommandError(
                     f"{', '.join(changed)}: changed meanwhile; run the command again to repeat the step"
                 )
-            if not (reasons := awaited(state, transition, ignored)):
+            if not (reasons := wait_reasons(state, transition, ignored)):
                 return state
             if now >= began + timeout_s:
                 title = (
@@ -141,15 +141,15 @@ class Driver:
 
     def write_next(self, state: MeshState, transition: Transition) -> Transition | None:
         """Write the step after an applied one. The mesh may have changed since the transition began."""
-        later = following(transition)
+        later = next_step(transition)
         if later is not None and later.step == "issue":
-            refuse_obstacles(self.read(), transition)
+            refuse_if_blocked(self.read(), transition)
         return self.write(state, later)
 
 
-def refuse_obstacles(state: MeshState, transition: Transition) -> None:
+def refuse_if_blocked(state: MeshState, transition: Transition) -> None:
     """Raise CommandError with all that the transition would break."""
-    if found := list(obstacles(state, transition)):
+    if found := list(find_blockers(state, transition)):
         raise CommandError(
             "\n* ".join(["requests would fail, or be judged differently; change this first:", *found])
         )

@@ -58,18 +58,18 @@ class MeshState(NamedTuple):
 
     def at(self, transition: Transition, step: Step) -> MeshState:
         """The state as a step would leave it, without what controllers add."""
-        found = wanted(self, replace(transition, step=step))
+        found = wanted_resources(self, replace(transition, step=step))
         changes = [(key, decode(document) if document else None) for key, document in found.items()]
         return self._replace(view=self.view.with_changes(self.view.index, changes)[0])
 
 
-def following(transition: Transition) -> Transition | None:
+def next_step(transition: Transition) -> Transition | None:
     """The transition at its next step; None after the last."""
     later = transition.steps[transition.steps.index(transition.step) + 1 :]
     return replace(transition, step=later[0]) if later else None
 
 
-def aborted(transition: Transition) -> Transition:
+def abort_step(transition: Transition) -> Transition:
     """The step that leads back to the old issuer. Raises CommandError once that is gone."""
     if transition.has_dropped:
         raise CommandError("--abort: the old issuer is already dropped; run the command without it to finish")
@@ -77,7 +77,7 @@ def aborted(transition: Transition) -> Transition:
     return replace(transition, old=transition.new, new=transition.old, step=step, aborted=True)
 
 
-def wanted(state: MeshState, transition: Transition | None) -> Wanted:
+def wanted_resources(state: MeshState, transition: Transition | None) -> Wanted:
     """The resources of a step, with its record; for None, the end of the transition."""
     if transition is None:
         return dict([_secret(state, RECORD, None)])
@@ -114,7 +114,7 @@ def operations(state: MeshState, resources: Wanted) -> list[Document]:
 
 def undone(state: MeshState, transition: Transition) -> list[str]:
     """The resources that are not as a written step needs them: somebody applied older ones, or a zone has joined."""
-    needed = wanted(state, transition).items()
+    needed = wanted_resources(state, transition).items()
     checked = {key: each for key, each in needed if key.kind != "MeshTrust" or transition.step != "prepare"}
     found = (each.get("resource", each) for each in operations(state, checked))
     return [f'{each["type"]} "{each["name"]}"' for each in found]

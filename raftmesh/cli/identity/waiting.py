@@ -29,11 +29,11 @@ OFFLINE = "not connected, but perhaps still serving (--ignore-offline goes on wi
 HELD = "held after a restore, and sent no step; see `raftmesh cluster held` in their zone"
 
 
-def awaited(state: MeshState, transition: Transition, ignored: Ignored = "none") -> list[str]:
+def wait_reasons(state: MeshState, transition: Transition, ignored: Ignored = "none") -> list[str]:
     """Why the next step must not be written yet, as phrases; none if it may."""
     found: list[str] = []
     if transition.step == "prepare":
-        found += [*_authorities(state, transition), *_services(state, transition)]
+        found += [*_await_cas(state, transition), *_services(state, transition)]
     elif transition.step == "drop":
         found += _left_trusts(state, transition)
     late: dict[str, list[str]] = {}
@@ -45,7 +45,7 @@ def awaited(state: MeshState, transition: Transition, ignored: Ignored = "none")
     return found + [f"{some_of(names)}: {reason}" for reason, names in late.items()]
 
 
-def held(state: MeshState, transition: Transition) -> list[str]:
+def held_proxies(state: MeshState, transition: Transition) -> list[str]:
     """The connected proxies that keep a newer configuration after a restore. Repeating a transition does not release
     them, because it creates another CA than they have."""
     streams = ((each.display_name, newest(each)) for each in _insights(state, transition))
@@ -53,7 +53,7 @@ def held(state: MeshState, transition: Transition) -> list[str]:
     return [name for name, hold in holds if hold is not None and hold.reason == DIFFERS]
 
 
-def fault_of(identity: Resource) -> str:
+def failure_message(identity: Resource) -> str:
     """The message of the first condition that is false; "" without one."""
     conditions = identity.status.conditions if identity.status else ()
     return next((each.message for each in conditions if each.status == "False"), "")
@@ -86,7 +86,7 @@ def _lateness(state: MeshState, transition: Transition, insight: Resource) -> st
     return ""
 
 
-def _authorities(state: MeshState, transition: Transition) -> Iterator[str]:
+def _await_cas(state: MeshState, transition: Transition) -> Iterator[str]:
     if transition.new.backend and not enabled_roots(state.view, state.mesh):
         yield "the authority of the Mesh is not created yet"
     zones = {state.zone} if state.zone else {each.zone for each in state.all("Dataplane")}
@@ -96,7 +96,10 @@ def _authorities(state: MeshState, transition: Transition) -> Iterator[str]:
             yield f'MeshIdentity "{name}" was deleted; use --abort'
             continue
         for zone in sorted(zones - {state.zone_of(each) for each in zone_trusts(state, identity)}):
-            yield f'MeshIdentity "{name}" is not ready in zone {zone}: {fault_of(identity) or "see its status there"}'
+            yield (
+                f'MeshIdentity "{name}" is not ready in zone {zone}: '
+                f"{failure_message(identity) or 'see its status there'}"
+            )
     domains = tuple(domain_prefix(each.spec.trust_domain) for each in state.all("MeshTrust"))
     leaving = {each["name"] for each in transition.old.identities}
     for proxy in filter(needs_identity, state.all("Dataplane")) if leaving else ():

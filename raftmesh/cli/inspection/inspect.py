@@ -29,7 +29,7 @@ from raftmesh.cli.inspection.proxy_status import status_text
 from raftmesh.cli.names import NAMESPACE, complete_names, label_of, mesh_option, stored_name
 from raftmesh.cli.output import is_terminal, render
 from raftmesh.cli.parameters import TABLE, at_option, flag, output_option, pass_flags
-from raftmesh.cli.tables import fitted, table
+from raftmesh.cli.tables import fit_table, table
 from raftmesh.client.client import Client, kind_of, path_of
 
 Document = Mapping[str, Any]
@@ -173,7 +173,7 @@ def _table(columns: Sequence[str], row: Row, documents: Sequence[Document], *, i
         columns = [*columns, "NAMESPACE"]
         rows = [[*cells, namespace] for cells, namespace in zip(rows, namespaces, strict=True)]
     spare = [name for name in SPARE if name in columns]
-    return fitted(columns, rows, shutil.get_terminal_size().columns, spare)
+    return fit_table(columns, rows, shutil.get_terminal_size().columns, spare)
 
 
 def _tags(tags: Sequence[str]) -> str:

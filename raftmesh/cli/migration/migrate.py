@@ -18,8 +18,8 @@ from raftmesh.cli.migration.reports import (
     INCOMPLETE,
     MigrateFlags,
     Result,
+    is_incomplete,
     may_write,
-    missing,
     plan_lines,
     report_lines,
     result_of,
@@ -74,9 +74,9 @@ def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
     writes = made.of("create", "update")
     if not writes:
         print("nothing to write")
-        return result_of(INCOMPLETE if missing(found, made) else 0, made)
+        return result_of(INCOMPLETE if is_incomplete(found, made) else 0, made)
     if not may_write(flags, found, made):
-        return result_of(INCOMPLETE if missing(found, made) else 0, made)
+        return result_of(INCOMPLETE if is_incomplete(found, made) else 0, made)
     reason = flags.reason or f"migrated from {source.addresses[0]}"[:200]
     with Progress() as progress:
         outcome = write(target, made, reason_headers(reason), progress.show)
@@ -84,4 +84,4 @@ def _copy(flags: MigrateFlags, source: Client, target: Client) -> Result:
         print(line)
     if outcome.failed or outcome.differing:
         return result_of(1, made)
-    return result_of(INCOMPLETE if missing(found, made) else 0, made)
+    return result_of(INCOMPLETE if is_incomplete(found, made) else 0, made)

@@ -15,9 +15,9 @@ from mesh.resource import ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kept_settings import what_they_allow
 from raftmesh.cli.migration.kuma import COMPUTED, Inventory
-from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, listed
+from raftmesh.cli.migration.older.mesh import TRANSLATED_FROM, format_names
 from raftmesh.cli.migration.selection import Action, Item, Migration, Outcome, key_of
-from raftmesh.cli.output import confirmed, render
+from raftmesh.cli.output import confirm_write, render
 from raftmesh.cli.parameters import FILE, PATH, flag
 from raftmesh.cli.resources.export import USER_KEYS
 from raftmesh.cli.tables import table
@@ -187,7 +187,10 @@ def plan_lines(found: Inventory, made: Migration, *, verbose: bool) -> Iterator[
     yield from _left(found, made)
     yield from _opened(found)
     if made.only_here:
-        yield f"only in the target, kept and in force: {listed([_name(Item(key, 'keep')) for key in made.only_here])}"
+        yield (
+            "only in the target, kept and in force: "
+            f"{format_names([_name(Item(key, 'keep')) for key in made.only_here])}"
+        )
     if any(item.key.name.startswith(USER_KEYS) for item in made.of("create", "update")):
         yield "the signing keys of user tokens are written last; they may invalidate this cluster's user tokens"
 
@@ -210,7 +213,7 @@ def _left(found: Inventory, made: Migration) -> Iterator[str]:
     for item in made.of("create", "update", "keep"):
         yield from (f"warning: {_name(item)}: {each}" for each in item.warnings if is_about_service(each))
     for reason, items in _by_reason(made.of("skip")):
-        yield f"not copied: {listed([_name(item) for item in items])}: {reason}"
+        yield f"not copied: {format_names([_name(item) for item in items])}: {reason}"
     for item in made.of("refuse"):
         yield f"cannot be copied: {_name(item)}: {item.reason}"
     for kind, (count, reason) in sorted(found.left.items()):
@@ -247,10 +250,10 @@ def may_write(flags: MigrateFlags, found: Inventory, made: Migration) -> bool:
             raise CommandError(f"nothing was written: {text}")
         print(f"nothing was written: {text}")
         return False
-    return confirmed(flags.yes)
+    return confirm_write(flags.yes)
 
 
-def missing(found: Inventory, made: Migration) -> bool:
+def is_incomplete(found: Inventory, made: Migration) -> bool:
     """Whether something that belongs to this control plane could not be copied."""
     left = any(count and reason != COMPUTED for count, reason in found.left.values())
     return bool(made.of("refuse") or found.denied or left or breaking_changes(found, made))
@@ -269,5 +272,5 @@ def report_lines(found: Inventory, made: Migration, outcome: Outcome) -> Iterato
         yield f"differing: {outcome.differing} resources were changed by another client since they were written"
     elif not outcome.failed:
         yield "verified: everything that was written is identical to the source"
-    if missing(found, made):
+    if is_incomplete(found, made):
         yield "see the plan above for what could not be copied"

@@ -26,7 +26,7 @@ from raftmesh.cli.migration.global_source import GlobalInventory, read_global
 from raftmesh.cli.migration.manifests import add_manifests
 from raftmesh.cli.migration.reports import INCOMPLETE, MigrateFlags, Result, plan_entry
 from raftmesh.cli.migration.selection import key_of
-from raftmesh.cli.output import Progress, confirmed, print_coloured
+from raftmesh.cli.output import Progress, confirm_write, print_coloured
 from raftmesh.cli.resources.export import in_order
 from raftmesh.client.client import Client, path_of
 
@@ -63,7 +63,7 @@ def copy_back(flags: MigrateFlags, source: Client, target: Client) -> Result:
     plan = [plan_entry(change.action, change.key) for change in changes]
     if found.namespace and changes:
         return Result(_for_kubectl(found, changes, flags.output_dir), plan)
-    if changes and not confirmed(flags.yes):
+    if changes and not confirm_write(flags.yes):
         return Result(0, plan)
     failed = [problem for change in changes if (problem := _write(source, change))]
     print(f"report: {len(changes) - len(failed)} changes written to the source, {len(failed)} failed")

@@ -19,7 +19,7 @@ from mesh.resource import ENV, MESH, ORIGIN, POLICY_ROLE, ZONE, ResourceKey
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.migration.kuma import Inventory
 from raftmesh.cli.resources.batches import batches
-from raftmesh.cli.resources.export import OWN_AUTHORITIES, USER_KEYS, arranged, in_order
+from raftmesh.cli.resources.export import OWN_CAS, USER_KEYS, arrange_documents, in_order
 from raftmesh.client.client import Client
 
 Document = dict[str, Any]
@@ -68,12 +68,13 @@ def plan(target: Client, found: Inventory, report: Callable[[str], None]) -> Mig
         else:
             wanted.append(document)
     if found.is_taken_over:
-        operations = [taken_over(each) for each in in_order(wanted)]
+        operations = [takeover_operation(each) for each in in_order(wanted)]
     else:
         documents = (
-            _for_proxy(each) if key_of(each) in found.self_registered else each for each in arranged(wanted)
+            _for_proxy(each) if key_of(each) in found.self_registered else each
+            for each in arrange_documents(wanted)
         )
-        operations = [{"op": "put", "resource": copied(each, present)} for each in documents]
+        operations = [{"op": "put", "resource": copy_document(each, present)} for each in documents]
     meshes = [each for each in operations if each["resource"]["type"] == "Mesh"]
     for batch in batches(operations, count_max=DRY_RUN_BATCH):
         report(f"planning {len(made.items)} of {len(found.documents)}")
@@ -117,7 +118,7 @@ def key_of(document: Mapping[str, Any]) -> ResourceKey:
 def _skip_reason(document: Document, found: Inventory) -> str:
     """Why a resource is not to be copied; "" if it is."""
     origin = (document.get("labels") or {}).get(ORIGIN)
-    if document["type"] == "GlobalSecret" and document["name"] in OWN_AUTHORITIES:
+    if document["type"] == "GlobalSecret" and document["name"] in OWN_CAS:
         return "each control plane has its own"
     if document["type"] == "Zone" and found.mode == "zone" and document["name"] == found.zone:
         return "each zone has its own"
@@ -128,7 +129,7 @@ def _skip_reason(document: Document, found: Inventory) -> str:
     return ""
 
 
-def copied(document: Document, present: Mapping[str, Mapping[str, Any]]) -> Document:
+def copy_document(document: Document, present: Mapping[str, Mapping[str, Any]]) -> Document:
     """A document without what a control plane computes. present: the target's meshes by name."""
     labels = {
         name: value for name, value in (document.get("labels") or {}).items() if name not in _COMPUTED_LABELS
@@ -142,7 +143,7 @@ def copied(document: Document, present: Mapping[str, Mapping[str, Any]]) -> Docu
     return made | ({"labels": labels} if labels else {})
 
 
-def taken_over(document: Document) -> Document:
+def takeover_operation(document: Document) -> Document:
     """The operation that writes a document as its zones know it: with the same labels, and without further policies."""
     made = {name: value for name, value in document.items() if name not in _NOT_COPIED}
     return {"op": "put", "resource": made, "initialPolicies": False, "addLabels": False}

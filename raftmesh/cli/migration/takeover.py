@@ -26,8 +26,8 @@ from raftmesh.cli.migration.reports import (
     INCOMPLETE,
     MigrateFlags,
     Result,
+    is_incomplete,
     may_write,
-    missing,
     plan_lines,
     report_lines,
     result_of,
@@ -95,7 +95,7 @@ def take_over(flags: MigrateFlags, source: Client, target: Client) -> Result:
             f"--token: the source denies access to {' and '.join(denied)}, without which the zones would lose their "
             "keys and CAs; use the token of an administrator, or --manifests"
         )
-    status = INCOMPLETE if missing(found.own, made) else 0
+    status = INCOMPLETE if is_incomplete(found.own, made) else 0
     if takeover.is_complete:
         print("\n".join(next_lines(takeover.moves, takeover.address)))
         return result_of(status, made)

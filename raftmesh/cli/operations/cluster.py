@@ -271,7 +271,7 @@ def join_cluster(flags: JoinFlags, output: str) -> None:
         answer = client.call("POST", "/cluster/join", body=request).body
         if not isinstance(answer, dict):
             raise CommandError("--cp-address: not the API of a raftmesh control plane")
-        ca, certificate, voters = join_protocol.check_answer(found, flags.node_id, key, answer)
+        ca, certificate, voters = join_protocol.check_response(found, flags.node_id, key, answer)
         shared = json.loads(answer.get("settings") or "{}")
         save_node(flags.tls_dir, flags.node_id, ca, certificate, private_pem(key))
     except (StoreError, OSError) as error:

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
-from raftmesh.cli.output import confirmed, narration, render, show
+from raftmesh.cli.output import confirm_write, narration, render, show
 from raftmesh.cli.parameters import TABLE, output_option, yes_option
 
 NAMED_MAX = 5
@@ -48,7 +48,7 @@ def confirm(yes: bool, output: str, connection: Connection) -> int:
     tokens = sorted({each["token"] for each in items} - {""})
     with narration(output):
         print(*_lines(items) if items else [_NOTHING], sep="\n")
-        is_confirmed = bool(tokens) and confirmed(yes)
+        is_confirmed = bool(tokens) and confirm_write(yes)
     if not is_confirmed:
         show(output, {"confirmed": 0})
         return 1 if tokens else 0

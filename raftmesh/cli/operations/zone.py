@@ -233,7 +233,7 @@ def allow(zone: str, flags: PermissionFlags, output: str, connection: Connection
     body = zone_permissions.changes(flags)
     permissions = _global(connection).call("PUT", _path(zone, "/permissions"), body=body).body
     if permissions["withoutToken"]:
-        print(f"Warning: {zone_permissions.handed_out(zone, permissions)}", file=sys.stderr)
+        print(f"Warning: {zone_permissions.describe_exposure(zone, permissions)}", file=sys.stderr)
     text = "\n".join([f"zone:        {zone}", *zone_permissions.lines(permissions)])
     show(output, {"zone": zone, **permissions}, text)
 

@@ -20,7 +20,7 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names
 from raftmesh.cli.operations import zone_permissions
-from raftmesh.cli.output import confirmed, narration, show
+from raftmesh.cli.output import confirm_write, narration, show
 from raftmesh.cli.parameters import DURATION, TABLE, Decorator, Parsed, flag, output_option, pass_flags
 from raftmesh.client.client import Client
 
@@ -180,7 +180,7 @@ def _confirm(
     only_deletes = not zones and not any(
         each.get("changed") for link in holding for _, held in sides(link) for each in held
     )
-    if (asks_for_deletions or not only_deletes) and not confirmed(flags.yes):
+    if (asks_for_deletions or not only_deletes) and not confirm_write(flags.yes):
         return []
     for each in returns:
         each.trust(flags.wait_s, force=flags.force)

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from cp.zones.joining import KINDS_TO_COPY, Comparison, compare, faults_of_global
+from cp.zones.joining import KINDS_TO_COPY, Comparison, compare, join_errors
 from mesh.registry import KINDS
 from mesh.signing_secrets import TOKEN_KEY
 from raftmesh.cli.command import command
@@ -34,7 +34,7 @@ from raftmesh.cli.common import (
     served_kinds,
 )
 from raftmesh.cli.errors import CommandError
-from raftmesh.cli.output import Progress, confirmed, narration, show
+from raftmesh.cli.output import Progress, confirm_write, narration, show
 from raftmesh.cli.parameters import DURATION, PATH, TABLE, flag, output_option, pass_flags, yes_option
 from raftmesh.cli.resources.export import read
 from raftmesh.client.client import Client
@@ -123,7 +123,7 @@ def join(global_api: str, flags: JoinFlags, yes: bool, output: str, connection: 
             raise CommandError(f"{sides.name} is a zone of {', '.join(link['addresses'])}; see {remedy}")
         else:
             comparison = _compared(flags, sides)
-            if not confirmed(yes):
+            if not confirm_write(yes):
                 return
             copied = _connect(flags, sides, comparison)
     _wait(sides, flags.wait_s)
@@ -153,7 +153,7 @@ def _sides(connection: Connection, global_api: str, flags: JoinFlags) -> Sides:
     overview = global_.call("GET", f"/zones+insights/{name}", missing_ok=True)
     joined = zone.call("GET", "/global-link").body.get("cluster") == index.get("clusterId")
     insight = None if overview.status == 404 or joined else overview.body
-    if faults := faults_of_global(index, config, name, insight):
+    if faults := join_errors(index, config, name, insight):
         raise CommandError("\n* ".join([f"{name} cannot join {global_api}:", *faults]))
     kds = config["multizone"]["global"]["kds"]
     return Sides(

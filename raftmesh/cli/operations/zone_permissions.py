@@ -112,7 +112,7 @@ def lines(permissions: Mapping[str, Any]) -> Iterator[str]:
         yield f"allowed:     {' '.join(allowed)}"
 
 
-def handed_out(zone: str, permissions: Mapping[str, Any]) -> str:
+def describe_exposure(zone: str, permissions: Mapping[str, Any]) -> str:
     """What a client gets that connects in the name of a zone without a token."""
     meshes = f"the meshes {', '.join(permissions['meshes'])}" if permissions["meshes"] else "all meshes"
     return (

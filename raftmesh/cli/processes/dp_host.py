@@ -116,7 +116,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
     """What is to be installed. Raises BadInput."""
     from dp.host.checks import is_loopback, route_to
     from dp.host.service import Installation
-    from dp.transparent_proxy.settings import merged
+    from dp.transparent_proxy.settings import merge_settings
     from mesh.documents.codec import decode, to_document
 
     addresses = check_addresses(flags.cp_addresses)
@@ -156,7 +156,7 @@ def installation_from(service: str, flags: InstallFlags) -> Installation:
         dataplane=dataplane,
         token=token,
         ca_cert=ca_cert,
-        redirection=merged([{"redirect": redirect}]),
+        redirection=merge_settings([{"redirect": redirect}]),
         has_cache=not flags.no_cache,
     )
 

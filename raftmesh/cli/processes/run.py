@@ -14,7 +14,7 @@ import click
 import uvloop
 
 from cp.pki.certificates.server_tls import server_files
-from cp.process.garbage_collection import configure_worker_gc, loading
+from cp.process.garbage_collection import configure_worker_gc, pause_collection
 from cp.process.logs import configure
 from cp.process.supervisor import supervise
 from cp.runtime.settings.loader import load
@@ -107,7 +107,7 @@ async def _main(config: Config) -> None:
     log.info("replica %s, mode %s: %s", config.raft.node_id, config.mode, shape)
     if config.embedded:
         configure_worker_gc(asyncio.get_running_loop())
-        with loading():  # imports all of a worker; the supervisor needs none of it
+        with pause_collection():  # imports all of a worker; the supervisor needs none of it
             from cp.process.single_process import run_embedded
 
         await run_embedded(config)

@@ -24,7 +24,7 @@ from dp.transparent_proxy.installation import (
     without_dns_loop,
     without_missing_tcp,
 )
-from dp.transparent_proxy.settings import Settings, merged, read_file
+from dp.transparent_proxy.settings import Settings, merge_settings, read_file
 from dp.transparent_proxy.ssh import ssh_ports, ssh_tests, with_open_ssh
 from raftmesh.cli.command import group
 from raftmesh.cli.observability import install as monitoring
@@ -198,7 +198,7 @@ def settings_from(paths: Sequence[str], given: Mapping[str, Any], environ: Mappi
             flags[each.path] = value
     if flags.get("redirect.dns.enabled") == flags.get("redirect.dns.captureAll") == "true":
         raise BadInput("--redirect-dns: excludes --redirect-all-dns-traffic; name one of them")
-    settings = merged(documents, environ, flags)
+    settings = merge_settings(documents, environ, flags)
     if settings.redirect.dns.capture_all:
         settings.redirect.dns.enabled = True
     return settings

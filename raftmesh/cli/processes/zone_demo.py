@@ -17,7 +17,7 @@ from raftmesh.cli.processes.demo import (
 from raftmesh.demo.client import Api, ApiError
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
-from raftmesh.demo.zone_scenario import ZoneScenario, linked
+from raftmesh.demo.zone_scenario import ZoneScenario, all_zones_connected
 from raftmesh.demo.zones import LocalZones
 
 
@@ -56,7 +56,7 @@ async def _start(mesh: LocalZones, api: Api) -> None:
     async def connected() -> bool:
         check_running([replica.process for zone in mesh.zones for replica in zone.cluster.replicas])
         try:
-            return await linked(api, mesh)
+            return await all_zones_connected(api, mesh)
         except (ApiError, *FAILURES):
             return False
 

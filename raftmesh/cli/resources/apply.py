@@ -27,7 +27,7 @@ from raftmesh.cli.output import render, show, warn
 from raftmesh.cli.parameters import FILE, complete_kinds, exclusive, output_option, reason_option
 from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
-from raftmesh.cli.resources.locations import annotated_warning, locating
+from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.plan import Key, Sources, effect_lines, results_lines
 from raftmesh.cli.resources.preconditions import (
     expected_version,
@@ -109,12 +109,12 @@ def apply(
 def _write_changes(client: Client, keyed: Sequence[tuple[Key, Operation]], reason: str) -> list[Result]:
     """Write the operations that change something, in one transaction. Return a result for each operation."""
     operations = [operation for _, operation in keyed]
-    with locating(operations):
+    with locate_errors(operations):
         planned = client.plan(operations, proxies=False, linearizable=True)
     unchanged = {result.key: result for result in planned.results if result.outcome == "unchanged"}
     # A proxy's resource is written anyway: that makes it the operator's, if the proxy had registered it.
     needed = [operation for key, operation in keyed if key not in unchanged or key[0] in INSIGHT_OF_KIND]
-    with locating(needed):
+    with locate_errors(needed):
         written = {
             result.key: result
             for result in (client.transact(needed, reason=reason).results if needed else ())
@@ -150,7 +150,7 @@ def _print_dry_run(
     """Print the documents, with the plan as comments, so that the output is valid YAML; with -o json, the plan."""
     planned = Plan(0, ())
     try:
-        with locating(operations):
+        with locate_errors(operations):
             planned = client.plan(operations)
     except Unreachable as error:
         if output in ("json", "name"):

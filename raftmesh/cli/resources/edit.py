@@ -15,7 +15,7 @@ from raftmesh.cli.parameters import complete_kinds, reason_option
 from raftmesh.cli.resources.apply import print_results
 from raftmesh.cli.resources.documents import decode_document, parse
 from raftmesh.cli.resources.get import resource_yaml
-from raftmesh.cli.resources.locations import locating
+from raftmesh.cli.resources.locations import locate_errors
 from raftmesh.cli.resources.prune import key_of
 from raftmesh.client.client import Client, reason_headers
 from raftmesh.client.errors import Conflict
@@ -96,7 +96,7 @@ def _write(client: Client, kind: Kind, stored: Stored, text: str, reason: str) -
     is_same = _editable(current.document) == _editable(stored.document)
     operations = [Put(documents[0], current.version if is_same else stored.version)]
     try:
-        with locating(operations):
+        with locate_errors(operations):
             results = client.transact(operations, reason=reason).results
     except Conflict as error:
         raise CommandError(f"{error}: it was changed while you were editing; nothing was written") from None

@@ -34,7 +34,7 @@ PROFILES = ("all", "federation", "federation-with-policies", "no-dataplanes")
 FORMATS = ("universal", "kubernetes")
 _FEDERATION = ("federation", "federation-with-policies")
 # Each control plane has its own CAs; importing another's would break its TLS.
-OWN_AUTHORITIES = ("envoy-admin-ca", "inter-cp-ca")
+OWN_CAS = ("envoy-admin-ca", "inter-cp-ca")
 USER_KEYS = "user-token-signing-key"
 _FIRST, _SECRETS, _REST, _ACCESS, _GLOBAL_SECRETS, _LAST = range(6)
 _ORDER = {
@@ -79,7 +79,7 @@ def export(
         print(f"# {warning}")
         print(f"WARNING: {warning}", file=sys.stderr)
     documents = read(client, chosen.kinds, at)
-    for document in arranged(documents, profile):
+    for document in arrange_documents(documents, profile):
         sys.stdout.write(f"---\n{_text(document, form, system_namespace)}")
 
 
@@ -128,7 +128,7 @@ def read(client: Client, kinds: Iterable[Kind], at: str = "") -> list[Document]:
     return found
 
 
-def arranged(documents: Iterable[Document], profile: str = "all") -> list[Document]:
+def arrange_documents(documents: Iterable[Document], profile: str = "all") -> list[Document]:
     """`in_order`, each document changed as the profile needs."""
     kept = in_order(documents)
     secrets = {(each["mesh"], each["name"]) for each in kept if each["type"] == "Secret"}
@@ -137,11 +137,11 @@ def arranged(documents: Iterable[Document], profile: str = "all") -> list[Docume
 
 def in_order(documents: Iterable[Document]) -> list[Document]:
     """Documents in an order in which they can be applied, without the exported control plane's own CAs."""
-    return sorted((each for each in documents if not _is_own_authority(each)), key=_rank)
+    return sorted((each for each in documents if not _is_own_ca(each)), key=_rank)
 
 
-def _is_own_authority(document: Document) -> bool:
-    return document["type"] == "GlobalSecret" and document["name"] in OWN_AUTHORITIES
+def _is_own_ca(document: Document) -> bool:
+    return document["type"] == "GlobalSecret" and document["name"] in OWN_CAS
 
 
 def _rank(document: Document) -> tuple[int, str, str, str]:

@@ -23,7 +23,7 @@ from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, similar_name, stored_name
 from raftmesh.cli.output import print_coloured, printable, show, warn
 from raftmesh.cli.parameters import MOMENT, TEXT, complete_kinds, output_option
-from raftmesh.cli.resources.plan import described, results_lines
+from raftmesh.cli.resources.plan import describe_key, results_lines
 from raftmesh.client.client import Client, history_pages, kind_of, path_of
 from raftmesh.client.models import Document, Result, decode_response
 from raftmesh.client.watch import follow
@@ -107,7 +107,7 @@ def history(
 
 def event_lines(event: Document) -> list[str]:
     """Return one event as text."""
-    what = f"{event['op']} {described((event['type'], event['mesh'], event['name']))}"
+    what = f"{event['op']} {describe_key((event['type'], event['mesh'], event['name']))}"
     who = f"by {event['actor'] or 'the control plane'} via {event['via'] or '-'}"
     return [
         printable(f"{event['index']}  {event['time']}  {what} {who}"),

@@ -47,7 +47,7 @@ from raftmesh.cli.resources.locations import Loaded, annotated_warning, field_li
 VALID, INVALID, UNREADABLE = 0, 1, 2
 
 
-class Finding(NamedTuple):
+class LintResult(NamedTuple):
     """The faults and warnings of one document. key: None if it is not a resource."""
 
     position: int
@@ -85,7 +85,7 @@ def lint(
     except CommandError as error:
         print(f"Error: {error}", file=sys.stderr)
         return UNREADABLE if isinstance(error, Unreadable) else INVALID
-    found = findings(documents, _config(mode, zone))
+    found = lint_documents(documents, _config(mode, zone))
     failed = sum(bool(each.title) for each in found)
     warned = sum(bool(each.warnings) for each in found)
     if output == "json":
@@ -105,12 +105,12 @@ def _config(mode: str, zone: str) -> Config:
     return load(None, {"KUMA_MODE": mode, **named}).config
 
 
-def findings(documents: Sequence[Mapping[str, Any]], config: Config) -> list[Finding]:
+def lint_documents(documents: Sequence[Mapping[str, Any]], config: Config) -> list[LintResult]:
     """The documents with faults or warnings, in their order."""
-    return sorted(_findings(documents, config), key=lambda found: found.position)
+    return sorted(_lint_each(documents, config), key=lambda found: found.position)
 
 
-def _findings(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterator[Finding]:
+def _lint_each(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterator[LintResult]:
     view = _assumed_meshes(documents)
     seen: dict[ResourceKey, int] = {}
     for n, document in sorted(enumerate(documents), key=_meshes_first):
@@ -118,7 +118,7 @@ def _findings(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterato
             made: Plan = plan(view, [PutOp(document)], config, allowed=allow_everything)
         except Problem as problem:
             faults = tuple((each.field, each.reason) for each in problem.invalid)
-            yield Finding(n, _key(document), problem.detail, faults, ())
+            yield LintResult(n, _key(document), problem.detail, faults, ())
             continue
         view, result = made.view, made.results[0]
         warnings = result.warnings
@@ -126,7 +126,7 @@ def _findings(documents: Sequence[Mapping[str, Any]], config: Config) -> Iterato
             warnings += (f"the same resource as resource[{seen[result.key]}]; the later one takes effect",)
         seen[result.key] = n
         if warnings:
-            yield Finding(n, result.key, "", (), warnings)
+            yield LintResult(n, result.key, "", (), warnings)
 
 
 def _meshes_first(numbered: tuple[int, Mapping[str, Any]]) -> int:
@@ -156,7 +156,7 @@ def _key(document: Mapping[str, Any]) -> ResourceKey | None:
     return ResourceKey(*texts) if document.get("type") in KINDS else None
 
 
-def _print(found: Finding, document: Loaded) -> None:
+def _print(found: LintResult, document: Loaded) -> None:
     where = f"resource[{found.position}]"
     if found.title:
         what = f'{found.key.kind} "{found.key.name}"' if found.key else "not a resource:"
@@ -167,7 +167,7 @@ def _print(found: Finding, document: Loaded) -> None:
         warn(f"{where}: {annotated_warning(document, warning)}")
 
 
-def _document(found: Finding, document: Loaded) -> dict[str, Any]:
+def _document(found: LintResult, document: Loaded) -> dict[str, Any]:
     key = found.key or ResourceKey("", "", "")
     return {
         "position": found.position,

@@ -79,7 +79,7 @@ def annotated_warning(document: object, warning: str) -> str:
 
 
 @contextlib.contextmanager
-def locating(operations: Sequence[Operation]) -> Iterator[None]:
+def locate_errors(operations: Sequence[Operation]) -> Iterator[None]:
     """Add annotations to the error with which the control plane refuses one of these operations."""
     try:
         yield

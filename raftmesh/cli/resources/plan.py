@@ -24,7 +24,7 @@ from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.output import print_coloured, show
 from raftmesh.cli.parameters import output_option
 from raftmesh.cli.resources.documents import file_option, read_input, recursive_option, var_option, variables
-from raftmesh.cli.resources.locations import annotated_warning, locating
+from raftmesh.cli.resources.locations import annotated_warning, locate_errors
 from raftmesh.cli.resources.prune import deletions, prune_option, pruned_labels, selector_option
 from raftmesh.client.models import Operation, Plan, Put, Result
 
@@ -62,7 +62,7 @@ def plan(
     client, writable = connection.client(), given.writable()
     operations: list[Operation] = [Put(document) for _, document in writable]
     operations += deletions(client, given, [resource for resource, _ in writable], labels)
-    with locating(operations):
+    with locate_errors(operations):
         planned = client.plan(operations)
     if output == "text":
         print_plan(planned, {resource.key: document for resource, document in writable})
@@ -77,7 +77,7 @@ def print_plan(planned: Plan, sources: Sources | None = None) -> None:
         print_coloured(line)
 
 
-def described(key: Key) -> str:
+def describe_key(key: Key) -> str:
     """Return `MeshTimeout "slow" in mesh "default"`."""
     kind, mesh, name = key
     return f'{kind} "{name}"' + (f' in mesh "{mesh}"' if mesh else "")
@@ -90,7 +90,7 @@ def results_lines(results: Iterable[Result], sources: Sources | None = None) -> 
         implied += result.implied
         if result.implied and implied > IMPLIED_SHOWN_MAX:
             continue
-        yield f"{_VERBS[result.outcome]} {described(result.key)}{', implied by the above' * result.implied}"
+        yield f"{_VERBS[result.outcome]} {describe_key(result.key)}{', implied by the above' * result.implied}"
         if result.outcome == "updated":
             yield from (f"    {of_document(msgspec.to_builtins(change))}" for change in result.changes)
         for warning in result.warnings:

@@ -80,13 +80,13 @@ def deletions(client: Client, given: Input, resources: Sequence[Resource], label
                 f'resource[{n}]: {resource.kind} "{resource.name}" must have the labels {wanted} of --prune'
             )
     kept, index = {resource.key for resource in resources}, client.index()
-    keys = [key for key in labelled(client, labels, index) if key not in kept]
+    keys = [key for key in list_labelled(client, labels, index) if key not in kept]
     if keys:
         given.check_complete()
     return [Delete(*key, client.get(key.kind, key.name, mesh=key.mesh, at=index).version) for key in keys]
 
 
-def labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKey, Document]:
+def list_labelled(client: Client, labels: Labels, index: int) -> dict[ResourceKey, Document]:
     """Return the writable resources with these labels at a log index. Meshes are last: they contain the others."""
     kinds = sorted(
         (kind for kind in KINDS.values() if kind.path and not kind.read_only),

@@ -16,7 +16,7 @@ from raftmesh.cli.command import command
 from raftmesh.cli.common import Connection, connection_options
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.names import complete_names, mesh_option, stored_name
-from raftmesh.cli.output import confirmed, narration, print_coloured, show
+from raftmesh.cli.output import confirm_write, narration, print_coloured, show
 from raftmesh.cli.parameters import (
     MOMENT,
     complete_kinds,
@@ -143,7 +143,7 @@ def _restore(
         print_plan(planned)
         for warning in proposal["warnings"]:
             print_coloured(f"warning: {warning}")
-        is_written = confirmed(yes)
+        is_written = confirm_write(yes)
     count = len(client.transact(operations, reason=reason).results) if is_written else 0
     document = {"written": is_written, "warnings": proposal["warnings"]} | msgspec.to_builtins(planned)
     show(output, document, *[f"rolled back: {count}"] * is_written)

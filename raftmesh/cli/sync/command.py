@@ -24,8 +24,8 @@ from raftmesh.cli.parameters import PATH, output_option, pass_flags, reason_opti
 from raftmesh.cli.resources.apply import in_batches_option
 from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.documents import Input, read_input, var_option, variables
-from raftmesh.cli.resources.locations import Loaded, locating
-from raftmesh.cli.resources.plan import CHANGES, described, print_plan
+from raftmesh.cli.resources.locations import Loaded, locate_errors
+from raftmesh.cli.resources.plan import CHANGES, describe_key, print_plan
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.comparison import Consent, Declared, Difference, compare
 from raftmesh.cli.sync.ownership import DIGEST, OWNER
@@ -111,12 +111,12 @@ def sync(
 
 def _print_drift(difference: Difference) -> None:
     for key, what in difference.drift.items():
-        print_coloured(printable(f"drift: {described(key)} was {what}"))
+        print_coloured(printable(f"drift: {describe_key(key)} was {what}"))
     for key in difference.retained:
         remedy = (
             f"to delete it with all that it contains, run `raftmesh delete {key.kind.lower()} {key.name}`"
         )
-        warn(f"{described(key)} is no longer in the folder, but sync does not delete it; {remedy}")
+        warn(f"{describe_key(key)} is no longer in the folder, but sync does not delete it; {remedy}")
 
 
 def _counts(results: Sequence[Result], declared: int) -> str:
@@ -170,7 +170,7 @@ def _declared(given: Input, name: str) -> Declared:
     for resource, document in given.writable():
         if first := declared.get(resource.key):
             raise CommandError(
-                f"{described(resource.key)} is declared twice: at {first.where()} and {document.where()}"
+                f"{describe_key(resource.key)} is declared twice: at {first.where()} and {document.where()}"
             )
         declared[resource.key] = ownership.with_owner(resource, document, name)
     return declared
@@ -181,7 +181,7 @@ def _declared(given: Input, name: str) -> Declared:
 
 def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared: Declared) -> list[Result]:
     """Print and return what a transaction changes, without the digests."""
-    with locating(operations := list(transaction.values())):
+    with locate_errors(operations := list(transaction.values())):
         planned = client.plan(operations)
     results = [
         msgspec.structs.replace(
@@ -199,7 +199,7 @@ def _plan(client: Client, transaction: Mapping[ResourceKey, Operation], declared
 
 def _write(client: Client, operations: Sequence[Operation], reason: str, index: int) -> None:
     try:
-        with locating(operations):
+        with locate_errors(operations):
             client.transact(operations, reason=reason, if_unchanged_since=index)
     except Conflict as error:
         raise CommandError(

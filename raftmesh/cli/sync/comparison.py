@@ -14,8 +14,8 @@ from raftmesh.cli.parameters import flag
 from raftmesh.cli.resources.batches import batches
 from raftmesh.cli.resources.documents import Input
 from raftmesh.cli.resources.locations import Loaded
-from raftmesh.cli.resources.plan import described
-from raftmesh.cli.resources.prune import key_of, labelled
+from raftmesh.cli.resources.plan import describe_key
+from raftmesh.cli.resources.prune import key_of, list_labelled
 from raftmesh.cli.sync import ownership
 from raftmesh.cli.sync.ownership import CONTAINERS, OWNER, Cluster
 from raftmesh.client.client import Client
@@ -64,7 +64,9 @@ def compare(client: Client, name: str, given: Input, declared: Declared, flags: 
     index, link = client.index(), client.call("GET", "/global-link").body
     cluster = Cluster(link["zone"], bool(link["by"]))
     owned = {
-        key: each for key, each in labelled(client, {OWNER: name}, index).items() if not cluster.is_copy(each)
+        key: each
+        for key, each in list_labelled(client, {OWNER: name}, index).items()
+        if not cluster.is_copy(each)
     }
     stored = {**_stored(client, declared.keys() - owned.keys(), index), **owned}
     changed = sorted(_changed(client, declared, stored), key=lambda key: key.kind != "Mesh")
@@ -80,7 +82,7 @@ def compare(client: Client, name: str, given: Input, declared: Declared, flags: 
     if ownership.is_mass_deletion(deleted, owned) and not flags.allow_mass_deletion:
         raise CommandError(
             f"refusing to delete {len(deleted)} of the {len(owned)} resources of {name}. If this is the right folder, "
-            f"and it is complete, use --allow-mass-deletion{_listed(map(described, deleted))}"
+            f"and it is complete, use --allow-mass-deletion{_listed(map(describe_key, deleted))}"
         )
     operations: dict[ResourceKey, Operation] = {key: Put(declared[key]) for key in changed}
     operations |= {key: Delete(*key) for key in deleted}
@@ -136,10 +138,10 @@ def _check_owners(owners: Mapping[ResourceKey, str | None], flags: Consent) -> N
     allowed = {None, *flags.adopt_from, *[""] * flags.adopt}
     if refused := {key: owner for key, owner in owners.items() if owner not in allowed}:
         lines = (
-            f"{described(key)} belongs to the folder {owner}. If that is this folder, use --name {owner}; to move it "
-            f"here, use --adopt-from {owner}"
+            f"{describe_key(key)} belongs to the folder {owner}. If that is this folder, use --name {owner}; "
+            f"to move it here, use --adopt-from {owner}"
             if owner
-            else f"{described(key)} belongs to no folder; to take it over, use --adopt"
+            else f"{describe_key(key)} belongs to no folder; to take it over, use --adopt"
             for key, owner in refused.items()
         )
         raise CommandError(

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import orjson
 
 from cp.runtime.provenance import ACTOR
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from mesh.resource import DISPLAY_NAME, ORIGIN, ZONE, Resource, ResourceKey
 from raftmesh.cli.names import label_of
 from raftmesh.cli.resources.locations import Loaded
@@ -62,7 +62,7 @@ def with_owner(resource: Resource, document: Loaded, folder: str) -> Loaded:
         name: value for name, value in (head.get("labels") or {}).items() if name != DIGEST
     }
     labels[OWNER] = folder
-    if redacted(resource) == resource:
+    if redact_resource(resource) == resource:
         content = {field: value for field, value in owned.items() if field not in _NOT_CONTENT}
         labels[DIGEST] = hashlib.sha256(orjson.dumps(content, option=orjson.OPT_SORT_KEYS)).hexdigest()[:16]
     return owned

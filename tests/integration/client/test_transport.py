@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 
 from cp.net import api_response
-from cp.net.api_response import Answer
+from cp.net.api_response import ApiResponse
 from cp.pki.certificates.server_tls import server_context, server_files
 from cp.runtime.settings.loader import load
 from raftmesh import Client, ControlPlane, Error, Unreachable
@@ -27,7 +27,7 @@ async def echo(request: web.Request) -> web.Response:
     return web.json_response({"path": request.path, "query": dict(request.query), "credentials": credentials})
 
 
-async def get(control_plane: ControlPlane, path: str, **params: str) -> Answer:
+async def get(control_plane: ControlPlane, path: str, **params: str) -> ApiResponse:
     return await asyncio.to_thread(Client(control_plane).call, "GET", path, params=params)
 
 
@@ -91,7 +91,7 @@ async def test_what_is_no_complete_response_is_a_failure(response: bytes, reason
 
 
 async def test_the_size_of_a_response_is_limited(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api_response, "ANSWER_BYTES_MAX", 4)
+    monkeypatch.setattr(api_response, "RESPONSE_BYTES_MAX", 4)
     with pytest.raises(Error, match="exceeds the limit of 4 bytes"):
         await get(ControlPlane(addresses=(await host(echo),)), "/")
 

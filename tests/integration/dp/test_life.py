@@ -21,7 +21,7 @@ import pytest
 import yaml
 from aiohttp import web
 
-from dp.http.client import Address, Failed, Response, requested
+from dp.http.client import Address, Failed, Response, request_async
 from dp.ports import free_ports
 from tests.support.certificates import Certificate, make_certificate
 
@@ -89,7 +89,7 @@ class Proxy:
     async def says(self, expected: str) -> bool:
         """Whether its probe answers this."""
         with suppress(Failed):
-            answer = await requested(Address(port=self.probes), "GET", "/ready", timeout_s=5)
+            answer = await request_async(Address(port=self.probes), "GET", "/ready", timeout_s=5)
             return answer.text.strip() == expected
         return False
 
@@ -106,7 +106,7 @@ class Proxy:
 
     async def get(self, path: str = "/") -> Response:
         """The application's answer, through Envoy."""
-        return await requested(Address(port=self.inbound), "GET", path, timeout_s=PATIENCE_S)
+        return await request_async(Address(port=self.inbound), "GET", path, timeout_s=PATIENCE_S)
 
     async def slow_request(self) -> asyncio.Task[Response]:
         """A request that the application has, and answers when it is released."""
@@ -284,7 +284,7 @@ async def test_access_logs_reach_the_output_of_whichever_runner_supervises_envoy
             runner = await proxy.run("--keep-envoy")
         reader, writer = await asyncio.open_connection(sock=ours)
         assert runner.stderr is not None
-        await requested(Address(port=proxy.inbound), "GET", path, timeout_s=PATIENCE_S)
+        await request_async(Address(port=proxy.inbound), "GET", path, timeout_s=PATIENCE_S)
         async with asyncio.timeout(PATIENCE_S):
             await reader.readuntil(f"stdout {path}\n".encode())
             await runner.stderr.readuntil(f"stderr {path}\n".encode())

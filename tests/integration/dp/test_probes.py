@@ -10,8 +10,8 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from dp.http.messages import Answer, Request
-from dp.http.server import serving, tcp_socket
+from dp.http.messages import Request, ServerResponse
+from dp.http.server import serve_http, tcp_socket
 from dp.probes import ProbeProxy
 
 PROXY = ProbeProxy("127.0.0.1")
@@ -21,11 +21,11 @@ PROXY = ProbeProxy("127.0.0.1")
 def application() -> Iterator[int]:
     """Answers with the status that the path names, if the host is the right one."""
 
-    def answer(asked: Request) -> Answer:
-        return Answer(int(asked.path[1:4]) if asked.headers["host"] == "shop.test" else 421)
+    def answer(asked: Request) -> ServerResponse:
+        return ServerResponse(int(asked.path[1:4]) if asked.headers["host"] == "shop.test" else 421)
 
     listening = tcp_socket("127.0.0.1", 0, "")
-    with serving(listening, answer):
+    with serve_http(listening, answer):
         yield listening.getsockname()[1]
 
 

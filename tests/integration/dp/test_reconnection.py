@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from cp.runtime.settings.schema import Config
-from dp.envoy.reconnection import reconnecting_soon
+from dp.envoy.reconnection import add_retry_policy
 
 
 def test_two_attempts_fit_into_the_deregistration_delay_and_another_policy_stays() -> None:
     services = [{"envoyGrpc": {"clusterName": "ads"}}, {"envoyGrpc": {"retryPolicy": {}}}, {"googleGrpc": {}}]
-    changed = reconnecting_soon({"dynamicResources": {"adsConfig": {"grpcServices": services}}})
+    changed = add_retry_policy({"dynamicResources": {"adsConfig": {"grpcServices": services}}})
     first, other, google = changed["dynamicResources"]["adsConfig"]["grpcServices"]
     pause_s = float(first["envoyGrpc"]["retryPolicy"]["retryBackOff"]["maxInterval"].removesuffix("s"))
     assert 2 * pause_s < Config().xds_server.dataplane_deregistration_delay

@@ -18,7 +18,7 @@ from cryptography import x509
 
 from cp.pki.certificates.issuer import Handle, signer_of
 from cp.pki.certificates.renewal_schedule import Entry
-from cp.pki.certificates.x509 import Authority, is_issued_by
+from cp.pki.certificates.x509 import Ca, is_issued_by
 from mesh.kinds.security.transition import rotating_roots, transition_of
 from mesh.resource import MANAGED_BY
 from mesh.view import View
@@ -41,7 +41,7 @@ class AtOnce(NamedTuple):
 
     def open(self, identity: Identity, on_change: Any) -> Handle:
         signer = signer_of(self.view, identity.issuer, lambda _: b"")
-        assert signer is not None and isinstance(signer.authority, Authority)
+        assert signer is not None and isinstance(signer.authority, Ca)
         leaf = signer.authority.issue(time.time(), 600, uris=identity.uris)
         handle = Handle(lambda _: None, Entry(identity, leaf, signer), on_change)
         handle.update(rotating_roots(self.view, identity.issuer))

@@ -23,7 +23,7 @@ from cp.runtime.view.live import LiveView
 from cp.services import controller as generators
 from mesh.documents.codec import to_json, unknown_fields
 from mesh.health.diagnosis import failed_resources
-from mesh.health.failures import failures, recorded
+from mesh.health.failures import failures, recorded_failures
 from mesh.health.set_aside import EffectiveView, effective, substitutes
 from mesh.limits import ORDINARY_PORTS, WORK_MAX
 from mesh.records.values import Failure
@@ -88,7 +88,7 @@ class World:
 
     async def failed(self, count: int = 1) -> dict[str, Failure]:
         """By the name of the resource, once there are that many and everything else is derived."""
-        await self.until(lambda: len(recorded(self.live.view)) == count and not self.breakers.halted)
+        await self.until(lambda: len(recorded_failures(self.live.view)) == count and not self.breakers.halted)
         await self.until(lambda: self.sources.settled)
         return {key.name: failure for key, failure in failures(self.live.view).items()}
 

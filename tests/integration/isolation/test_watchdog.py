@@ -12,7 +12,7 @@ PROGRAM = """
 import asyncio, itertools, logging, sys, time, uvloop
 from pathlib import Path
 from cp.isolation import watchdog
-from mesh.work import Meter, Overrun, metered
+from mesh.work import Meter, Overrun, run_metered
 
 watchdog.TICK_S, watchdog.STALL_S, watchdog.NATIVE_STALL_S, watchdog.RESTART_AFTER_S = 0.01, 0.1, 0.5, 0.3
 
@@ -22,7 +22,7 @@ def spin(password):
 
 def interrupted(name):
     try:
-        metered(Meter(name), spin, "hunter" + "2")
+        run_metered(Meter(name), spin, "hunter" + "2")
     except Overrun:
         print(name, "was interrupted", flush=True)
 
@@ -35,7 +35,7 @@ async def main():
     with dog.watching():
         breakers = dog.breakers()
         print("halted:", *breakers.halted, flush=True)
-        metered(Meter("a sleeper"), wait_without_computing)
+        run_metered(Meter("a sleeper"), wait_without_computing)
         interrupted("a derivation")
         await asyncio.to_thread(interrupted, "a thread")
         if sys.argv[2] == "loop":

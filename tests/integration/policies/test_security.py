@@ -18,8 +18,8 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from cp.pki.certificates.authorities import backend_of
-from cp.pki.certificates.x509 import Authority
+from cp.pki.certificates.ca_backends import backend_of
+from cp.pki.certificates.x509 import Ca
 from raftmesh.demo.scenario import until
 from tests.support.policies.fixtures import show_logs
 from tests.support.policies.harness import DEADLINE_S, HOST, Seen, Services
@@ -241,7 +241,7 @@ async def handshake(mesh: Services, directory: Path, highest: ssl.TLSVersion) ->
     """The TLS version that v1's proxy agrees to with a client of the mesh; None when it refuses."""
     found = backend_of(mesh.worker.live.view, "default", str.encode)
     assert found is not None
-    leaf = Authority(found.pair).issue(time.time(), 60.0, uris=[WEB_ID]).pair
+    leaf = Ca(found.pair).issue(time.time(), 60.0, uris=[WEB_ID]).pair
     file = directory / "client.pem"
     file.write_bytes(leaf.certificate + leaf.key)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

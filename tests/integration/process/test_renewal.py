@@ -19,7 +19,7 @@ import yaml
 from chaos.tagged_demo import LocalMesh
 from cp.auth.tokens import SKEW_S
 from dp.envoy.adoption import left_running
-from dp.http.client import Address, Failed, requested
+from dp.http.client import Address, Failed, request_async
 from dp.ports import free_ports
 from raftmesh.demo.client import Api
 from raftmesh.demo.cluster import HOST
@@ -74,7 +74,9 @@ class Runners:
         async def answers() -> bool:
             assert service.proxy.running, service.proxy.log_tail()
             try:
-                found = await requested(Address(port=self.ports[service.name]), "GET", "/ready", timeout_s=5)
+                found = await request_async(
+                    Address(port=self.ports[service.name]), "GET", "/ready", timeout_s=5
+                )
             except Failed:
                 return False
             texts.append(found.text)

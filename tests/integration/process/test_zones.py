@@ -25,7 +25,7 @@ from raftmesh.demo.cluster import HOST, Replica
 from raftmesh.demo.scenario import until
 from raftmesh.demo.traffic import Traffic
 from raftmesh.demo.zone_changes import KIND, history, policy
-from raftmesh.demo.zone_scenario import linked
+from raftmesh.demo.zone_scenario import all_zones_connected
 from tests.support.process.fixtures import ready
 
 pytestmark = [pytest.mark.process, pytest.mark.envoy, pytest.mark.asyncio(loop_scope="module")]
@@ -66,7 +66,7 @@ class Running:
     async def until_linked(self) -> None:
         async def all_linked() -> bool:
             try:
-                return await linked(self.api, self.zones)
+                return await all_zones_connected(self.api, self.zones)
             except (ApiError, *FAILURES):
                 return False
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from cp.runtime.settings.kuma_names import WITHOUT_EFFECT
-from cp.runtime.settings.loader import load, redacted
+from cp.runtime.settings.loader import load, redact_settings
 from cp.runtime.settings.schema import Config
 from tests.support.documents import for_each
 from tests.support.paths import ROOT
@@ -24,7 +24,7 @@ DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")], key=str
 COMMANDS = r"(raftmesh|make|docker|curl|pip|apt|compose|python|server:|cluster|etcdutl|-)"
 # What has brackets, or words in capitals that stand for others, is no message.
 PATTERN = r"[{}\[\]|=$]|\b[A-Z]{4,}\b"
-SECTIONS = {name for name, value in redacted(Config()).items() if isinstance(value, dict)}
+SECTIONS = {name for name, value in redact_settings(Config()).items() if isinstance(value, dict)}
 
 
 def quoted(document: Path) -> set[str]:
@@ -56,7 +56,7 @@ def constants() -> str:
 
 @for_each(DOCUMENTS)
 def test_settings_that_a_document_names_exist(document: Path) -> None:
-    known = {*names(redacted(Config())), *WITHOUT_EFFECT}
+    known = {*names(redact_settings(Config())), *WITHOUT_EFFECT}
     named = {name for name in quoted(document) if re.fullmatch(r"[a-z]\w*(\.[a-z]\w*)+", name)}
     assert {name for name in named if name.split(".")[0] in SECTIONS} <= known
 

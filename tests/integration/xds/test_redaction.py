@@ -6,7 +6,7 @@ import base64
 from typing import Any
 
 from xds import proto
-from xds.redaction import redacted
+from xds.redaction import redact_message
 
 CLUSTER = "envoy.config.cluster.v3.Cluster"
 TLS = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext"
@@ -21,7 +21,7 @@ def shown(common: dict[str, Any]) -> Any:
     socket = {"name": "tls", "typed_config": {"@type": TLS, "common_tls_context": common}}
     match = {"name": "m", "match": {}, "transport_socket": socket}
     message = proto.from_json(CLUSTER, {"name": "c", "transport_socket_matches": [match]})
-    document = redacted(CLUSTER, proto.to_json(message))
+    document = redact_message(CLUSTER, proto.to_json(message))
     assert (document["name"], document["transportSocketMatches"][0]["name"]) == ("c", "m")
     return document["transportSocketMatches"][0]["transportSocket"]["typedConfig"]["commonTlsContext"]
 

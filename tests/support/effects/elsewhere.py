@@ -7,7 +7,7 @@ CHOICES = frozenset({"type", "kind"})
 
 _ROLES = "tests/unit/cp/auth/test_roles.py::"
 _ZONES = "tests/unit/xds/model/test_other_zones.py::"
-_AUTHORITIES = "tests/unit/cp/pki/certificates/test_authorities.py::"
+_CAS = "tests/unit/cp/pki/certificates/test_ca_backends.py::"
 _GENERATED = "tests/integration/cp/services/test_core.py::"
 _GATEWAY = "tests/unit/xds/envoy/resources/gateway/test_gateway.py::"
 _MEMBERS = "tests/unit/mesh/kinds/proxies/test_dataplane_membership.py::"
@@ -54,11 +54,11 @@ _SHOWN: dict[str, dict[str, str]] = {
             "metrics.backends[].name"
         ),
         "tests/unit/mesh/admission/test_defaults.py::test_policies_can_be_skipped": "skipCreatingInitialPolicies[]",
-        f"{_AUTHORITIES}test_certificates_live_a_day_unless_told_otherwise_and_never_no_time": (
+        f"{_CAS}test_certificates_live_a_day_unless_told_otherwise_and_never_no_time": (
             "mtls.backends[].dpCert.rotation.expiration"
         ),
-        f"{_AUTHORITIES}test_settings_of_an_authority_to_be_made": "mtls.backends[].conf",
-        f"{_AUTHORITIES}test_a_builtin_authority_is_in_secrets_with_kumas_names": "mtls.backends[].name",
+        f"{_CAS}test_settings_of_an_authority_to_be_made": "mtls.backends[].conf",
+        f"{_CAS}test_a_builtin_authority_is_in_secrets_with_kumas_names": "mtls.backends[].name",
     },
     "MeshGateway": {
         f"{_GATEWAY}test_tls_may_end_at_the_gateway": "conf.listeners[].tls.mode",

@@ -10,7 +10,7 @@ from typing import Any
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from cp.pki.certificates.x509 import Pair, new_authority
+from cp.pki.certificates.x509 import Pair, new_ca
 from raftstore.net.certificate_parts import (
     certificate_builder,
     common_name,
@@ -76,7 +76,7 @@ PERMISSIVE = of_mesh("MeshTLS", "permissive", rules=[{"default": {"mode": "Permi
 
 def root(name: str = "root", age_s: float = 0.0) -> Pair:
     """A self-signed authority that lives for two days."""
-    return new_authority(name, time.time() - age_s, 2 * DAY_S, key_type="ecdsa")
+    return new_ca(name, time.time() - age_s, 2 * DAY_S, key_type="ecdsa")
 
 
 def intermediate(*, with_root: bool = True) -> Pair:

@@ -9,7 +9,7 @@ import time
 import aiohttp
 
 from cp.pki.certificates.issuer import backend_of_issuer
-from cp.pki.certificates.x509 import Authority, Pair
+from cp.pki.certificates.x509 import Ca, Pair
 from tests.support.identity.documents import permission
 from tests.support.identity.harness import SHORT_CONNECTIONS, apply, carry_out
 from tests.support.policies.harness import HOST, Services
@@ -38,7 +38,7 @@ class Migrating(Services):
     async def accepts(self, authority: Pair, uri: str) -> bool:
         """Whether a backend serves a client with such a certificate."""
         leaf, file = (
-            Authority(authority).issue(time.time(), 600, uris=[uri]).pair,
+            Ca(authority).issue(time.time(), 600, uris=[uri]).pair,
             self.directory / "client.pem",
         )
         file.write_bytes(leaf.certificate + leaf.key)

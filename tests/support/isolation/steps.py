@@ -23,7 +23,7 @@ from mesh.documents.codec import decode_value, to_json
 from mesh.health.diagnosis import unenforced_policies
 from mesh.policy.inspection import attachments, documents
 from mesh.view import View
-from mesh.work import Meter, Overrun, metered
+from mesh.work import Meter, Overrun, run_metered
 from tests.support.effects.observed import CONFIG, ZONE
 from xds.config_source import NodeInfo
 from xds.engine.turns import Breakers
@@ -63,7 +63,7 @@ def written(loop: Loop, view: View, document: Json) -> View:
     text = orjson.dumps(document)
     loop.step("decoding", lambda: check_document(orjson.loads(text)))
     planned = partial(plan, view, [PutOp(document)], CONFIG, allowed=allow_everything, own=True)
-    resource = loop.step("admission", partial(metered, Meter("admission"), planned)).results[0].resource
+    resource = loop.step("admission", partial(run_metered, Meter("admission"), planned)).results[0].resource
     assert resource is not None
     value, index = value_of(resource), view.index + 1
 
@@ -105,6 +105,6 @@ def _inspections(view: View, nodes: Sequence[NodeInfo]) -> Iterable[Callable[[],
 def _refusable(inspection: Callable[[], object]) -> None:
     """The API may refuse to inspect what is too costly, as long as it finds that out within its budget."""
     try:
-        metered(Meter("inspection"), inspection)
+        run_metered(Meter("inspection"), inspection)
     except Overrun:
         return

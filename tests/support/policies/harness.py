@@ -37,7 +37,7 @@ from dp.workdir import work_dir, write_bootstrap
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.registry import KINDS
 from raftmesh.demo.scenario import until
-from xds.envoy.proxies.audit import audit, held
+from xds.envoy.proxies.audit import audit, copy_held
 from xds.model.identity.provider import IdentityProvider
 
 HOST = "127.0.0.1"
@@ -261,7 +261,7 @@ class World:
             node, snapshot = connection.stream.node, connection.stream.snapshot()
             assert node is not None and snapshot is not None
             zone = self.worker.config.multizone.zone.name
-            found = audit(self.worker.live.view, node, zone, held(snapshot))
+            found = audit(self.worker.live.view, node, zone, copy_held(snapshot))
             assert not found, f"{node.id}: {found}"
 
     # --- applications and proxies ---

@@ -21,7 +21,7 @@ from chaos.memory.admission import admit_all
 from cp.pki.certificates.x509 import Pair
 from tests.support.xds.fixtures import StaticSource
 from tests.support.xds.real_envoy import HTTP2
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.model.identity.provider import Identity
 from xds.protocol.effects import Effect, Nacked
 from xds.server.ads_server import AdsServer
@@ -46,7 +46,7 @@ class Issued:
     def open(self, identity: Identity, on_change: Callable[[], None]) -> Issued:
         own, ca = identity.identity_secret, identity.ca_secret
         found = {own: certificate_secret(own, self.leaf.certificate, self.leaf.key)}
-        return replace(self, found=found | ({ca: authority_secret(ca, self.roots)} if ca else {}))
+        return replace(self, found=found | ({ca: ca_secret(ca, self.roots)} if ca else {}))
 
     def secrets(self) -> Mapping[str, Encoded]:
         return self.found

@@ -2,7 +2,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from raftmesh.cli.tables import age, fitted, human_duration, table
+from raftmesh.cli.tables import age, fit_table, human_duration, table
 
 HOUR, DAY = 3600, 86400
 
@@ -42,18 +42,18 @@ def test_columns_are_padded_but_for_the_last() -> None:
 
 def test_a_narrow_terminal_gets_fewer_columns() -> None:
     columns, rows = ("NAME", "DETAILS", "MORE", "NOTES"), [("web", "d" * 20, "m" * 20, "fine")]
-    assert fitted(columns, rows, 80, ("MORE", "DETAILS")) == table(columns, rows)
-    narrow = fitted(columns, rows, 40, ("MORE", "DETAILS")).splitlines()
+    assert fit_table(columns, rows, 80, ("MORE", "DETAILS")) == table(columns, rows)
+    narrow = fit_table(columns, rows, 40, ("MORE", "DETAILS")).splitlines()
     assert narrow[0].split() == ["NAME", "DETAILS", "NOTES"]
     assert narrow[2].startswith("Omitted columns: more (")
-    assert fitted(columns, rows, 5, ("MORE", "DETAILS")).splitlines()[1].split() == ["web", "fine"]
+    assert fit_table(columns, rows, 5, ("MORE", "DETAILS")).splitlines()[1].split() == ["web", "fine"]
 
 
 def test_a_table_fits_whatever_its_cells_hold() -> None:
     columns = ("NAME", "TAGS", *(f"MORE {n}" for n in range(20)))
     rows = [("web", "kuma.io/service=web " * 20, *("value" for _ in range(20))), ("a", "b", *("c" * 20))]
     for width in (80, 120):
-        lines = fitted(columns, rows, width, columns[2:]).splitlines()
+        lines = fit_table(columns, rows, width, columns[2:]).splitlines()
         assert max(map(len, lines)) <= width
         assert lines[1].endswith("…")
         assert lines[2].split() == ["a", "b"]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftmesh.demo.zone_changes import POLICIES, faults_in, number_of, policy
+from raftmesh.demo.zone_changes import POLICIES, number_of, policy, violations_in
 
 
 def put(number: int) -> dict[str, Any]:
@@ -31,4 +31,4 @@ def test_each_write_has_its_number() -> None:
     ],
 )
 def test_faults_are_named(events: list[dict[str, Any]], fault: str) -> None:
-    assert faults_in(events, 3) == ([fault] if fault else [])
+    assert violations_in(events, 3) == ([fault] if fault else [])

@@ -10,7 +10,7 @@ import pytest
 from chaos.stored_resources import view_of
 from mesh import signing_secrets
 from mesh.documents.codec import decode, to_document
-from mesh.redaction import hidden_fields, may_hold_keys, redacted, secret_references, without_keys
+from mesh.redaction import hidden_fields, may_hold_keys, redact_resource, secret_references, without_keys
 from mesh.registry import KINDS
 from tests.support.costs import cost_ratio
 
@@ -26,7 +26,7 @@ def provided(**conf: Any) -> dict[str, Any]:
 
 def test_a_provided_authority_is_shown_without_its_key() -> None:
     mesh = decode(provided(cert={"secret": "cert"}, key={"inlineString": PEM}, caCert={"RSAbits": 2048}))
-    shown = to_document(redacted(mesh))["mtls"]["backends"][0]["conf"]
+    shown = to_document(redact_resource(mesh))["mtls"]["backends"][0]["conf"]
     assert shown == {
         "cert": {"secret": "cert"},
         "key": {"inlineString": "(hidden)"},
@@ -37,7 +37,7 @@ def test_a_provided_authority_is_shown_without_its_key() -> None:
 
 @pytest.mark.parametrize("conf", [{"key": {"inline_string": "k"}}, {"vault": {"token": "k"}}, {"key": "k"}])
 def test_what_a_free_mapping_is_not_declared_to_hold_is_hidden(conf: dict[str, Any]) -> None:
-    shown = to_document(redacted(decode(provided(**conf))))
+    shown = to_document(redact_resource(decode(provided(**conf))))
     assert "'k'" not in str(shown)
     assert "(hidden)" in str(shown)
 
@@ -45,7 +45,7 @@ def test_what_a_free_mapping_is_not_declared_to_hold_is_hidden(conf: dict[str, A
 def test_a_resource_without_keys_is_shown_as_it_is() -> None:
     for document in (provided(key={"secret": "k"}), {"type": "Zone", "name": "z"}):
         resource = decode(document)
-        assert redacted(resource) is resource
+        assert redact_resource(resource) is resource
 
 
 def test_which_kinds_may_hold_keys() -> None:
@@ -87,8 +87,10 @@ def test_keys_that_the_control_plane_signs_with_are_for_nothing_else() -> None:
         == signing_secrets.signs(view, "m", "mine")
         == ""
     )
-    assert signing_secrets.faults(decode(provided(key={"secret": "m.ca-builtin-key-ca"})), view) == []
-    (fault,) = signing_secrets.faults(
+    assert (
+        signing_secrets.reference_errors(decode(provided(key={"secret": "m.ca-builtin-key-ca"})), view) == []
+    )
+    (fault,) = signing_secrets.reference_errors(
         decode(provided(key={"secret": "dataplane-token-signing-key-m-1"})), view
     )
     assert fault.field == "mtls.backends[0].conf.key.secret"

@@ -20,8 +20,8 @@ from tests.support.zones import documents
 from tests.support.zones.documents import Json, of
 from tests.support.zones.linked import Zones
 from tests.support.zones.reach import destinations, server_names
-from xds.envoy.explain.answer import why
 from xds.envoy.explain.causes import Probe
+from xds.envoy.explain.explanation import why
 from xds.envoy.explain.json_paths import parse
 from xds.envoy.proxies.node_metadata import client_of
 from xds.envoy.proxies.plan_queries import plan_of

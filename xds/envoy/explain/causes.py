@@ -27,7 +27,7 @@ from mesh.view import Change, View
 from xds.engine import DerivationFailed, Engine, Query
 from xds.envoy.explain.config_dump import render
 from xds.envoy.explain.dependencies import find_item, find_within, within
-from xds.envoy.explain.json_paths import ABSENT, Path, counterpart, normalised, value_at
+from xds.envoy.explain.json_paths import ABSENT, Path, counterpart, normalize_path, value_at
 from xds.envoy.limits import CAUSES_MAX, CAUSES_MIN, EXPLAINED_BYTES_MAX
 from xds.envoy.resources.backends import Item as PlanItem
 from xds.types import Encoded
@@ -112,7 +112,7 @@ class Probe:
         self._within = within(self.engine, plan, type_url, name)
         self._encoded = self._derive()
         self.document = self._json(self._encoded)
-        self.path = path if self.document is ABSENT else normalised(path, self.document)
+        self.path = path if self.document is ABSENT else normalize_path(path, self.document)
         self.value = value_at(self.document, self.path)
 
     @property
@@ -191,7 +191,7 @@ class Needed(NamedTuple):
     complete: bool
 
 
-def needed(
+def find_needed(
     value_without: Callable[[list[Part]], Any], value: Any, parts: Sequence[Part], limit: int = CAUSES_MAX
 ) -> Needed:
     """The parts that determine the value, in the given order: least important first.

@@ -12,7 +12,7 @@ from xds.engine import DerivationFailed, Engine
 from xds.envoy.observability.admin import ADMIN_SECRET
 from xds.envoy.plans.sidecar import sidecar_plan
 from xds.model.inputs.client import Client
-from xds.redaction import redacted
+from xds.redaction import redact_message
 from xds.types import LISTENER, SECRET, Encoded, Snapshot
 
 Json = dict[str, Any]
@@ -42,7 +42,7 @@ def render(snapshot: Snapshot) -> Json:
 
 def _rendered(type_url: str, resource: Encoded) -> Json:
     message = proto.parse(proto.msg_of_url(type_url), resource.body)
-    return redacted(message.DESCRIPTOR.full_name, proto.to_json(message))
+    return redact_message(message.DESCRIPTOR.full_name, proto.to_json(message))
 
 
 def _hide_admin(value: Any) -> None:
@@ -76,7 +76,7 @@ _HIDDEN = {
 }
 
 
-def derived(
+def derive_snapshot(
     engine: Engine, mesh: str, name: str, client: Client, secrets: Mapping[str, Encoded] | None = None
 ) -> Snapshot | None:
     """Derive the configuration of a proxy once; None if its Dataplane or Mesh does not exist.

@@ -49,7 +49,7 @@ def _compare(before: Any, after: Any, path: str) -> Iterator[Operation]:
 
 def _compare_objects(before: dict[str, Any], after: dict[str, Any], path: str) -> Iterator[Operation]:
     for key in sorted({*before, *after}):
-        inner = f"{path}/{escaped(key)}"
+        inner = f"{path}/{escape_key(key)}"
         if key not in after:
             yield {"op": "remove", "path": inner, "value": before[key]}
         elif key not in before:
@@ -58,7 +58,7 @@ def _compare_objects(before: dict[str, Any], after: dict[str, Any], path: str) -
             yield from _compare(before[key], after[key], inner)
 
 
-def escaped(key: str) -> str:
+def escape_key(key: str) -> str:
     """A key as part of a JSON pointer."""
     return key.replace("~", "~0").replace("/", "~1")
 

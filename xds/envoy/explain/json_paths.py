@@ -69,7 +69,7 @@ def pointer(path: Path) -> str:
     return "".join("/" + str(step).replace("~", "~0").replace("/", "~1") for step in path)
 
 
-def normalised(path: Path, document: Any) -> Path:
+def normalize_path(path: Path, document: Any) -> Path:
     """The path with the field names of the document; unknown names are kept."""
     steps: list[Step] = []
     for step in path:

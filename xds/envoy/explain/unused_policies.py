@@ -119,7 +119,7 @@ def _stored(view: View, policy: Item) -> Resource:
     return found
 
 
-def unused(
+def find_unused(
     view: View, probe: Probe, proxy: Proxy, chosen: Sequence[tuple[Item, Selection]], causes: Iterable[Part]
 ) -> list[PassedOver]:
     """The policies that select the proxy but have no effect on the value of the probe, with the reasons."""

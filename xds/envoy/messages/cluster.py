@@ -12,12 +12,12 @@ from xds.envoy.draft import (
     Draft,
     Fields,
     Typed,
-    copied,
+    copy_draft,
     duration_ns,
     seconds,
     socket_address,
     stat_name,
-    wrapped,
+    wrap_value,
 )
 from xds.envoy.messages.sockets import upstream_socket
 from xds.model.identity.tls import UpstreamTls
@@ -84,8 +84,8 @@ def set_checks(message: Any) -> None:
     if not message.health_checks:
         message.health_checks.add(
             timeout=seconds(CHECK_TIMEOUT_S),
-            unhealthy_threshold=wrapped(CHECKS_FAILED),
-            healthy_threshold=wrapped(1),
+            unhealthy_threshold=wrap_value(CHECKS_FAILED),
+            healthy_threshold=wrap_value(1),
             no_traffic_interval=seconds(IDLE_CHECK_INTERVAL_S),
             tcp_health_check={},
         )
@@ -98,7 +98,7 @@ def set_sni_by_zone(draft: Draft, names: Pairs) -> None:
     """Endpoints of certain zones, by their metadata, get another server name. The rest of the TLS settings is equal."""
     draft["transport_socket_matches"] = []
     for zone, sni in names:
-        socket = copied(draft["transport_socket"])
+        socket = copy_draft(draft["transport_socket"])
         socket["typed_config"]["sni"] = sni
         match = {"name": zone, "match": Fields({ZONE_TAG: zone}), "transport_socket": socket}
         draft["transport_socket_matches"].append(match)
@@ -180,7 +180,7 @@ def set_common_http(draft: Draft, **durations_ns: int | None) -> None:
 def set_wrapped(draft: Draft, name: str, value: Any) -> None:
     """Set a wrapped number or boolean; None keeps the current value."""
     if value is not None:
-        draft[name] = wrapped(value)
+        draft[name] = wrap_value(value)
 
 
 def set_panic_threshold(draft: Draft, percentage: float) -> None:

@@ -5,7 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from xds.envoy.draft import ADS, Draft, Fields, Typed, named, seconds, socket_address, stat_name, wrapped
+from xds.envoy.draft import (
+    ADS,
+    Draft,
+    Fields,
+    Typed,
+    named_extension,
+    seconds,
+    socket_address,
+    stat_name,
+    wrap_value,
+)
 from xds.model.inputs.facts import Pairs
 
 LISTENER = "envoy.config.listener.v3.Listener"
@@ -46,15 +56,15 @@ def set_tags(draft: Draft, tags: Pairs | dict[str, str]) -> None:
 
 def networks(ranges: tuple[tuple[str, int], ...]) -> Draft:
     """An InternalAddressConfig."""
-    return {"cidr_ranges": [{"address_prefix": ip, "prefix_len": wrapped(bits)} for ip, bits in ranges]}
+    return {"cidr_ranges": [{"address_prefix": ip, "prefix_len": wrap_value(bits)} for ip, bits in ranges]}
 
 
 def http_manager(stat_prefix: str, route_config: Draft, *, grpc: bool = False) -> Draft:
     """An HTTP connection manager with inline routes."""
-    filters = [named(ROUTER_FILTER, ROUTER)]
+    filters = [named_extension(ROUTER_FILTER, ROUTER)]
     if grpc:
-        filters.insert(0, named(GRPC_STATS_FILTER, GRPC_STATS, {"emit_filter_state": True}))
-    return named(
+        filters.insert(0, named_extension(GRPC_STATS_FILTER, GRPC_STATS, {"emit_filter_state": True}))
+    return named_extension(
         HCM_FILTER,
         HCM,
         {
@@ -69,7 +79,7 @@ def http_manager(stat_prefix: str, route_config: Draft, *, grpc: bool = False) -
 def system_manager(stat_prefix: str, route_config: Draft) -> Draft:
     """An HTTP connection manager for the proxy's own endpoints, which normalises paths before it routes them."""
     manager = http_manager(stat_prefix, route_config)
-    manager["typed_config"]["normalize_path"] = wrapped(True)
+    manager["typed_config"]["normalize_path"] = wrap_value(True)
     return manager
 
 
@@ -81,7 +91,7 @@ def exact_get(path: str) -> Draft:
 def route_config(name: str, virtual_host: str, routes: list[Draft]) -> Draft:
     """A route configuration for all hosts. Clusters are not validated, because they may arrive later."""
     host = {"name": virtual_host, "domains": ["*"], "routes": routes}
-    draft: Draft = {"validate_clusters": wrapped(False), "virtual_hosts": [host]}
+    draft: Draft = {"validate_clusters": wrap_value(False), "virtual_hosts": [host]}
     return draft | {"name": name} if name else draft
 
 
@@ -90,12 +100,12 @@ def tcp_proxy(stat_prefix: str, cluster: str, idle_s: int | None = None) -> Draf
     fields: Draft = {"stat_prefix": stat_name(stat_prefix), "cluster": cluster}
     if idle_s is not None:
         fields["idle_timeout"] = seconds(idle_s)
-    return named(TCP_PROXY_FILTER, TCP_PROXY, fields)
+    return named_extension(TCP_PROXY_FILTER, TCP_PROXY, fields)
 
 
 def kafka(stat_prefix: str) -> Draft:
     """A filter that counts the Kafka messages of clients and brokers, and forwards them."""
-    return named(KAFKA_FILTER, KAFKA, {"stat_prefix": stat_name(stat_prefix)})
+    return named_extension(KAFKA_FILTER, KAFKA, {"stat_prefix": stat_name(stat_prefix)})
 
 
 def split_tcp(proxy: Draft, clusters: list[tuple[str, int]]) -> None:
@@ -110,7 +120,7 @@ def add_tls_inspector(draft: Draft) -> None:
     """Add the TLS inspector, so that filter chains can match the TLS handshake. Idempotent."""
     filters = draft.setdefault("listener_filters", [])
     if not any(found["name"] == TLS_INSPECTOR_FILTER for found in filters):
-        filters.append(named(TLS_INSPECTOR_FILTER, TLS_INSPECTOR))
+        filters.append(named_extension(TLS_INSPECTOR_FILTER, TLS_INSPECTOR))
 
 
 def serve_silent_clients(draft: Draft) -> None:

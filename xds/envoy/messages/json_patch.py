@@ -62,12 +62,12 @@ def _standard(document: Any, pointer: str, *, create: bool) -> str:
     return str(JsonPointer.from_parts(parts).path)
 
 
-def merged(target: Any, patch: Any) -> Any:
+def merge_messages(target: Any, patch: Any) -> Any:
     """Merge two messages of the same type as protobuf does: lists are concatenated, values replaced."""
     if isinstance(target, dict) and isinstance(patch, dict):
         result = dict(target)
         for key, value in patch.items():
-            result[key] = merged(result[key], value) if key in result else value
+            result[key] = merge_messages(result[key], value) if key in result else value
         return result
     if isinstance(target, list) and isinstance(patch, list):
         return target + patch

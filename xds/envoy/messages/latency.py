@@ -6,7 +6,7 @@ with the time from the first byte of the request to the first byte of the respon
 
 from __future__ import annotations
 
-from xds.envoy.draft import Draft, named
+from xds.envoy.draft import Draft, named_extension
 from xds.envoy.messages.cluster import http_options
 from xds.types import LATENCY_METRIC
 
@@ -20,8 +20,10 @@ def measure(cluster: Draft) -> None:
     append = {"header": header, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
     fields = {"mutations": {"response_mutations": [{"append": append}]}}
     http_options(cluster)["http_filters"] = [
-        named("envoy.filters.http.header_mutation", f"{_FILTERS}.header_mutation.v3.HeaderMutation", fields),
-        named("envoy.filters.http.upstream_codec", f"{_FILTERS}.upstream_codec.v3.UpstreamCodec"),
+        named_extension(
+            "envoy.filters.http.header_mutation", f"{_FILTERS}.header_mutation.v3.HeaderMutation", fields
+        ),
+        named_extension("envoy.filters.http.upstream_codec", f"{_FILTERS}.upstream_codec.v3.UpstreamCodec"),
     ]
     cluster["lrs_report_endpoint_metrics"] = [LATENCY_METRIC]
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from xds.encode import LocalityEndpoints, encode_assignment
-from xds.envoy.draft import serialized, wrapped
+from xds.envoy.draft import serialized, wrap_value
 from xds.model.inputs.endpoints import Endpoint, merge_addresses
 from xds.model.inputs.localities import ClientLocality, localities_of, overprovisioning
 from xds.types import CHECKED, Encoded
@@ -66,4 +66,4 @@ def _policy(factor: int | None) -> bytes:
     """The fields of an assignment after its endpoints."""
     if factor is None:
         return b""
-    return serialized(ASSIGNMENT, {"policy": {"overprovisioning_factor": wrapped(factor)}})
+    return serialized(ASSIGNMENT, {"policy": {"overprovisioning_factor": wrap_value(factor)}})

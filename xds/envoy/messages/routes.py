@@ -12,7 +12,7 @@ import msgspec
 
 from mesh.formats import regexes
 from mesh.work import spend
-from xds.envoy.draft import Draft, fraction, seconds, wrapped
+from xds.envoy.draft import Draft, fraction, seconds, wrap_value
 from xds.model.routes import Route, Split
 
 ROUTE_IDLE_S = 1800
@@ -44,7 +44,7 @@ def _drafts(route: Route) -> Iterator[Draft]:
             _FILTERS[found["type"]](draft, found, prefix)
         action = draft.get("route")
         if action and "host_rewrite_literal" not in action and any(split.external for split in route.splits):
-            action["auto_host_rewrite"] = wrapped(True)
+            action["auto_host_rewrite"] = wrap_value(True)
         if "route" in draft and not route.splits:
             del draft["route"]
             draft["direct_response"] = {"status": NOWHERE_STATUS}
@@ -114,7 +114,7 @@ def _target(splits: Sequence[Split]) -> Draft:
         return {}
     if len(splits) == 1:
         return {"cluster": splits[0].cluster}
-    clusters = [{"name": split.cluster, "weight": wrapped(split.weight)} for split in splits]
+    clusters = [{"name": split.cluster, "weight": wrap_value(split.weight)} for split in splits]
     return {"weighted_clusters": {"clusters": clusters}}
 
 
@@ -186,7 +186,7 @@ def _rewrite(draft: Draft, found: Mapping[str, Any], prefix: str) -> None:
     if hostname := rewrite.get("hostname"):
         action["host_rewrite_literal"] = hostname
     elif rewrite.get("hostToBackendHostname"):
-        action["auto_host_rewrite"] = wrapped(True)
+        action["auto_host_rewrite"] = wrap_value(True)
     action |= _path(rewrite.get("path"), prefix)
 
 

@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named, serialized
+from xds.envoy.draft import Draft, named_extension, serialized
 from xds.model.identity.spiffe import trusts
 from xds.model.inputs.cross_mesh_listeners import ALL_MESHES, mesh_roots, secured_meshes
 from xds.types import SECRET, Encoded
@@ -22,7 +22,7 @@ def certificate_secret(name: str, chain: bytes, key: bytes) -> Encoded:
 
 
 @lru_cache(maxsize=64)  # all proxies of a mesh get the same
-def authority_secret(name: str, roots: bytes) -> Encoded:
+def ca_secret(name: str, roots: bytes) -> Encoded:
     """The secret with the CAs (PEM) by which peers are verified."""
     return _secret(name, {"name": name, "validation_context": {"trusted_ca": {"inline_bytes": roots}}})
 
@@ -37,7 +37,7 @@ def authorities(ctx: Context, name: str, mesh: str) -> Encoded | None:
     meshes = secured_meshes(ctx) if mesh == ALL_MESHES else (mesh,)
     known = [roots for one in meshes if (roots := mesh_roots(ctx, one))]
     joined = b"".join(roots if roots.endswith(b"\n") else roots + b"\n" for roots in known)
-    return authority_secret(name, joined) if joined else None
+    return ca_secret(name, joined) if joined else None
 
 
 @derivation
@@ -48,5 +48,5 @@ def trust_bundle(ctx: Context, mesh: str, name: str) -> Encoded | None:
     ]
     if not domains:
         return None
-    validator = named("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
+    validator = named_extension("envoy.tls.cert_validator.spiffe", VALIDATOR, {"trust_domains": domains})
     return _secret(name, {"name": name, "validation_context": {"custom_validator_config": validator}})

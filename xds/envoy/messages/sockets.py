@@ -6,7 +6,7 @@ renewing a certificate changes one small resource of one proxy, and all clients 
 
 from __future__ import annotations
 
-from xds.envoy.draft import ADS, Draft, Typed, named
+from xds.envoy.draft import ADS, Draft, Typed, named_extension
 from xds.model.identity.tls import SPIRE_BUNDLE, Security, UpstreamTls
 
 TLS = "envoy.extensions.transport_sockets.tls.v3."
@@ -19,7 +19,9 @@ def upstream_socket(tls: UpstreamTls) -> Draft:
     """The transport socket of a cluster."""
     context = _common(tls.identity_secret, tls.ca_secret, [_matcher(san) for san in tls.sans])
     context["alpn_protocols"] = [ALPN_MESH]
-    return named(SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context, "sni": tls.sni})
+    return named_extension(
+        SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context, "sni": tls.sni}
+    )
 
 
 def _matcher(san: str) -> Draft:
@@ -32,7 +34,7 @@ def member_socket(security: Security) -> Draft:
     prefixes = [{"prefix": prefix} for prefix in security.trust_prefixes]
     context = _common(security.identity_secret, security.ca_secret, prefixes)
     context["alpn_protocols"] = [ALPN_MESH]
-    return named(SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context})
+    return named_extension(SOCKET, TLS + "UpstreamTlsContext", {"common_tls_context": context})
 
 
 def downstream_socket(security: Security) -> Draft:
@@ -43,7 +45,7 @@ def downstream_socket(security: Security) -> Draft:
         [{"prefix": prefix} for prefix in security.trust_prefixes],
     )
     fields = {"common_tls_context": context, "require_client_certificate": {"value": True}}
-    return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+    return named_extension(SOCKET, TLS + "DownstreamTlsContext", fields)
 
 
 def server_socket(certificates: tuple[str, ...], alpn: tuple[str, ...] = ("h2", "http/1.1")) -> Draft:
@@ -55,7 +57,7 @@ def server_socket(certificates: tuple[str, ...], alpn: tuple[str, ...] = ("h2", 
         "tls_params": {"tls_minimum_protocol_version": "TLSv1_2"},
     }
     fields = {"common_tls_context": context, "require_client_certificate": {"value": False}}
-    return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+    return named_extension(SOCKET, TLS + "DownstreamTlsContext", fields)
 
 
 def file_socket(certificate: str, key: str) -> Draft:
@@ -63,7 +65,7 @@ def file_socket(certificate: str, key: str) -> Draft:
     pair = {"certificate_chain": {"filename": certificate}, "private_key": {"filename": key}}
     context = {"tls_certificates": [pair]}
     fields = {"common_tls_context": context, "require_client_certificate": {"value": False}}
-    return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+    return named_extension(SOCKET, TLS + "DownstreamTlsContext", fields)
 
 
 def _common(identity: str, ca: str, matchers: list[Draft]) -> Draft:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from mesh import naming
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named, serialized, wrapped
+from xds.envoy.draft import Draft, named_extension, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.messages.sockets import SOCKET, TLS, sds
@@ -39,7 +39,7 @@ def admin_listener(ctx: Context, admin: Admin) -> Encoded:
     name = naming.admin_name(unified=admin.unified)
     readiness = naming.readiness_name(unified=admin.unified)
     draft = hcm.listener(name, admin.address, admin.admin_port, "INBOUND")
-    draft["enable_reuse_port"] = wrapped(admin.reuse_port)
+    draft["enable_reuse_port"] = wrap_value(admin.reuse_port)
     ready = _route("/ready", readiness if admin.readiness else name) | {"match": hcm.exact_get("/ready")}
     draft["filter_chains"] = [{"filters": [_manager(name, [ready])]}]
     if admin.tls is not None:
@@ -70,8 +70,8 @@ def _socket(tls: AdminTls) -> Draft:
         "match_typed_subject_alt_names": [control_plane],
     }
     context = {"tls_certificate_sds_secret_configs": [sds(ADMIN_SECRET)], "validation_context": validation}
-    fields = {"common_tls_context": context, "require_client_certificate": wrapped(True)}
-    return named(SOCKET, TLS + "DownstreamTlsContext", fields)
+    fields = {"common_tls_context": context, "require_client_certificate": wrap_value(True)}
+    return named_extension(SOCKET, TLS + "DownstreamTlsContext", fields)
 
 
 @derivation

@@ -12,7 +12,7 @@ from mesh.kinds.base import required
 from mesh.kinds.observability.meshmetric import KIND, Prometheus
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named, serialized, socket_address, wrapped
+from xds.envoy.draft import Draft, named_extension, serialized, socket_address, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.messages.sockets import downstream_socket, file_socket
@@ -60,7 +60,7 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
     manager = (hcm.http_manager if metrics.grpc else hcm.system_manager)(metrics.name, routes)
     manager["typed_config"]["internal_address_config"] = hcm.networks(hcm.LOOPBACK)
     if metrics.grpc:
-        stats = named(hcm.GRPC_STATS_FILTER, hcm.GRPC_STATS, {"emit_filter_state": True})
+        stats = named_extension(hcm.GRPC_STATS_FILTER, hcm.GRPC_STATS, {"emit_filter_state": True})
         hcm.prepend_http_filter(manager["typed_config"], stats)
     chain: Draft = {"filters": [manager]}
     chains = [chain]
@@ -77,7 +77,7 @@ def metric_listener(ctx: Context, metrics: MetricListener) -> Encoded:
     }
     if not metrics.grpc:
         draft["traffic_direction"] = "INBOUND"
-        draft["enable_reuse_port"] = wrapped(True)
+        draft["enable_reuse_port"] = wrap_value(True)
     return encode(LISTENER, metrics.name, serialized(hcm.LISTENER, draft))
 
 

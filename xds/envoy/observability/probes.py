@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized, wrapped
+from xds.envoy.draft import Draft, serialized, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import whole_path
 from xds.model.inputs.dataplanes import DataplaneFacts, Probes
@@ -47,9 +47,9 @@ def probing(
 def probe_listener(ctx: Context, value: Probing) -> Encoded:
     """The listener of the probe port."""
     draft = hcm.listener(NAME, value.address, value.probes.port, "INBOUND")
-    draft["enable_reuse_port"] = wrapped(value.reuse_port)
+    draft["enable_reuse_port"] = wrap_value(value.reuse_port)
     if value.transparent:
-        draft["bind_to_port"] = wrapped(False)
+        draft["bind_to_port"] = wrap_value(False)
     routes = hcm.route_config(ROUTES_NAME, HOST_NAME, list(_routes(value)))
     draft["filter_chains"] = [{"filters": [hcm.system_manager(NAME, routes)]}]
     return encode(LISTENER, NAME, serialized(hcm.LISTENER, draft))

@@ -10,7 +10,7 @@ from mesh.kinds.base import required
 from mesh.kinds.observability import meshaccesslog, meshtrace
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, Fields, named, serialized
+from xds.envoy.draft import Draft, Fields, named_extension, serialized
 from xds.envoy.messages import cluster
 from xds.envoy.messages.collectors import otel_collector
 from xds.envoy.messages.sockets import SOCKET, TLS
@@ -70,7 +70,7 @@ def _tls_match(host: str) -> Draft:
     return {
         "name": host,
         "match": Fields(),
-        "transport_socket": named(SOCKET, TLS + "UpstreamTlsContext", fields),
+        "transport_socket": named_extension(SOCKET, TLS + "UpstreamTlsContext", fields),
     }
 
 

@@ -10,7 +10,7 @@ import msgspec
 
 from mesh.policy.matching.destination import resolve_outbound
 from mesh.policy.metadata import Meta
-from mesh.proxies.external_access import opened_to, stand_in
+from mesh.proxies.external_access import services_open_to, stand_in
 from mesh.resource import K8S_NAMESPACE, ORIGIN, ZONE
 from xds.engine import Context, Query, derivation
 from xds.envoy.plans.proxy_policies import ProxyPolicies
@@ -71,7 +71,7 @@ def profile_of(
         log_dirs=client.log_dirs,
         kafka=client.kafka_filter,
         latency=client.latency,
-        direct=opened_to(ctx, facts.mesh, facts.services),
+        direct=services_open_to(ctx, facts.mesh, facts.services),
         tls_config=policies.tls[0] if facts.inbounds else (),
         client_tags=facts.tags if faults_exist(ctx, facts.mesh, zone) else (),
     )

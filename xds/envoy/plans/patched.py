@@ -143,7 +143,7 @@ def added_resource(ctx: Context, type_url: str, name: str, text: str, patch: str
 def _patched(type_url: str, name: str, origin: str, resource: dict[str, Any], patch: str) -> Encoded | None:
     config = msgspec.json.decode(patch, type=meshproxypatch.PolicyConfig)
     before = _regexes_in(resource)
-    found = proxypatch.patched(type_url, origin, resource, config)
+    found = proxypatch.patch_resource(type_url, origin, resource, config)
     if found is None:
         return None
     full_name = type_url.rpartition("/")[2]

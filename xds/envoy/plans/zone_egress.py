@@ -129,7 +129,7 @@ def remote_service_assignment(ctx: Context, cluster: str, mesh: str, tags: Pairs
 
 
 @derivation
-def entrance_assignment(ctx: Context, cluster: str, mesh: str, zone: str) -> Encoded:
+def ingress_assignment(ctx: Context, cluster: str, mesh: str, zone: str) -> Encoded:
     """The zone ingresses of a zone whose egresses connect to an external service."""
     return locality_assignment(cluster, ingress_endpoints(ctx, mesh, zone), ClientLocality(zone))
 
@@ -167,7 +167,7 @@ def _external(
             is_readable = external_service.has_namesake(ctx, mesh, stored)
             sni = (tls.readable_sni if is_readable else tls.hashed_sni)(facts, port)
             if facts.zone not in ("", zone):  # only an egress of that zone may connect to it
-                query = entrance_assignment.query(name, mesh, facts.zone)
+                query = ingress_assignment.query(name, mesh, facts.zone)
                 items = passed_items(ctx, name, query)
                 yield Chain(sni, name), items
                 continue

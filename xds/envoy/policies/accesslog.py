@@ -13,7 +13,7 @@ from typing import Any
 from mesh.formats.log_formats import READS_HOST, may_write_log
 from mesh.kinds.base import required
 from mesh.kinds.observability.meshaccesslog import KIND, Backend, Format, OpenTelemetryBackend
-from xds.envoy.draft import Draft, Fields, named
+from xds.envoy.draft import Draft, Fields, named_extension
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import any_value, http_service, otel_collector
 from xds.envoy.policies import callers, hooks
@@ -141,7 +141,7 @@ def edit_outbound_listener(draft: Draft, outbound: Outbound) -> None:
     if by_route:
         for manager in hcm.managers(draft):
             code = {"default_source_code": {"inline_string": LUA_CODE}}
-            hcm.prepend_http_filter(manager, named(callers.LUA_FILTER, callers.LUA, code))
+            hcm.prepend_http_filter(manager, named_extension(callers.LUA_FILTER, callers.LUA, code))
 
 
 @hooks.ROUTE.register(KIND)
@@ -255,7 +255,7 @@ def logger(backend: Backend, default_format: str, values: Values, source: Teleme
 
 def file_logger(path: str, fields: Draft) -> Draft:
     """A log to a file, or to the socket of the runner."""
-    return named("envoy.access_loggers.file", FILE, {"path": path, "log_format": fields})
+    return named_extension("envoy.access_loggers.file", FILE, {"path": path, "log_format": fields})
 
 
 def log_format(found: Format | None, default_format: str, values: Values) -> Draft:
@@ -283,16 +283,16 @@ def _omission(found: Format | None) -> Draft:
 
 
 def _json(found: Format, values: Values) -> dict[str, str]:
-    return {item.key: filled(item.value, values) for item in found.json or ()}
+    return {item.key: fill_placeholders(item.value, values) for item in found.json or ()}
 
 
 def plain_text(found: Format | None, default_format: str, values: Values) -> str:
     """A format as one line."""
     text = default_format if found is None or not found.plain else found.plain
-    return filled(text, values) + "\n"
+    return fill_placeholders(text, values) + "\n"
 
 
-def filled(text: str, values: Values) -> str:
+def fill_placeholders(text: str, values: Values) -> str:
     """A format with Kuma's placeholders replaced."""
     if "%KUMA_" not in text:
         return text
@@ -314,13 +314,13 @@ def _otel_logger(
 ) -> Draft:
     cluster, collector = source.log_cluster(found.endpoint), otel_collector(found.endpoint)
     attributes = [
-        {"key": attribute.key, "value": {"string_value": filled(attribute.value, values)}}
+        {"key": attribute.key, "value": {"string_value": fill_placeholders(attribute.value, values)}}
         for attribute in found.attributes or ()
     ]
     if found.body is None:
-        body: Draft = {"string_value": filled(default_format, values)}
+        body: Draft = {"string_value": fill_placeholders(default_format, values)}
     else:
-        body = any_value(found.body, lambda text: filled(text, values))
+        body = any_value(found.body, lambda text: fill_placeholders(text, values))
     fields: Draft = {
         "body": body,
         "attributes": {"values": attributes},
@@ -335,4 +335,4 @@ def _otel_logger(
             "grpc_service": service,
             "transport_api_version": "V3",
         }
-    return named("envoy.access_loggers.open_telemetry", OTEL, fields)
+    return named_extension("envoy.access_loggers.open_telemetry", OTEL, fields)

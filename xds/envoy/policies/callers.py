@@ -22,7 +22,7 @@ import msgspec
 from mesh.registry import PolicyKind
 from mesh.resource import ConfigT
 from mesh.work import spend
-from xds.envoy.draft import Draft, named
+from xds.envoy.draft import Draft, named_extension
 from xds.envoy.limits import CONDITIONS_PER_EXPRESSION
 from xds.envoy.messages import hcm
 from xds.envoy.policies.permission import predicate
@@ -98,13 +98,13 @@ def only_for(rule: Rule, name: str, type_name: str, fields: Draft, mesh: str) ->
     skipped = [] if rule.match is None else [{"not_matcher": predicate(rule.match, mesh)}]
     skipped += [predicate(match, mesh) for match in rule.earlier]
     if not skipped:
-        return named(rule.kri, type_name, fields)
-    matchers = [{"predicate": who, "on_match": {"action": named("skip", SKIP)}} for who in skipped]
+        return named_extension(rule.kri, type_name, fields)
+    matchers = [{"predicate": who, "on_match": {"action": named_extension("skip", SKIP)}} for who in skipped]
     wrapped = {
-        "extension_config": named(name, type_name, fields),
+        "extension_config": named_extension(name, type_name, fields),
         "xds_matcher": {"matcher_list": {"matchers": matchers}},
     }
-    return named(rule.kri, WITH_MATCHER, wrapped)
+    return named_extension(rule.kri, WITH_MATCHER, wrapped)
 
 
 # --- metadata ------------------------------------------------------------------------------------
@@ -146,7 +146,7 @@ _noted: list[PolicyKind] = []
 
 
 def note(kind: PolicyKind) -> None:
-    """Register a kind that reads from the metadata of a request which of its rules applies (`noted`)."""
+    """Register a kind that reads from the metadata of a request which of its rules applies (`rule_matcher`)."""
     insort(_noted, kind, key=lambda each: each.order)
 
 
@@ -161,7 +161,7 @@ def note_callers(managers: Iterable[Draft], texts: KindConfigs) -> None:
     code = _SCRIPT.replace("{RULES}", f"{{{table}}}").replace("NAMESPACE", NAMESPACE)
     for manager in managers:
         fields = {"default_source_code": {"inline_string": code}}
-        hcm.prepend_http_filter(manager, named(LUA_FILTER, LUA, fields))
+        hcm.prepend_http_filter(manager, named_extension(LUA_FILTER, LUA, fields))
 
 
 def _matches(rules: Iterable[Rule]) -> str:
@@ -179,7 +179,7 @@ def _lua(rule: Rule) -> Iterator[str]:
         yield f"sni = {json.dumps(sni['value'])}"
 
 
-def noted(kind: str, rule: Rule) -> Draft:
+def rule_matcher(kind: str, rule: Rule) -> Draft:
     """A MetadataMatcher for the requests to which a rule of a kind applies."""
     return {"filter": NAMESPACE, "path": [{"key": kind}], "value": {"string_match": {"exact": rule.key}}}
 
@@ -190,7 +190,12 @@ def noted(kind: str, rule: Rule) -> Draft:
 def requests_of(kind: str, rule: Rule) -> Draft | None:
     """The filter of an access log for the requests of a rule; None if it applies to all."""
     if rule.match is not None:
-        return {"metadata_filter": {"matcher": noted(kind, rule), "match_if_key_not_found": {"value": False}}}
+        return {
+            "metadata_filter": {
+                "matcher": rule_matcher(kind, rule),
+                "match_if_key_not_found": {"value": False},
+            }
+        }
     if not rule.earlier:
         return None
     matcher = {"filter": NAMESPACE, "path": [{"key": kind}], "value": {"null_match": {}}}
@@ -203,7 +208,11 @@ def connections_of(rule: Rule) -> Draft | None:
     parts += [f"!({_expression(match)})" for match in rule.earlier]
     size = CONDITIONS_PER_EXPRESSION
     filters = [
-        {"extension_filter": named(CEL_FILTER, CEL, {"expression": " && ".join(parts[at : at + size])})}
+        {
+            "extension_filter": named_extension(
+                CEL_FILTER, CEL, {"expression": " && ".join(parts[at : at + size])}
+            )
+        }
         for at in range(0, len(parts), size)
     ]
     return {"and_filter": {"filters": filters}} if len(filters) > 1 else next(iter(filters), None)

@@ -16,7 +16,7 @@ from mesh.kinds.traffic.meshcircuitbreaker import (
     PolicyConfig,
     SuccessRate,
 )
-from xds.envoy.draft import Draft, duration, wrapped
+from xds.envoy.draft import Draft, duration, wrap_value
 from xds.envoy.messages import cluster
 from xds.envoy.policies import hooks
 from xds.model.external_service import External
@@ -83,12 +83,12 @@ def _outlier_detection(found: OutlierDetection) -> Draft:
 
 def _consecutive(draft: Draft, detector: Consecutive | None, name: str) -> None:
     consecutive = detector.consecutive if detector is not None else None
-    draft[f"enforcing_{name}"] = wrapped(0 if consecutive is None else _ENFORCED)
+    draft[f"enforcing_{name}"] = wrap_value(0 if consecutive is None else _ENFORCED)
     cluster.set_wrapped(draft, name, consecutive)
 
 
 def _success_rate(draft: Draft, detector: SuccessRate | None) -> None:
-    enforced = wrapped(0 if detector is None else _ENFORCED)
+    enforced = wrap_value(0 if detector is None else _ENFORCED)
     draft["enforcing_success_rate"] = draft["enforcing_local_origin_success_rate"] = enforced
     if detector is None:
         return
@@ -96,11 +96,11 @@ def _success_rate(draft: Draft, detector: SuccessRate | None) -> None:
     cluster.set_wrapped(draft, "success_rate_request_volume", detector.request_volume)
     if detector.standard_deviation_factor is not None:
         factor = round(number(detector.standard_deviation_factor) * 1000)
-        draft["success_rate_stdev_factor"] = wrapped(factor)
+        draft["success_rate_stdev_factor"] = wrap_value(factor)
 
 
 def _failure_percentage(draft: Draft, detector: FailurePercentage | None) -> None:
-    enforced = wrapped(0 if detector is None else _ENFORCED)
+    enforced = wrap_value(0 if detector is None else _ENFORCED)
     draft["enforcing_failure_percentage"] = enforced
     draft["enforcing_failure_percentage_local_origin"] = enforced
     if detector is None:

@@ -17,7 +17,7 @@ from mesh.formats import regexes
 from mesh.kinds.traffic.meshfaultinjection import KIND
 from mesh.limits import REGEX_LITERAL_CHARS_MAX
 from mesh.policy.merging.subset import Subset
-from xds.envoy.draft import Draft, duration, fraction, named
+from xds.envoy.draft import Draft, duration, fraction, named_extension
 from xds.envoy.messages import hcm
 from xds.envoy.policies import callers, hooks
 from xds.model.gateway import GatewayListener
@@ -59,7 +59,9 @@ def edit_inbound_listener(draft: Draft, inbound: Inbound) -> None:
         _insert(manager, rules, inbound.callers_mesh)
         for tags, faults in found.disjoint:
             for fault in faults or ():
-                hcm.insert_http_filter(manager, named(FAULT_FILTER, FAULT, _fault(fault) | _by_tags(tags)))
+                hcm.insert_http_filter(
+                    manager, named_extension(FAULT_FILTER, FAULT, _fault(fault) | _by_tags(tags))
+                )
         for each in _first_match([(tags, faults or ()) for tags, faults in found.ordered]):
             hcm.insert_http_filter(manager, each)
 
@@ -70,7 +72,7 @@ def edit_gateway_listener(draft: Draft, listener: GatewayListener) -> None:
     config = raw_config(KIND.name, listener.to_configs)
     for manager in hcm.managers(draft):
         for fault in (config or {}).get("http") or ():
-            hcm.insert_http_filter(manager, named(FAULT_FILTER, FAULT, _fault(fault)))
+            hcm.insert_http_filter(manager, named_extension(FAULT_FILTER, FAULT, _fault(fault)))
 
 
 @hooks.EGRESS_CHAIN.register(KIND)
@@ -132,21 +134,23 @@ def _first_match(rules: Sequence[tuple[Subset, Sequence[Json]]]) -> Iterator[Dra
         end = 1 + max(at for at in range(end) if number < len(rules[at][1]))
         tree: Draft = {}
         for tags, faults in rules[:end]:
-            action = named("skip", callers.SKIP)
+            action = named_extension("skip", callers.SKIP)
             if number < len(faults):
-                fault = named(FAULT_FILTER, FAULT, _fault(faults[number]))
-                action = named("inject", EXECUTE, {"typed_config": fault})
+                fault = named_extension(FAULT_FILTER, FAULT, _fault(faults[number]))
+                action = named_extension("inject", EXECUTE, {"typed_config": fault})
             if tags:
                 matcher = {"predicate": _predicate(tags), "on_match": {"action": action}}
                 tree.setdefault("matcher_list", {"matchers": []})["matchers"].append(matcher)
             else:
                 tree["on_no_match"] = {"action": action}
-        fields = {"extension_config": named(COMPOSITE_FILTER, COMPOSITE), "xds_matcher": tree}
-        yield named(COMPOSITE_FILTER, callers.WITH_MATCHER, fields)
+        fields = {"extension_config": named_extension(COMPOSITE_FILTER, COMPOSITE), "xds_matcher": tree}
+        yield named_extension(COMPOSITE_FILTER, callers.WITH_MATCHER, fields)
 
 
 def _predicate(tags: Subset) -> Draft:
-    header = named("envoy.matching.inputs.request_headers", HEADER_INPUT, {"header_name": TAGS_HEADER})
+    header = named_extension(
+        "envoy.matching.inputs.request_headers", HEADER_INPUT, {"header_name": TAGS_HEADER}
+    )
     value = {"safe_regex": {"google_re2": {}, "regex": _pattern(tags)}}
     return {"single_predicate": {"input": header, "value_match": value}}
 

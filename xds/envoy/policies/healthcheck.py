@@ -11,7 +11,7 @@ from mesh.formats.decimals import number
 from mesh.formats.log_formats import may_write_log
 from mesh.kinds.policy_structs import HeaderKeyValue
 from mesh.kinds.traffic.meshhealthcheck import KIND, Grpc, Http, PolicyConfig, Tcp
-from xds.envoy.draft import Draft, duration, named, seconds, wrapped
+from xds.envoy.draft import Draft, duration, named_extension, seconds, wrap_value
 from xds.envoy.messages import cluster
 from xds.envoy.messages.routes import HOST, header_option
 from xds.envoy.policies import hooks
@@ -51,8 +51,8 @@ def _common(config: PolicyConfig, log_dirs: tuple[str, ...]) -> Draft:
     draft: Draft = {
         "interval": _duration_or(config.interval, INTERVAL_S),
         "timeout": _duration_or(config.timeout, TIMEOUT_S),
-        "unhealthy_threshold": wrapped(_or(config.unhealthy_threshold, UNHEALTHY_THRESHOLD)),
-        "healthy_threshold": wrapped(_or(config.healthy_threshold, HEALTHY_THRESHOLD)),
+        "unhealthy_threshold": wrap_value(_or(config.unhealthy_threshold, UNHEALTHY_THRESHOLD)),
+        "healthy_threshold": wrap_value(_or(config.healthy_threshold, HEALTHY_THRESHOLD)),
     }
     for name in ("initial_jitter", "interval_jitter", "no_traffic_interval"):
         if getattr(config, name) is not None:
@@ -62,7 +62,7 @@ def _common(config: PolicyConfig, log_dirs: tuple[str, ...]) -> Draft:
             draft[name] = getattr(config, name)
     if config.event_log_path is not None and may_write_log(config.event_log_path, log_dirs):
         file = {"event_log_path": config.event_log_path}
-        draft["event_logger"] = [named("envoy.health_check.event_sinks.file", EVENT_FILE, file)]
+        draft["event_logger"] = [named_extension("envoy.health_check.event_sinks.file", EVENT_FILE, file)]
     cluster.set_wrapped(draft, "reuse_connection", config.reuse_connection)
     return draft
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from mesh.formats.decimals import number
 from mesh.kinds.base import required
 from mesh.kinds.traffic.meshloadbalancingstrategy import KIND, Cookie, HashPolicy, LeastRequest, RingHash
-from xds.envoy.draft import Draft, duration, wrapped
+from xds.envoy.draft import Draft, duration, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.policies import hooks
 from xds.model.external_service import External
@@ -47,7 +47,7 @@ def edit_backend(draft: Draft, backend: Backend | External) -> None:
         case "Maglev":
             draft["lb_policy"] = "MAGLEV"
             if balancer.maglev is not None and balancer.maglev.table_size is not None:
-                draft["maglev_lb_config"] = {"table_size": wrapped(balancer.maglev.table_size)}
+                draft["maglev_lb_config"] = {"table_size": wrap_value(balancer.maglev.table_size)}
 
 
 def _least_request(draft: Draft, config: LeastRequest | None) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from mesh.kinds.traffic.meshpassthrough import KIND
-from xds.envoy.draft import Draft, named, wrapped
+from xds.envoy.draft import Draft, named_extension, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.policies import hooks
 from xds.model.inputs.policy_config import KindConfigs, config_of
@@ -97,7 +97,7 @@ def edit_passthrough(draft: Draft, passthrough: Passthrough) -> None:
         return
     draft["filter_chains"] = _unambiguous([*_chains_by_address(matches), *_chains_by_host(matches)])
     hcm.add_tls_inspector(draft)
-    draft["listener_filters"].append(named(HTTP_INSPECTOR_FILTER, HTTP_INSPECTOR))
+    draft["listener_filters"].append(named_extension(HTTP_INSPECTOR_FILTER, HTTP_INSPECTOR))
     _let_servers_speak_first(draft, matches)
     hcm.serve_silent_clients(draft)  # those of the mesh's own services pass this listener, too
 
@@ -125,7 +125,7 @@ def _let_servers_speak_first(draft: Draft, matches: Iterable[Match]) -> None:
     for inspector in draft["listener_filters"]:
         inspector["filter_disabled"] = {"or_match": {"rules": rules}} if len(rules) > 1 else rules[0]
     # Envoy would restore the original port after all other filters.
-    draft["listener_filters"].insert(0, named(ORIGINAL_DST_FILTER, ORIGINAL_DST))
+    draft["listener_filters"].insert(0, named_extension(ORIGINAL_DST_FILTER, ORIGINAL_DST))
 
 
 def _chains_by_address(matches: Iterable[Match]) -> Iterator[Draft]:
@@ -149,13 +149,13 @@ def _condition(match: Match) -> Draft:
     if match.protocol in HTTP_PROTOCOLS:
         draft["application_protocols"] = ["http/1.1", "h2c"]
     if match.port:
-        draft["destination_port"] = wrapped(match.port)
+        draft["destination_port"] = wrap_value(match.port)
     return draft
 
 
 def _range(match: Match) -> Draft:
     network = ipaddress.ip_network(match.value, strict=False)
-    return {"address_prefix": str(network.network_address), "prefix_len": wrapped(network.prefixlen)}
+    return {"address_prefix": str(network.network_address), "prefix_len": wrap_value(network.prefixlen)}
 
 
 def _chains_by_host(matches: Iterable[Match]) -> Iterator[Draft]:
@@ -176,7 +176,9 @@ def _chains_by_host(matches: Iterable[Match]) -> Iterator[Draft]:
 
 
 def _manager(name: str, hosts: list[Draft]) -> Draft:
-    return hcm.http_manager(name, {"name": name, "virtual_hosts": hosts, "validate_clusters": wrapped(False)})
+    return hcm.http_manager(
+        name, {"name": name, "virtual_hosts": hosts, "validate_clusters": wrap_value(False)}
+    )
 
 
 def _host(match: Match, domains: list[str]) -> Draft:

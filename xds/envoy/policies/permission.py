@@ -20,7 +20,7 @@ from mesh.naming import domain_prefix, service_id
 from mesh.policy.merging.last_match import Clients
 from mesh.policy.merging.subset import Subset, Tag
 from mesh.resource import SERVICE_TAG
-from xds.envoy.draft import Draft, message, named, stat_name
+from xds.envoy.draft import Draft, message, named_extension, stat_name
 from xds.envoy.limits import PERMISSIONS_KEPT
 from xds.envoy.messages import hcm
 from xds.envoy.policies import hooks
@@ -58,10 +58,10 @@ def _guard_chain(chain: Draft, filters: Sequence[Draft], listener: str) -> None:
     managers = [found for found in chain["filters"] if found["name"] == hcm.HCM_FILTER]
     for fields in filters:
         for manager in managers:
-            hcm.prepend_http_filter(manager["typed_config"], named(HTTP_FILTER, HTTP_RBAC, fields))
+            hcm.prepend_http_filter(manager["typed_config"], named_extension(HTTP_FILTER, HTTP_RBAC, fields))
         if not managers:
             prefix = {"stat_prefix": stat_name(listener) + "."}
-            chain["filters"].insert(0, named(NETWORK_FILTER, NETWORK_RBAC, fields | prefix))
+            chain["filters"].insert(0, named_extension(NETWORK_FILTER, NETWORK_RBAC, fields | prefix))
 
 
 @hooks.EGRESS_CHAIN.register(KIND)
@@ -215,7 +215,7 @@ def _tree(matchers: list[Draft]) -> Draft:
 
 
 def _action(name: str, action: str) -> Draft:
-    return named("envoy.filters.rbac.action", ACTION, {"name": name, "action": action})
+    return named_extension("envoy.filters.rbac.action", ACTION, {"name": name, "action": action})
 
 
 def _matcher(kri: str, matches: Sequence[Json], action: str, mesh: str) -> Draft:
@@ -245,4 +245,4 @@ def predicate(match: Json, mesh: str = "") -> Draft:
 
 
 def _single(name: str, input_type: str, value: Draft) -> Draft:
-    return {"single_predicate": {"input": named(name, input_type), "value_match": value}}
+    return {"single_predicate": {"input": named_extension(name, input_type), "value_match": value}}

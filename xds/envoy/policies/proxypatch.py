@@ -24,7 +24,7 @@ from mesh.kinds.proxies.meshproxypatch import (
 )
 from mesh.work import spend
 from xds import proto
-from xds.envoy.messages.json_patch import apply, merged
+from xds.envoy.messages.json_patch import apply, merge_messages
 from xds.envoy.messages.native import read
 from xds.types import CLUSTER, LISTENER, ROUTE
 
@@ -39,7 +39,7 @@ TAGS = "io.kuma.tags"
 Json = dict[str, Any]
 
 
-def patched(type_url: str, origin: str, resource: Json, config: PolicyConfig) -> Json | None:
+def patch_resource(type_url: str, origin: str, resource: Json, config: PolicyConfig) -> Json | None:
     """A resource after all modifications of a config; None if one removes it. Raises PatchError, ValueError."""
     for change in config.append_modifications or ():
         found = _patched(type_url, origin, resource, change)
@@ -126,7 +126,7 @@ def _changed(resource: Json, mod: AnyMod, message: str) -> Json:
     if mod.json_patches is not None:
         found: Json = apply(resource, [_operation(patch) for patch in mod.json_patches])
         return found
-    result: Json = merged(resource, value_of(message, mod.value or "{}"))
+    result: Json = merge_messages(resource, value_of(message, mod.value or "{}"))
     return result
 
 

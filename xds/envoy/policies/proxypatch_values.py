@@ -39,7 +39,7 @@ class Budget:
     left: int = PATCH_VALUES_WRITTEN_MAX
 
 
-def faults(patch: MeshProxyPatch, budget: Budget | None = None) -> Iterator[FieldError]:
+def validation_errors(patch: MeshProxyPatch, budget: Budget | None = None) -> Iterator[FieldError]:
     """Values of a MeshProxyPatch that are no Envoy resources, or that Envoy would refuse."""
     budget = budget or Budget()
     if budget.left <= 0:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from mesh.kinds.base import required
 from mesh.kinds.traffic.meshratelimit import KIND, Http, PolicyConfig, Rate
-from xds.envoy.draft import Draft, Typed, duration, named, wrapped
+from xds.envoy.draft import Draft, Typed, duration, named_extension, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_option
 from xds.envoy.policies import callers, hooks
@@ -55,7 +55,9 @@ def _edit(draft: Draft, config: PolicyConfig | None, rules: Sequence[callers.Rul
         if any(rule.match is not None for rule in rules):
             _limit_callers(manager, rules, mesh)
         elif (http := _request_limit(config)) is not None:
-            hcm.insert_http_filter(manager, named(HTTP_FILTER, HTTP_LIMIT, {"stat_prefix": "rate_limit"}))
+            hcm.insert_http_filter(
+                manager, named_extension(HTTP_FILTER, HTTP_LIMIT, {"stat_prefix": "rate_limit"})
+            )
             for route in hcm.routes_of(manager):
                 _limit_route(route, http)
     _limit_connections(draft, config)
@@ -94,7 +96,7 @@ def _limit_connections(draft: Draft, config: PolicyConfig | None) -> None:
         return
     fields = {"stat_prefix": "tcp_rate_limit", "token_bucket": _bucket(tcp.connection_rate)}
     for chain in draft["filter_chains"]:
-        chain["filters"].insert(0, named(NETWORK_FILTER, NETWORK_LIMIT, fields))
+        chain["filters"].insert(0, named_extension(NETWORK_FILTER, NETWORK_LIMIT, fields))
 
 
 def _limit_route(route: Draft, http: Http) -> None:
@@ -126,6 +128,6 @@ def _limit(http: Http) -> Draft:
 def _bucket(rate: Rate) -> Draft:
     return {
         "max_tokens": rate.num,
-        "tokens_per_fill": wrapped(rate.num),
+        "tokens_per_fill": wrap_value(rate.num),
         "fill_interval": duration(rate.interval),
     }

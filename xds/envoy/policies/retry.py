@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from mesh.formats.durations import parse_ns
 from mesh.kinds.policy_structs import HeaderMatch
 from mesh.kinds.traffic.meshretry import KIND, BackOff, Grpc, Http, PolicyConfig, RateLimitedBackOff
-from xds.envoy.draft import Draft, Fields, duration, duration_ns, named, seconds, wrapped
+from xds.envoy.draft import Draft, Fields, duration, duration_ns, named_extension, seconds, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.messages.routes import header_matcher
 from xds.envoy.policies import hooks
@@ -56,7 +56,7 @@ def _edit_proxies(draft: Draft, config: PolicyConfig | None) -> None:
     if config is None or config.tcp is None or config.tcp.max_connect_attempt is None:
         return
     for proxy in hcm.tcp_proxies(draft):
-        proxy["max_connect_attempts"] = wrapped(config.tcp.max_connect_attempt)
+        proxy["max_connect_attempts"] = wrap_value(config.tcp.max_connect_attempt)
 
 
 @hooks.ROUTE.register(KIND)
@@ -74,7 +74,7 @@ def edit_route(draft: Draft, route: Route, outbound: Outbound) -> None:
 def _common(config: Http | Grpc) -> Draft:
     draft: Draft = {}
     if config.num_retries is not None:
-        draft["num_retries"] = wrapped(config.num_retries)
+        draft["num_retries"] = wrap_value(config.num_retries)
     if config.per_try_timeout is not None:
         draft["per_try_timeout"] = duration(config.per_try_timeout)
     if config.back_off is not None:
@@ -152,15 +152,17 @@ def _host_selection(draft: Draft, config: Http) -> None:
     predicates = []
     for selection in config.host_selection or ():
         if selection.predicate == "OmitPreviousHosts":
-            predicates.append(named("envoy.retry_host_predicates.previous_hosts", PREVIOUS_HOSTS))
+            predicates.append(named_extension("envoy.retry_host_predicates.previous_hosts", PREVIOUS_HOSTS))
         elif selection.predicate == "OmitHostsWithTags":
             match = {"filter_metadata": {"envoy.lb": Fields(selection.tags or {})}}
             fields: Draft = {"metadata_match": match}
-            predicates.append(named("envoy.retry_host_predicates.omit_host_metadata", OMIT_METADATA, fields))
+            predicates.append(
+                named_extension("envoy.retry_host_predicates.omit_host_metadata", OMIT_METADATA, fields)
+            )
         else:
             fields = {"update_frequency": selection.update_frequency}
             name = "envoy.retry_priorities.previous_priorities"
-            draft["retry_priority"] = named(name, PREVIOUS_PRIORITIES, fields)
+            draft["retry_priority"] = named_extension(name, PREVIOUS_PRIORITIES, fields)
     if predicates:
         draft["retry_host_predicate"] = predicates
     if config.host_selection_max_attempts is not None:

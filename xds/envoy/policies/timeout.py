@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from mesh.formats.durations import parse_ns
 from mesh.kinds.traffic.meshtimeout import KIND, Http, PolicyConfig
-from xds.envoy.draft import Draft, copied, duration, duration_ns, seconds
+from xds.envoy.draft import Draft, copy_draft, duration, duration_ns, seconds
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.policies import callers, hooks
 from xds.model.external_service import External
@@ -88,8 +88,8 @@ def _edit_inbound(draft: Draft, config: PolicyConfig | None, rules: Sequence[cal
 
 def _route_of(rule: callers.Rule, route: Draft) -> Draft:
     """A route for the clients of one rule. Only request timeouts can depend on the client."""
-    own = copied(route)
-    own["match"]["dynamic_metadata"] = [callers.noted(KIND.name, rule)]
+    own = copy_draft(route)
+    own["match"]["dynamic_metadata"] = [callers.rule_matcher(KIND.name, rule)]
     _edit_route(own, rule.typed(KIND))
     return own
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.formats.decimals import number
 from mesh.kinds.base import required
 from mesh.kinds.observability.meshtrace import KIND, Backend, PolicyConfig, Sampling
-from xds.envoy.draft import Draft, named
+from xds.envoy.draft import Draft, named_extension
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import (
     DATADOG_PORT,
@@ -108,18 +108,18 @@ def _provider(backend: Backend, source: TelemetrySource, place: str) -> Draft:
             "shared_span_context": {"value": found.shared_span_context},
             "trace_id_128bit": found.trace_id128bit,
         }
-        return named(ZIPKIN_TRACER, ZIPKIN, fields)
+        return named_extension(ZIPKIN_TRACER, ZIPKIN, fields)
     service = source.service
     if backend.type == "Datadog":
         if required(backend.datadog).split_service and place:
             service = f"{service}_{place}"
         fields = {"collector_cluster": name, "service_name": service}
-        return named("envoy.tracers.datadog", DATADOG, fields)
+        return named_extension("envoy.tracers.datadog", DATADOG, fields)
     if collector.over_http:
         fields = {"http_service": http_service(collector, name, "traces")}
     else:
         fields = {"grpc_service": {"envoy_grpc": {"cluster_name": name}}}
-    return named("envoy.tracers.opentelemetry", OTEL, fields | {"service_name": service})
+    return named_extension("envoy.tracers.opentelemetry", OTEL, fields | {"service_name": service})
 
 
 def collector_of(backend: Backend, *, unified: bool) -> tuple[str, Collector]:

@@ -26,7 +26,7 @@ class Difference(NamedTuple):
     what: str  # "stale", "missing" or "left over"
 
 
-def held(snapshot: Snapshot) -> Held:
+def copy_held(snapshot: Snapshot) -> Held:
     """A copy of what a proxy should have: a live snapshot would change during the comparison."""
     return {
         type_url: {name: resources[name] for name in resources} for type_url, resources in snapshot.items()

@@ -27,7 +27,7 @@ from xds.engine import DerivationFailed, Engine, Query
 from xds.engine.derivation import Key
 from xds.engine.pending_views import Changes
 from xds.engine.turns import SHARED, Breakers
-from xds.envoy.explain.config_dump import derived, render
+from xds.envoy.explain.config_dump import derive_snapshot, render
 from xds.envoy.explain.dependencies import Explanation, explain
 from xds.envoy.limits import PROXIES_MAX
 from xds.envoy.plans.fallback import current_permissions, with_permissions
@@ -212,7 +212,7 @@ class DerivedConfigSource:
         proxies = list(self._by_dataplane.get(("Dataplane", mesh, name), ()))
         secrets = dict(proxies[0].secrets.resources.get(SECRET, {})) if proxies else {}
         client = replace(self._client(mesh, name), shadow=shadow)
-        found = derived(self.engine, mesh, name, client, secrets)
+        found = derive_snapshot(self.engine, mesh, name, client, secrets)
         return None if found is None else render(found)
 
     def certificate_names(self, key: Key) -> set[str]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized, wrapped
+from xds.envoy.draft import Draft, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.sockets import member_socket
 from xds.envoy.policies import accesslog
@@ -77,7 +77,7 @@ def direct_listener(
 ) -> Encoded:
     """The listener that forwards connections to one proxy."""
     name = listener_name(address, port)
-    draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrapped(False)}
+    draft = hcm.listener(name, address, port, "OUTBOUND") | {"bind_to_port": wrap_value(False)}
     draft["filter_chains"] = [{"filters": [hcm.tcp_proxy(name, CLUSTER_NAME)]}]
     accesslog.edit_direct(draft, name, logged, source)
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))

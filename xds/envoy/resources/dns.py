@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, named, seconds, serialized, wrapped
+from xds.envoy.draft import Draft, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.resources.backends import Item
 from xds.envoy.resources.dynamic_config import DNS_TTL_S
@@ -45,7 +45,7 @@ def dns_listener(ctx: Context, names: Names, port: int, unified: bool, reuse_por
         "name": name,
         "address": {"socket_address": {"address": LOOPBACK, "port_value": port, "protocol": "UDP"}},
         "traffic_direction": "INBOUND",
-        "enable_reuse_port": wrapped(reuse_port),
-        "listener_filters": [named("envoy.filters.udp.dns_filter", FILTER, config)],
+        "enable_reuse_port": wrap_value(reuse_port),
+        "listener_filters": [named_extension("envoy.filters.udp.dns_filter", FILTER, config)],
     }
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))

@@ -19,7 +19,7 @@ from mesh.kinds.observability import meshmetric
 from mesh.resource import K8S_NAMESPACE, WORKLOAD, ZONE
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized, wrapped
+from xds.envoy.draft import Draft, serialized, wrap_value
 from xds.envoy.messages import hcm
 from xds.envoy.messages.collectors import otel_collector
 from xds.model.inputs.client import SOCKET_STEM_CHARS_MAX
@@ -70,7 +70,7 @@ def dynamic_listener(ctx: Context, value: Dynamic) -> Encoded:
     routes = [route for key, body in documents.items() for route in _routes(value, key, body)]
     config: Draft = {
         "virtual_hosts": [{"name": value.name, "domains": ["*"], "routes": routes}],
-        "max_direct_response_body_size_bytes": wrapped(
+        "max_direct_response_body_size_bytes": wrap_value(
             max(len(body.encode()) for body in documents.values())
         ),
     }
@@ -169,7 +169,7 @@ def _backends(found: Iterable[Any], work_dir: str, piped: Container[str]) -> Ite
 
 
 def _selector(selector: meshmetric.Selector) -> dict[str, str]:
-    is_invalid = selector.type == "Regex" and regexes.fault(selector.match)
+    is_invalid = selector.type == "Regex" and regexes.pattern_error(selector.match)
     return {"type": selector.type, "match": regexes.NOTHING if is_invalid else selector.match}
 
 

@@ -25,7 +25,7 @@ from mesh.naming import service_id
 from mesh.resource import ORIGIN, ZONE_TAG
 from xds.encode import LB_METADATA, SOCKET_METADATA, encode, endpoint_rest, socket_endpoint_frame
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, Fields, named, serialized, socket_address, wrapped
+from xds.envoy.draft import Draft, Fields, named_extension, serialized, socket_address, wrap_value
 from xds.envoy.messages import cluster, latency
 from xds.envoy.messages.secrets import certificate_secret
 from xds.envoy.messages.sockets import SOCKET, TLS, sds
@@ -220,7 +220,7 @@ def _priorities(endpoints: Any, labels: Pairs) -> Iterator[Draft]:
     for endpoint in endpoints:
         draft: Draft = {
             "endpoint": {"address": socket_address(endpoint.address, endpoint.port)},
-            "load_balancing_weight": wrapped(1),
+            "load_balancing_weight": wrap_value(1),
         }
         if labels:
             tags = Fields(dict(labels))
@@ -254,7 +254,7 @@ def _socket(ctx: Context, external: External, tls: Tls, first_address: str) -> D
         fields["sni"] = server_name
     if tls.allow_renegotiation:
         fields["allow_renegotiation"] = True
-    return named(SOCKET, TLS + "UpstreamTlsContext", fields)
+    return named_extension(SOCKET, TLS + "UpstreamTlsContext", fields)
 
 
 def _verification(

@@ -8,7 +8,7 @@ from mesh.naming import contextual
 from mesh.resource import SERVICE_TAG
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, copied, seconds, serialized, wrapped
+from xds.envoy.draft import Draft, copy_draft, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks, meshtls
@@ -77,9 +77,9 @@ def _listener_head(ctx: Context, name: str, facts: InboundFacts) -> bytes:
 def _listener_body(ctx: Context, inbound: Inbound) -> bytes:
     """The other fields."""
     draft: Draft = {}
-    draft["enable_reuse_port"] = wrapped(inbound.reuse_port)
+    draft["enable_reuse_port"] = wrap_value(inbound.reuse_port)
     if inbound.transparent:
-        draft["bind_to_port"] = wrapped(False)
+        draft["bind_to_port"] = wrap_value(False)
     chain: Draft = {"filters": [_filter(inbound)]}
     if inbound.kafka:
         chain["filters"].insert(0, hcm.kafka(inbound.cluster_name))
@@ -102,8 +102,8 @@ def _secured(draft: Draft, chain: Draft, inbound: Inbound) -> list[Draft]:
     hcm.add_tls_inspector(draft)
     if inbound.facts.protocol == "tcp":
         hcm.serve_silent_clients(draft)
-    plain = copied(chain) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
-    foreign = copied(chain) | {"filter_chain_match": {"transport_protocol": "tls"}}
+    plain = copy_draft(chain) | {"filter_chain_match": {"transport_protocol": "raw_buffer"}}
+    foreign = copy_draft(chain) | {"filter_chain_match": {"transport_protocol": "tls"}}
     secured["filter_chain_match"] = {"transport_protocol": "tls", "application_protocols": ["kuma"]}
     return [plain, foreign, secured]
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, seconds, serialized, wrapped
+from xds.envoy.draft import Draft, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm, latency
 from xds.envoy.messages.routes import route_drafts
 from xds.envoy.policies import hooks
@@ -20,8 +20,8 @@ from xds.types import CLUSTER, LISTENER, ROUTE, Encoded
 TCP_IDLE_S = 3600
 # As for the clients of gateways: what may be sent before it is acknowledged.
 HTTP2_WINDOWS = {
-    "initial_connection_window_size": wrapped(1_048_576),
-    "initial_stream_window_size": wrapped(65_536),
+    "initial_connection_window_size": wrap_value(1_048_576),
+    "initial_stream_window_size": wrap_value(65_536),
 }
 
 
@@ -30,7 +30,7 @@ def backend_cluster(ctx: Context, backend: Backend) -> Encoded:
     """The cluster of a destination."""
     draft = cluster.eds(backend.name, backend.tls, http2=backend.http2)
     if backend.buffer_limit_bytes:
-        draft["per_connection_buffer_limit_bytes"] = wrapped(backend.buffer_limit_bytes)
+        draft["per_connection_buffer_limit_bytes"] = wrap_value(backend.buffer_limit_bytes)
         if backend.http2:
             cluster.http_options(draft)["explicit_http_config"]["http2_protocol_options"] |= HTTP2_WINDOWS
     if backend.latency:
@@ -64,7 +64,7 @@ def _parts(ctx: Context, outbound: Outbound) -> _Parts:
     """Creates listener and routes together, so that policies edit them in the same way in both cases."""
     draft = hcm.listener(outbound.name, outbound.address, outbound.port, "OUTBOUND")
     if not outbound.bind:
-        draft["bind_to_port"] = wrapped(False)
+        draft["bind_to_port"] = wrap_value(False)
     if outbound.tags:
         hcm.set_tags(draft, outbound.tags)
     draft["filter_chains"] = [{"filters": _filters(outbound)}]
@@ -103,7 +103,7 @@ def _filter(outbound: Outbound) -> Draft:
     manager = hcm.http_manager(outbound.service, routes, grpc=outbound.protocol == "grpc")
     manager["typed_config"] |= {
         "common_http_protocol_options": {"idle_timeout": seconds(0)},
-        "normalize_path": wrapped(True),
+        "normalize_path": wrap_value(True),
     }
     if outbound.resource:
         manager["typed_config"]["request_headers_timeout"] = seconds(0)

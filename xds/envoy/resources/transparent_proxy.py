@@ -10,7 +10,7 @@ from __future__ import annotations
 from mesh import naming
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import Draft, serialized, wrapped
+from xds.envoy.draft import Draft, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.policies import hooks
 from xds.model.transparent_proxy import Passthrough
@@ -25,9 +25,9 @@ def passthrough_listener(ctx: Context, passthrough: Passthrough) -> Encoded:
     name, inbound = passthrough.name, passthrough.direction == "inbound"
     address = ANY_ADDRESS[passthrough.ip_version]
     draft = hcm.listener(name, address, passthrough.port, "INBOUND" if inbound else "OUTBOUND")
-    draft["use_original_dst"] = wrapped(True)
+    draft["use_original_dst"] = wrap_value(True)
     if inbound:
-        draft["enable_reuse_port"] = wrapped(passthrough.reuse_port)
+        draft["enable_reuse_port"] = wrap_value(passthrough.reuse_port)
     draft["filter_chains"] = _chains(passthrough)
     hooks.PASSTHROUGH.apply(draft, passthrough)
     return encode(LISTENER, name, serialized(hcm.LISTENER, draft))
@@ -37,7 +37,7 @@ def _chains(passthrough: Passthrough) -> list[Draft]:
     """None of them authenticates a client. Envoy closes a connection that matches no chain."""
 
     def chain(target: str, port: int = 0) -> Draft:
-        match = {"filter_chain_match": {"destination_port": wrapped(port)}} if port else {}
+        match = {"filter_chain_match": {"destination_port": wrap_value(port)}} if port else {}
         return match | {"filters": [hcm.tcp_proxy(target, target)]}
 
     name, nowhere = passthrough.name, naming.NO_DESTINATION_INBOUND

@@ -16,7 +16,7 @@ from mesh.policy.metadata import with_section
 from mesh.work import spend
 from xds.encode import encode
 from xds.engine import Context, Query, derivation
-from xds.envoy.draft import ADS, Draft, named, seconds, serialized, wrapped
+from xds.envoy.draft import ADS, Draft, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import cluster, hcm
 from xds.envoy.messages.sockets import downstream_socket
 from xds.envoy.policies import callers, hooks
@@ -44,7 +44,7 @@ _WORK_PER_DESTINATION = 24
 def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
     """The listener of an ingress or egress. Envoy refuses a listener without filter chains, so there is always one."""
     draft = hcm.listener(value.name, value.address, value.port, "INBOUND")
-    draft["enable_reuse_port"] = wrapped(value.reuse_port)
+    draft["enable_reuse_port"] = wrap_value(value.reuse_port)
     draft["stat_prefix"] = value.name
     hcm.add_tls_inspector(draft)
     # It also refuses two with one server name, which services of different zones may have. The first one gets it.
@@ -56,7 +56,7 @@ def zone_listener(ctx: Context, value: ZoneListener) -> Encoded:
 def _nothing(value: ZoneListener) -> Draft:
     text = json.dumps({"proxy": value.proxy_name, "zone": value.zone}, separators=(",", ":"))
     config = {"response": {"inline_string": text}}
-    return {"filters": [named("envoy.filters.network.direct_response", DIRECT_RESPONSE, config)]}
+    return {"filters": [named_extension("envoy.filters.network.direct_response", DIRECT_RESPONSE, config)]}
 
 
 def _chain(value: ZoneListener, chain: Chain) -> Draft:
@@ -79,7 +79,7 @@ def _chain(value: ZoneListener, chain: Chain) -> Draft:
 def _filter(chain: Chain) -> Draft:
     if not is_http(chain.protocol):
         return hcm.tcp_proxy(chain.cluster, chain.cluster)
-    action = {"cluster": chain.cluster, "timeout": seconds(0), "auto_host_rewrite": wrapped(True)}
+    action = {"cluster": chain.cluster, "timeout": seconds(0), "auto_host_rewrite": wrap_value(True)}
     routes = hcm.route_config(chain.cluster, chain.cluster, [{"match": {"prefix": "/"}, "route": action}])
     return hcm.http_manager(chain.cluster, routes)
 

@@ -56,7 +56,7 @@ def admin_tls(ctx: Context, proxy: ResourceKey) -> AdminTls | None:
     if secret is None:
         return None
     certificates, keys = split_pem(secret.spec.value())
-    if not certificates or not keys or (authority := _authority(certificates[0], keys[0])) is None:
+    if not certificates or not keys or (authority := _load_ca(certificates[0], keys[0])) is None:
         return None
     name, (issuer, signer) = admin_name(proxy), authority
     # 31 bytes: less than the order of the curve.
@@ -80,7 +80,7 @@ def admin_tls(ctx: Context, proxy: ResourceKey) -> AdminTls | None:
 
 
 @lru_cache(maxsize=2)
-def _authority(certificate: bytes, key: bytes) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey] | None:
+def _load_ca(certificate: bytes, key: bytes) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey] | None:
     try:
         issuer, signer = x509.load_pem_x509_certificate(certificate), load_pem_private_key(key, None)
     except (ValueError, TypeError, UnsupportedAlgorithm):

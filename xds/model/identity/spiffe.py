@@ -15,7 +15,7 @@ from mesh.kinds.proxies.dataplane import DATAPLANE
 from mesh.kinds.security.meshidentity import MESH_TRUST
 from mesh.kinds.security.transition import transition_of
 from mesh.proxies.coverage import allows_plain_text
-from mesh.proxies.identity import announced_ids, identity_for, is_in_use, selecting, valid_id
+from mesh.proxies.identity import announced_ids, identities_selecting, identity_for, is_in_use, valid_id
 from xds.engine import Context, derivation
 from xds.model.identity.tls import SPIRE_BUNDLE, Security, mesh_security
 from xds.model.inputs.cross_mesh_listeners import mesh_roots
@@ -42,7 +42,7 @@ def spiffe_of(ctx: Context, mesh: str, name: str, zone: str) -> Spiffe | None:
     if dataplane is None:
         return None
     identity = identity_for(ctx, dataplane)
-    if identity is None and (announcing := selecting(ctx, dataplane)) and transition_of(ctx, mesh):
+    if identity is None and (announcing := identities_selecting(ctx, dataplane)) and transition_of(ctx, mesh):
         identity = announcing[0]  # a zone that catches up may have only a part of a step
     if identity is None:
         return None

@@ -24,7 +24,7 @@ Json = Mapping[str, Any]
 Labels = tuple[tuple[str, str], ...]
 
 
-def resolved(ctx: Context, policy: Item) -> Item:
+def resolve_backends(ctx: Context, policy: Item) -> Item:
     """The policy with addresses instead of references."""
     if not POLICY_KINDS[policy.meta.kind].has_otel_backends or '"backendRef"' not in str(policy.spec).replace(
         "'", '"'

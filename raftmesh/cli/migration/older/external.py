@@ -24,12 +24,12 @@ from raftmesh.cli.migration.older.mesh import (
     OldMesh,
     Tags,
     errors_of,
-    listed,
+    format_names,
     selects_all_sidecars,
     some,
     title,
 )
-from raftmesh.cli.migration.older.ranking import Choice, exact, rank_of, ranked, selectors
+from raftmesh.cli.migration.older.ranking import Choice, exact, rank_choices, rank_of, selectors
 
 KIND = "MeshExternalService"
 
@@ -63,7 +63,7 @@ def translate_external_services(mesh: OldMesh) -> None:
             for old in group:
                 _keep_host(mesh, old, name, _address(group[0])[1], hosts)
         else:
-            names = listed((*_outbounds(mesh, service), f"the host name {service}.mesh"))
+            names = format_names((*_outbounds(mesh, service), f"the host name {service}.mesh"))
             mesh.report(
                 "breaks", group[0], f"without a {KIND} labelled {STANDS_FOR}: {service}, these fail: {names}"
             )
@@ -124,7 +124,7 @@ def _tls(old: Given) -> Document:
 
 def _permitted(mesh: OldMesh, old: Given) -> list[Tags]:
     """The clients that the most specific TrafficPermission for an ExternalService allows."""
-    choices = ranked(
+    choices = rank_choices(
         Choice(permission, selector, "", rank_of(selector))
         for permission in mesh.of("TrafficPermission")
         for selector in selectors(permission, "destinations")
@@ -200,7 +200,7 @@ def _report_outbounds(mesh: OldMesh, service: str, group: Sequence[Document]) ->
                 "breaks", group[0], f"{text}; give it a backendRef to a {KIND} with only those that it needs"
             )
     if mesh.redirected and decode(mesh.document).spec.mesh_services_mode == "ReachableBackends":
-        text = f"in this mesh, {listed(mesh.redirected)} reach it only if they list it"
+        text = f"in this mesh, {format_names(mesh.redirected)} reach it only if they list it"
         mesh.report("breaks", group[0], f"{text}; add its {KIND} to their reachableBackends")
 
 
@@ -216,7 +216,10 @@ def _keep_host(mesh: OldMesh, old: Given, name: str, port: int, hosts: dict[str,
         spec = {"selector": selector, "template": host.lower()}
         mesh.add(old, "HostnameGenerator", f"{mesh.name}.{name}.{host.lower()}", spec)
     elif mesh.redirected:
-        text = f"requests of {listed(mesh.redirected)} to {old['networking']['address']} no longer reach it as such"
+        text = (
+            f"requests of {format_names(mesh.redirected)} to {old['networking']['address']} no longer reach it as "
+            "such"
+        )
         remedy = f"call {old['tags'][SERVICE_TAG]}.mesh instead, or allow the address with a MeshPassthrough"
         is_closed = ((mesh.document.get("networking") or {}).get("outbound") or {}).get(
             "passthrough"
@@ -287,11 +290,9 @@ def report_virtual_outbounds(mesh: OldMesh) -> None:
             tags for tags in offered if any(has_tags(each, tags) for each in selectors(old, "selectors"))
         )
         names = sorted(filter(None, (_virtual_name(old["conf"], tags) for tags in selected)))
-        text = (
-            f"is not translated, so these host names no longer resolve: {listed(names) or 'none at present'}"
-        )
+        text = f"is not translated, so these host names no longer resolve: {format_names(names) or 'none at present'}"
         remedy = "call SERVICE.mesh on port 80, or write a MeshService and a HostnameGenerator for each"
-        callers = f" (for {listed(mesh.redirected)})" if mesh.redirected else ""
+        callers = f" (for {format_names(mesh.redirected)})" if mesh.redirected else ""
         mesh.report("breaks" if names else "differs", old, f"{text}{callers}; {remedy}")
 
 

@@ -11,7 +11,16 @@ from fnmatch import fnmatch
 from mesh.policy.matching.proxy import has_tags
 from mesh.resource import MESH, SERVICE_TAG
 from raftmesh.cli.migration.older.external import backend_ref
-from raftmesh.cli.migration.older.mesh import Document, Given, OldMesh, Tags, listed, some, target_of, title
+from raftmesh.cli.migration.older.mesh import (
+    Document,
+    Given,
+    OldMesh,
+    Tags,
+    format_names,
+    some,
+    target_of,
+    title,
+)
 from raftmesh.cli.migration.older.ranking import Choice, agree, exact, rank_of, selectors
 from raftmesh.cli.migration.older.routes import REGEX, header_filter
 
@@ -72,7 +81,10 @@ def _add_redirect_ports(
         if len(ports) == 1:
             each["requestRedirect"]["port"] = ports[0]
         elif ports:
-            text = f"a redirect without a port no longer leads to that of its listener ({listed(map(str, ports))})"
+            text = (
+                "a redirect without a port no longer leads to that of its listener "
+                f"({format_names(map(str, ports))})"
+            )
             mesh.report("breaks", old, f"{text}; give it a port")
 
 
@@ -92,12 +104,10 @@ def _closing_rule(
         if any(pattern != each and fnmatch(each, pattern) for each in own["hostnames"])
     ]
     if wider and any(each.get("hostname", "*") != "*" for each in listeners):
-        text = (
-            f"its rules now precede those of {listed(wider)}, which get the requests that they do not match"
-        )
+        text = f"its rules now precede those of {format_names(wider)}, which get the requests that they do not match"
         mesh.report("differs", old, f"{text}; repeat the rules of those that should come first")
     elif wider and not is_complete:
-        text = f"a last rule keeps other requests for its hosts from {listed(wider)}, with 500 instead of 404"
+        text = f"a last rule keeps other requests for its hosts from {format_names(wider)}, with 500 instead of 404"
         mesh.report("differs", old, f"{text}; delete that rule if they may go there")
         nowhere = {"kind": "MeshService", "name": "no-route", "weight": 0}
         yield {"matches": [{}], "default": {"backendRefs": [nowhere]}}

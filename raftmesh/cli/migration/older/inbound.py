@@ -17,8 +17,8 @@ from raftmesh.cli.migration.older.mesh import (
     Given,
     OldMesh,
     Tags,
+    format_names,
     header_changes,
-    listed,
     networking_of,
     selects_all_sidecars,
     some,
@@ -31,8 +31,8 @@ from raftmesh.cli.migration.older.ranking import (
     by_proxy,
     exact,
     proxies,
+    rank_choices,
     rank_of,
-    ranked,
     selectors,
     top_level,
 )
@@ -129,17 +129,20 @@ def _without_inbounds_of(mesh: OldMesh, choices: Sequence[Choice], newer: Sequen
     # Future instances of these services, for which a more specific choice decides.
     found += [
         replace(choice, tags={**choice.tags, **each.tags})
-        for each in ranked(found)
+        for each in rank_choices(found)
         for choice in choices
         if choice.rank >= each.rank and choice.old is not each.old and agree(choice.tags, each.tags)
     ]
     for choice in choices:
-        services = listed(each.tags[SERVICE_TAG] for each in found if each.old is choice.old) or "none"
-        text = f"is translated only for the present services that {listed(map(title, newer))} leave to it ({services})"
+        services = format_names(each.tags[SERVICE_TAG] for each in found if each.old is choice.old) or "none"
+        text = (
+            f"is translated only for the present services that {format_names(map(title, newer))} leave to it "
+            f"({services})"
+        )
         mesh.report(
             "differs", choice.old, f"{text}; other services deny its clients until they get a {PERMISSION}"
         )
-    return ranked(found)
+    return rank_choices(found)
 
 
 # --- rate limits and faults, of which all that match apply ---------------------------------------------
@@ -151,7 +154,7 @@ def _by_server(mesh: OldMesh, kind: str) -> Iterator[tuple[Choice, Tags]]:
         for destination in selectors(old, "destinations"):
             external = [each for each in mesh.of("ExternalService") if has_tags(destination, each["tags"])]
             if external and (not mesh.outbounds_ignore or mesh.routing("zoneEgress")):
-                text = f"no longer applies to {listed(map(title, external))}"
+                text = f"no longer applies to {format_names(map(title, external))}"
                 remedy = f"use a Dataplane with a ZoneEgress listener, and give it a Mesh{kind}"
                 mesh.report("breaks", old, f"{text}; {remedy}")
             for tags in proxies(mesh, old, destination):
@@ -171,7 +174,7 @@ def translate_rate_limits(mesh: OldMesh) -> None:
             mesh.report("breaks", choice.old, f"{text}; {remedy}")
         elif not _is_external(mesh, choice):
             found.append(replace(choice, service=source.get(SERVICE_TAG, "")))
-    choices = ranked(found)
+    choices = rank_choices(found)
     for position, choice in enumerate(choices):
         http = (choice.old.get("conf") or {}).get("http") or {}
         limited = http.get("onRateLimit") or {}

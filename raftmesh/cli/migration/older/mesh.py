@@ -185,7 +185,7 @@ def title(resource: Given) -> str:
     return f"{resource['type']} {resource['name']}"
 
 
-def listed(names: Iterable[str]) -> str:
+def format_names(names: Iterable[str]) -> str:
     """Names without repetitions, at most NAMED_MAX of them."""
     found = list(dict.fromkeys(names))
     more = len(found) - NAMED_MAX

@@ -15,7 +15,7 @@ from typing import Any
 
 from mesh.policy.matching.proxy import has_tags
 from mesh.resource import SERVICE_TAG
-from raftmesh.cli.migration.older.mesh import Document, Given, OldMesh, Tags, listed
+from raftmesh.cli.migration.older.mesh import Document, Given, OldMesh, Tags, format_names
 
 ANY = "*"
 WHOLE = ""
@@ -72,7 +72,7 @@ def rank_of(*parts: Tags) -> tuple[int, int]:
     return sum(map(len, parts)), sum(len(exact(each)) for each in parts)
 
 
-def ranked(choices: Iterable[Choice]) -> list[Choice]:
+def rank_choices(choices: Iterable[Choice]) -> list[Choice]:
     """The least specific first. Of those with the same selectors, only the one that applies."""
     last = {
         (tuple(sorted(each.tags.items())), each.service): each
@@ -92,7 +92,7 @@ def proxies(mesh: OldMesh, old: Given, selector: Tags) -> list[Tags]:
     if not open_tags:
         return [exact(selector)]
     found = {tuple(tags[tag] for tag in open_tags) for tags in mesh.offered if has_tags(selector, tags)}
-    values = listed("/".join(each) for each in sorted(found)) or "none"
+    values = format_names("/".join(each) for each in sorted(found)) or "none"
     text = (
         f"selects any value of {', '.join(open_tags)}, but its translation only the present ones ({values})"
     )
@@ -102,7 +102,7 @@ def proxies(mesh: OldMesh, old: Given, selector: Tags) -> list[Tags]:
 
 def by_proxy(mesh: OldMesh, kind: str, field: str) -> list[Choice]:
     """The ranked choices of a kind of which one policy applies to a proxy or inbound. field: has the selectors."""
-    return ranked(
+    return rank_choices(
         Choice(old, tags, "", rank_of(selector))
         for old in mesh.of(kind)
         for selector in selectors(old, field) or [{}]
@@ -123,12 +123,12 @@ def by_connection(mesh: OldMesh, policies: Iterable[Given]) -> list[Choice]:
             for source in selectors(old, "sources"):
                 rank = rank_of(source, destination)
                 found += [Choice(old, tags, service, rank) for tags in proxies(mesh, old, source)]
-    return ranked(found)
+    return rank_choices(found)
 
 
 def for_service(choices: Sequence[Choice], service: str) -> list[Choice]:
     """The ranked choices that apply to one destination."""
-    return ranked(replace(each, service=service) for each in choices if each.service in ("", service))
+    return rank_choices(replace(each, service=service) for each in choices if each.service in ("", service))
 
 
 def top_level(choices: Sequence[Choice], position: int) -> Document:
@@ -158,7 +158,7 @@ def with_resets(
     return result
 
 
-def replacing(
+def replacement_configs(
     mesh: OldMesh, choices: Sequence[Choice], configs: Sequence[Document], defaults: Given
 ) -> Iterator[tuple[int, Document]]:
     """(position, config) of each choice, such that merging the configs gives the one of the most specific choice."""

@@ -21,8 +21,8 @@ from raftmesh.cli.migration.older.mesh import (
     Document,
     Given,
     OldMesh,
+    format_names,
     header_changes,
-    listed,
     some,
     tags_of,
     title,
@@ -117,7 +117,10 @@ def _add(mesh: OldMesh, choice: Choice, target: Given, rules: list[Document]) ->
         others = sorted(outbound["tags"].keys() - {SERVICE_TAG, MESH})
         is_selected = any(has_tags(choice.tags, tags) for tags in tags_of(dataplane))
         if others and is_selected and outbound["tags"].get(SERVICE_TAG) == service:
-            text = f"now ignores the tags {listed(others)} of outbound {outbound.get('port')} of {title(dataplane)}"
+            text = (
+                f"now ignores the tags {format_names(others)} of outbound {outbound.get('port')} of "
+                f"{title(dataplane)}"
+            )
             mesh.report("breaks", old, f"{text}; add them to the backendRefs of a route for that proxy")
 
 
@@ -154,7 +157,7 @@ def _rules(mesh: OldMesh, choice: Choice, inherited: Sequence[Document]) -> list
         each["matches"] for each in inherited if _path(each)["type"] != REGEX and each["matches"] not in own
     ]
     if ahead and given:
-        paths = listed(each[0]["path"]["value"] for each in ahead)
+        paths = format_names(each[0]["path"]["value"] for each in ahead)
         text = f"its rules no longer apply to {paths}, for which a less specific route has rules; merge both by hand"
         mesh.report("breaks", choice.old, text)
     return rules + [

@@ -13,8 +13,8 @@ from raftmesh.cli.migration.older.mesh import (
     Document,
     Given,
     OldMesh,
+    format_names,
     header_changes,
-    listed,
     selects_all_sidecars,
     some,
     title,
@@ -26,7 +26,7 @@ from raftmesh.cli.migration.older.ranking import (
     below,
     by_connection,
     by_proxy,
-    replacing,
+    replacement_configs,
     top_level,
 )
 
@@ -238,7 +238,7 @@ def translate_outbound(mesh: OldMesh) -> None:
         ):
             choices.insert(0, Choice(_NO_TIMEOUTS, {}, "", (0, 0)))
         configs = [_not_overridden(mesh, each, how.config(mesh, each)) for each in choices]
-        for position, config in replacing(mesh, choices, configs, how.defaults):
+        for position, config in replacement_configs(mesh, choices, configs, how.defaults):
             if config:
                 _add_outbound(mesh, choices, position, config)
             if config and how.is_for_routes:
@@ -278,7 +278,9 @@ def _is_accounted_for(mesh: OldMesh, policy: Document) -> bool:
 def report_newer(mesh: OldMesh, old: Given, newer: Sequence[Given]) -> None:
     """Report the policies of the newer kind with which a translation is merged."""
     if newer:
-        text = f"is now merged with {listed(map(title, newer))} where both apply, which Kuma does not do"
+        text = (
+            f"is now merged with {format_names(map(title, newer))} where both apply, which Kuma does not do"
+        )
         mesh.report(
             "differs", old, f"{text}; check the result with `raftmesh inspect dataplane NAME --type policies`"
         )
@@ -303,7 +305,10 @@ def _report_gateways(mesh: OldMesh, choice: Choice) -> None:
         if f"'{choice.service}'" in repr(route["conf"])
     ]
     if routes:
-        text = f"no longer applies to the rules of MeshGatewayRoute {listed(routes)} that lead to {choice.service}"
+        text = (
+            f"no longer applies to the rules of MeshGatewayRoute {format_names(routes)} that lead to "
+            f"{choice.service}"
+        )
         kind = REMOVED[choice.old["type"]].instead
         mesh.report(
             "breaks", choice.old, f"{text}; move them to a MeshHTTPRoute of their own, and give it a {kind}"
@@ -351,7 +356,7 @@ def translate_templates(mesh: OldMesh) -> None:
             mesh.report("breaks", choice.old, text)
         others = (each.old for each in below(choices, position) if each.old is not choice.old)
         if inherited := [each["name"] for each in others if (each.get("conf") or {}).get("modifications")]:
-            text = f"its proxies now also get the modifications of {listed(inherited)}, as all patches apply"
+            text = f"its proxies now also get the modifications of {format_names(inherited)}, as all patches apply"
             mesh.report("breaks", choice.old, f"{text}; narrow the translation of the less specific one")
         changes = [
             {part: dict(given) | {"operation": given["operation"][:1].upper() + given["operation"][1:]}}

@@ -27,7 +27,7 @@ from dp.dns.service import NAMES_FILE
 from dp.transparent_proxy import programs
 from dp.transparent_proxy import record as records
 from dp.transparent_proxy.installation import install, is_installed, uninstall
-from dp.transparent_proxy.settings import Settings, merged
+from dp.transparent_proxy.settings import Settings, merge_settings
 from raftmesh.demo.scenario import until
 from tests.support.dp.dns.queries import NAMES, addresses, query
 from tests.support.packet_filters import needs_redirection
@@ -186,7 +186,7 @@ def docker(
             for port in (PUBLISHED, OF_SERVICE):
                 publish(family, mode, port)
         yield mode
-        uninstall(merged([]))
+        uninstall(merge_settings([]))
         for family in FAMILIES:
             run(f"{family.program}-{mode}", "-t", "nat", "-F")
 
@@ -201,7 +201,7 @@ def publish(family: Family, mode: str, port: int | str) -> None:
 async def redirect(machine: Machine, address: str, **more: Any) -> Settings:
     """Install rules, and wait until the runner, which started before them, listens at this address."""
     dns = {"enabled": True, "port": 16053, "resolvConfigPath": str(machine.host.resolv_conf)}
-    settings = merged([{"redirect": {"dns": dns, **more}}])
+    settings = merge_settings([{"redirect": {"dns": dns, **more}}])
     install(settings, PROXY_UID, [])
 
     async def listens() -> bool:
@@ -238,7 +238,7 @@ async def test_containers_keep_their_traffic_and_dns(machine: Machine, docker: s
 
 
 def test_the_proxy_reaches_a_protected_port(machine: Machine, docker: str) -> None:
-    install(merged([{"redirect": {"inbound": {"protectPorts": [OF_SERVICE]}}}]), PROXY_UID, [])
+    install(merge_settings([{"redirect": {"inbound": {"protectPorts": [OF_SERVICE]}}}]), PROXY_UID, [])
     for family, source in zip(FAMILIES, ("127.0.0.6", "::6"), strict=True):
         if ":" in source:
             run("ip", "-6", "address", "replace", source, "dev", "lo")
@@ -259,7 +259,7 @@ def test_a_new_connection_cannot_take_the_place_of_an_open_one(machine: Machine,
                 client.connect(address)
                 source = client.getsockname()
                 with application.accept()[0] as server:
-                    install(merged([]), PROXY_UID, [])
+                    install(merge_settings([]), PROXY_UID, [])
                     client.sendall(b"open")
                     assert server.recv(4) == b"open"
                     for each in (client, server):  # neither tells the other that it closes
@@ -270,7 +270,7 @@ def test_a_new_connection_cannot_take_the_place_of_an_open_one(machine: Machine,
                 with pytest.raises(TimeoutError):
                     client.connect(address)
             assert reached(machine.switch, *address) == "inbound"
-        uninstall(merged([]))
+        uninstall(merge_settings([]))
 
 
 async def test_containers_of_a_virtual_network_are_in_the_mesh(machine: Machine, docker: str) -> None:
@@ -298,5 +298,5 @@ def test_a_resolver_of_this_host_reaches_the_next_server(
     dns = {"enabled": True, "port": 17053, "resolvConfigPath": str(tmp_path / "resolv.conf")}
     with made_in(machine.host.name, "127.0.0.1", socket.SOCK_DGRAM) as resolver:
         resolver.bind(("127.0.0.1", 53))
-        install(merged([{"redirect": {"dns": dns}}]), PROXY_UID, [])
+        install(merge_settings([{"redirect": {"dns": dns}}]), PROXY_UID, [])
         assert resolved(machine.host.name, SWITCH, "web.mesh") == OUTSIDE

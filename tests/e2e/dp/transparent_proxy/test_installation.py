@@ -18,7 +18,7 @@ from dp.transparent_proxy.installation import install, uninstall
 from dp.transparent_proxy.nftables import TABLE
 from dp.transparent_proxy.programs import CannotInstall
 from dp.transparent_proxy.resolution import wrong_user
-from dp.transparent_proxy.settings import merged
+from dp.transparent_proxy.settings import merge_settings
 from dp.transparent_proxy.ssh import ssh_tests
 from tests.support.packet_filters import needs_redirection
 from tests.support.process.hosts import PROXY_UID, SWITCH, moved, network, run
@@ -37,7 +37,7 @@ COMMIT
 -A INPUT -p tcp -m tcp --dport 25 -m comment --comment "no \\"mail\\" here" -j DROP
 COMMIT
 """
-EVERYTHING = merged(
+EVERYTHING = merge_settings(
     [
         {
             "redirect": {
@@ -114,11 +114,11 @@ def test_the_operator_is_not_locked_out(host: None) -> None:
         tests: list[Callable[[], None]] = list(ssh_tests([22]))
         assert len(tests) == 1
         with pytest.raises(CannotInstall, match="port 22: SSH is not reached"):
-            install(merged([{"redirect": {"inbound": {"includePorts": [22]}}}]), PROXY_UID, tests)
+            install(merge_settings([{"redirect": {"inbound": {"includePorts": [22]}}}]), PROXY_UID, tests)
         assert rules() == before
-        install(merged([{"redirect": {"inbound": {"excludePorts": [22]}}}]), PROXY_UID, tests)
+        install(merge_settings([{"redirect": {"inbound": {"excludePorts": [22]}}}]), PROXY_UID, tests)
         daemon.shutdown(socket.SHUT_RDWR)
-    assert uninstall(merged([]))
+    assert uninstall(merge_settings([]))
 
 
 def test_a_kernel_without_connection_tracking_zones(host: None, tmp_path: Path) -> None:
@@ -142,10 +142,10 @@ echo "$text" | iptables-restore "$@"
         "retry": {"maxRetries": 0},
     }
     before = rules()
-    install(merged([wanted]), PROXY_UID, [])
+    install(merge_settings([wanted]), PROXY_UID, [])
     assert any("--to-ports 15053" in rule for rule in rules())
     assert not any("--zone" in rule for rule in rules())
-    assert uninstall(merged([wanted]))
+    assert uninstall(merge_settings([wanted]))
     assert rules() == before
 
 
@@ -163,7 +163,7 @@ def test_open_connections_stay(monkeypatch: pytest.MonkeyPatch, has_iptables: bo
             daemon.accept()[0] as session,
         ):
             with moved(host.name):
-                install(merged([]), PROXY_UID, [])
+                install(merge_settings([]), PROXY_UID, [])
             session.settimeout(5)
             session.sendall(b"answer")
             assert client.recv(6) == b"answer"
@@ -172,7 +172,7 @@ def test_open_connections_stay(monkeypatch: pytest.MonkeyPatch, has_iptables: bo
 
 
 def test_the_proxy_must_be_the_user_that_is_exempt(host: None) -> None:
-    settings = merged([])
+    settings = merge_settings([])
     with pytest.raises(CannotInstall, match="port 15001: nothing listens"):
         proxy_listens(settings, PROXY_UID)
     with socket.create_server(("0.0.0.0", 15001)), socket.create_server(("0.0.0.0", 15006)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from cp.auth.tokens import USER, revoked
+from cp.auth.tokens import USER, read_revocations
 from tests.support.cli.running import Cli
 from tests.support.cp.auth.token_life import ISSUER, admits, issued
 from tests.support.cp.worker import ApiFactory
@@ -39,7 +39,7 @@ async def test_concurrent_revocations_at_two_replicas_all_count(make_api: ApiFac
         *(apis[n % 2].call("POST", PATH, {"type": "user", "id": str(n)}) for n in range(8))
     )
     assert await first.worker.live.wait_for(max(each.index for each in answers), 30)
-    assert revoked(first.worker.live.view, USER).ids == set("01234567")
+    assert read_revocations(first.worker.live.view, USER).ids == set("01234567")
 
 
 async def test_a_federated_zone_revokes_only_tokens_of_its_users(cli: Cli, make_api: ApiFactory) -> None:
@@ -47,4 +47,4 @@ async def test_a_federated_zone_revokes_only_tokens_of_its_users(cli: Cli, make_
     assert "revoke it there" in (await cli("revoke", "dataplane-token", "--id", "a", api=api)).err
     for each in "ab":
         assert (await cli("revoke", "user-token", "--id", each, api=api)).err == ""
-    assert revoked(api.worker.live.view, USER).ids == {"a", "b"}
+    assert read_revocations(api.worker.live.view, USER).ids == {"a", "b"}

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from raftmesh.cli.resources.export import arranged, choose
+from raftmesh.cli.resources.export import arrange_documents, choose
 from tests.support.cli.resources.export import DOCUMENTS, KEY, MTLS
 from tests.support.cli.running import Cli
 from tests.support.cp.worker import Api, ApiFactory
@@ -126,4 +126,4 @@ def test_kinds_that_are_unknown_here_are_named() -> None:
 
 def test_a_builtin_authority_without_its_secrets_stays() -> None:
     mesh = {"type": "Mesh", "name": "m", "mtls": MTLS}
-    assert arranged([mesh], "federation")[0]["mtls"] == MTLS
+    assert arrange_documents([mesh], "federation")[0]["mtls"] == MTLS

@@ -28,7 +28,7 @@ from tests.support.xds.envoy.worlds import (
     resource,
     view_of,
 )
-from xds.envoy.proxies.audit import Difference, audit, held
+from xds.envoy.proxies.audit import Difference, audit, copy_held
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.server.ads_server import AdsServer
 from xds.types import CLUSTER
@@ -61,7 +61,7 @@ def changed(view: View) -> tuple[View, Changes]:
 def snapshot_of(source: DerivedConfigSource) -> Any:
     snapshot = source.connect(node("web"), lambda deltas: None).snapshot()
     assert snapshot is not None
-    return held(snapshot)
+    return copy_held(snapshot)
 
 
 def test_what_followed_every_event_equals_a_build_from_scratch() -> None:
@@ -72,7 +72,7 @@ def test_what_followed_every_event_equals_a_build_from_scratch() -> None:
     source.advance(view, changes)
     snapshot = stream.snapshot()
     assert snapshot is not None
-    assert audit(view, node("web"), "", held(snapshot)) == []
+    assert audit(view, node("web"), "", copy_held(snapshot)) == []
 
 
 def test_each_way_to_be_wrong_is_named() -> None:

@@ -12,7 +12,7 @@ from aiohttp.test_utils import TestServer
 
 from cp.net import api_client, api_response
 from cp.net.api_client import ApiClient, events, why
-from cp.net.api_response import AnswerTooLarge, Event
+from cp.net.api_response import Event, ResponseTooLarge
 from cp.net.headers import INDEX_HEADER
 
 STREAM = 'id: 7\nevent: commit\ndata: {"a": "ü"}\n\nid: 9\nevent: bookmark\ndata: {}\n\nid: 10\nevent: com'
@@ -57,9 +57,9 @@ async def test_an_answer_has_status_body_and_index(url: str) -> None:
 
 
 async def test_an_answer_has_a_limit(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(api_response, "ANSWER_BYTES_MAX", 4)
+    monkeypatch.setattr(api_response, "RESPONSE_BYTES_MAX", 4)
     async with ApiClient() as api:
-        with pytest.raises(AnswerTooLarge, match="4 bytes"):
+        with pytest.raises(ResponseTooLarge, match="4 bytes"):
             await api.ask("GET", url + "/text")
 
 

@@ -108,7 +108,7 @@ garbage_collection.LEAST_BYTES = 1 << 40
 garbage_collection.configure_worker_gc(loop)
 gc.collect(1)
 seen.clear()
-with garbage_collection.loading():
+with garbage_collection.pause_collection():
     Cycle()
     kept = [[n] for n in range(50_000)]
 assert not seen and gc.isenabled()

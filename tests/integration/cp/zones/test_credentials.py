@@ -233,7 +233,9 @@ async def test_a_zone_cannot_resume_from_before_its_admission(api: Api, meshes: 
         decoder = frames.Decoder()
         (hello,) = decoder.feed(await call.read())
         assert isinstance(hello, frames.Hello)
-        for message in frames.encoded([hello, frames.Resume(hello.cluster, position_before)], counted=False):
+        for message in frames.encode_message(
+            [hello, frames.Resume(hello.cluster, position_before)], counted=False
+        ):
             await call.write(message)
         decoder.trusted()
         sent: list[frames.Frame] = []

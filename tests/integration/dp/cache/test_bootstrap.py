@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from cp.proxies.server.bootstrap_config import DELTA_FEATURE, Parameters, build
-from dp.cache.bootstrap import control_planes_in, relayed
+from dp.cache.bootstrap import control_planes_in, point_at_relay
 from dp.errors import BadInput
 
 
@@ -19,7 +19,7 @@ def test_the_runner_connects_where_envoy_would(token: str) -> None:
     made = bootstrap(features=[DELTA_FEATURE], **{token: "the-token"})
     assert control_planes_in(made, ["https://balancer:443"]) == ([("::1", 5678)], "PEM")
     assert control_planes_in(made, ["https://b:1", "https://[::1]:5678"])[0] == [("b", 1), ("::1", 5678)]
-    assert "the-token" not in json.dumps(relayed(made, "/socket"))
+    assert "the-token" not in json.dumps(point_at_relay(made, "/socket"))
     assert "the-token" in json.dumps(made)
 
 

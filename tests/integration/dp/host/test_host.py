@@ -14,7 +14,7 @@ from dp.errors import BadInput
 from dp.host.checks import check_owned_by_root, is_loopback, route_to, writable_by_others
 from dp.host.service import Installation, check_other, write_files
 from dp.transparent_proxy.programs import find
-from dp.transparent_proxy.settings import merged, read_file
+from dp.transparent_proxy.settings import merge_settings, read_file
 
 
 def installation(root: Path) -> Installation:
@@ -36,7 +36,7 @@ def test_only_the_proxy_reads_its_token(tmp_path: Path) -> None:
     assert stat.S_IMODE((directory / "token").stat().st_mode) == 0o600
     everything = [path.read_text() for path in tmp_path.rglob("*") if path.is_file() and path.name != "token"]
     assert not any("secret" in text for text in everything)
-    settings = merged([read_file((directory / "transparent-proxy.yaml").read_text(), "")])
+    settings = merge_settings([read_file((directory / "transparent-proxy.yaml").read_text(), "")])
     assert settings.redirect.dns.enabled
     write_files(installation(tmp_path))  # again, with other settings
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dp.logs.collectors import Collectors
-from dp.logs.pipe import Entry, Lines, entry_of, reading
+from dp.logs.pipe import Entry, Lines, entry_of, read_entries
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ async def test_entries_reach_their_collectors(tmp_path: Path) -> None:
     await first.start()
     await second.start()
     collectors = Collectors()
-    with reading(path, collectors.send, lambda _: None):
+    with read_entries(path, collectors.send, lambda _: None):
         assert stat.S_ISFIFO(os.stat(path).st_mode)
         with open(path, "w") as pipe:
             for collector, text in ((first, "a"), (second, "b"), (first, "c")):

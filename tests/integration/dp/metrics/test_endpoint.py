@@ -21,7 +21,7 @@ from dp.envoy.admin import Admin
 from dp.envoy.process import Envoy, bundled_envoy
 from dp.http.client import Address
 from dp.http.messages import Request
-from dp.http.server import serving, tcp_socket
+from dp.http.server import serve_http, tcp_socket
 from dp.metrics.applications import BODY_BYTES_MAX, LINES_MAX, Application
 from dp.metrics.endpoint import Endpoint, Published
 from dp.metrics.families import parse
@@ -239,7 +239,7 @@ async def test_prometheus_with_native_histograms_stores_each_series(rig: Rig, tm
         *command, f"--web.listen-address={address}", cwd=tmp_path
     )
     try:
-        with serving(listening, rig.endpoint(*TEXTS).answer):
+        with serve_http(listening, rig.endpoint(*TEXTS).answer):
             async with aiohttp.ClientSession() as client:
                 await until("Prometheus has all series", has_all)
     finally:

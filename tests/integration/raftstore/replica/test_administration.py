@@ -68,7 +68,7 @@ async def test_who_joins_gets_a_certificate_for_its_address_and_the_settings(tmp
         key = new_ec_key()
         request = join_protocol.make_request(token, "n2", "10.0.0.2:5683", key)
         answer = json.loads(await store.replica.admin.join(json.dumps(request)))
-        _, certificate, _ = join_protocol.check_answer(token, "n2", key, answer)
+        _, certificate, _ = join_protocol.check_response(token, "n2", key, answer)
     finally:
         await store.close()
     assert answer["settings"] == '{"zone": "east"}'

@@ -12,10 +12,10 @@ from chaos.stored_resources import transaction_of
 from cp.runtime.view.live import LiveView
 from kds.apply.writer import CopyWriter, Destination
 from kds.channel import GlobalAddress, open_channel
-from kds.kuma.answering import AnsweringSession
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.node import make_node
+from kds.kuma.responding import RespondingSession
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.zone.client import CallEnded, KumaExchange, ZoneCalls, run_connection
 from kds.kuma.zone.identity import ZoneIdentity
@@ -73,7 +73,7 @@ class Zone:
 
         return KumaExchange(
             live=self.live,
-            sending=AnsweringSession(
+            sending=RespondingSession(
                 self.name, FROM_ZONES, lambda peer: ToGlobal(self.name, peer), Encoder()
             ),
             receiving=SubscribingSession(node, FROM_GLOBAL),

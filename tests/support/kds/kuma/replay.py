@@ -12,11 +12,11 @@ from functools import cache
 from typing import Any
 
 from kds.apply.lists import ReceivedCopies
-from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoder, decode
 from kds.kuma.kinds import FROM_GLOBAL, FROM_ZONES
 from kds.kuma.messages import DeltaRequest, DeltaResponse, serialize
 from kds.kuma.node import make_node
+from kds.kuma.responding import RespondingSession, Send
 from kds.kuma.subscribing import Received, SubscribingSession
 from kds.rules.incoming import FromGlobal, FromZone
 from kds.rules.outgoing import ToGlobal, ToZone
@@ -123,7 +123,7 @@ class Answerer:
         self.kinds = FROM_GLOBAL if self.rpc == DOWN else FROM_ZONES
         rule: Callable[[Any], Any] = ToZone if self.rpc == DOWN else (lambda receiver: ToGlobal(zone))
         identifier, peer = ("global", zone) if self.rpc == DOWN else (zone, "")
-        self.session = AnsweringSession(identifier, self.kinds, rule, Encoder(), peer)
+        self.session = RespondingSession(identifier, self.kinds, rule, Encoder(), peer)
         self.store = Store()
         self.sent: dict[str, list[Message]] = defaultdict(list)
         self.recorded: dict[str, list[Message]] = defaultdict(list)

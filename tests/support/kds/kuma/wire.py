@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from kds.kuma.answering import AnsweringSession, Send
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL
 from kds.kuma.messages import MESSAGE_BYTES_MAX, DeltaRequest, DeltaResponse, serialize
 from kds.kuma.node import make_node
+from kds.kuma.responding import RespondingSession, Send
 from kds.rules.outgoing import ToZone
 from mesh.documents.codec import decode
 from mesh.resource import DISPLAY_NAME, Resource
@@ -70,7 +70,7 @@ class Global:
     """Global's side of GlobalToZoneSync for zone east, with its store."""
 
     def __init__(self, *resources: Resource, message_bytes_max: int = MESSAGE_BYTES_MAX) -> None:
-        self.session = AnsweringSession("global", FROM_GLOBAL, ToZone, Encoder(), "east", message_bytes_max)
+        self.session = RespondingSession("global", FROM_GLOBAL, ToZone, Encoder(), "east", message_bytes_max)
         self.view = View.empty()
         self.now = 0.0
         if resources:

@@ -7,8 +7,8 @@ from typing import Any
 from mesh.policy.matching.proxy import item_of, proxy_of
 from mesh.view import View
 from tests.support.xds.envoy.worlds import TRANSPARENT, dataplane, mesh, mesh_service, node, policy, view_of
-from xds.envoy.explain.answer import Why, why
 from xds.envoy.explain.causes import Probe
+from xds.envoy.explain.explanation import Why, why
 from xds.envoy.explain.json_paths import parse
 from xds.envoy.proxies.node_metadata import client_of
 from xds.envoy.proxies.plan_queries import plan_of

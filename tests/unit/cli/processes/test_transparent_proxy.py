@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dp.errors import BadInput
-from dp.transparent_proxy.settings import Settings, merged
+from dp.transparent_proxy.settings import Settings, merge_settings
 from raftmesh.cli.processes.transparent_proxy import FLAGS, settings_from
 from tests.support.cli.arguments import parse
 
@@ -30,7 +30,7 @@ def settings(*arguments: str) -> Settings:
 @pytest.mark.parametrize("flag", FLAGS, ids=lambda flag: flag.name)
 def test_each_flag_changes_its_setting(flag) -> None:  # type: ignore[no-untyped-def]
     value = VALUES.get(flag.name, "" if flag.is_switch else "9")
-    assert settings(f"{flag.name}={value}" if value else flag.name) != merged([])
+    assert settings(f"{flag.name}={value}" if value else flag.name) != merge_settings([])
 
 
 def test_lists_may_be_repeated() -> None:

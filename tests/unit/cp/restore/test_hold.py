@@ -20,7 +20,7 @@ from raftstore.limits import RESTORE_EPOCH_GAP
 from tests.support.xds.envoy.worlds import Json, dataplane, mesh, node, policy, view_of
 from tests.support.xds.model.silent_endpoints import silent
 from xds.encode import encode
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.proto import msg, serialize
 from xds.protocol.delta import DeltaSession
@@ -88,7 +88,7 @@ class Reconnected:
     def meets(self, documents: list[Json], *confirmed: str, has_waited: bool = True) -> HeldChanges | None:
         snapshot = derived(documents)
         self.session.note(snapshot, ())
-        held = self.hold.judge(snapshot, (), facts(documents, *confirmed, has_waited=has_waited))
+        held = self.hold.evaluate(snapshot, (), facts(documents, *confirmed, has_waited=has_waited))
         self.session.withhold(held and self.hold.is_withheld)
         exchange(self.session, self.envoy)
         return held
@@ -180,7 +180,7 @@ def test_a_held_proxy_learns_of_new_instances() -> None:
 
 
 def with_secrets(ca: bytes, certificate: bytes) -> Snapshot:
-    secrets = authority_secret("mesh_ca:secret:default", ca), certificate_secret("own", certificate, b"key")
+    secrets = ca_secret("mesh_ca:secret:default", ca), certificate_secret("own", certificate, b"key")
     return {
         CLUSTER: {"a": encode(CLUSTER, "a", b"")},
         LISTENER: {},
@@ -213,7 +213,7 @@ def test_a_state_of_the_world_client_is_held_for_its_ca_but_not_for_its_certific
     assert set(session.presented_epochs) == {"old"}
     session.note(snapshot, ())
     hold = RunningProxy(WEB, session)
-    held = hold.judge(snapshot, {"own"}, facts(BASE))
+    held = hold.evaluate(snapshot, {"own"}, facts(BASE))
     if ca == b"present":
         assert held is None
     else:
@@ -226,7 +226,7 @@ def test_a_state_of_the_world_client_keeps_all_clusters_until_the_checked_one_is
         found = derived([*BASE, *documents])
         snapshot = {each: found[each] for each in (CLUSTER, ENDPOINT)}
         session.note(snapshot, ())
-        return hold.judge(snapshot, (), facts([*BASE, *documents]))
+        return hold.evaluate(snapshot, (), facts([*BASE, *documents]))
 
     versions, before = dict[str, str](), derived([*BASE, backend(3)])
     sotw_stream({each: before[each] for each in (CLUSTER, ENDPOINT)}, versions, "backend")
@@ -240,7 +240,7 @@ def test_a_state_of_the_world_client_keeps_all_clusters_until_the_checked_one_is
 
 def waits(name: str, *documents: Json) -> bool:
     hold = NewProxy(ResourceKey("Dataplane", "default", name), None)
-    return hold.judge({}, (), facts([*BASE, backend(1), backend(2), backend(3), *documents])) is not None
+    return hold.evaluate({}, (), facts([*BASE, backend(1), backend(2), backend(3), *documents])) is not None
 
 
 def test_a_new_proxy_waits_while_all_instances_of_its_service_or_most_services_are_held() -> None:
@@ -261,14 +261,14 @@ def restored(view: View) -> View:
 def test_a_new_proxy_waits_for_those_of_the_backup_but_not_for_ever() -> None:
     witnesses = Witnesses(restored(view_of([*BASE, backend(1), insight("backend-1")])))
     hold = NewProxy(WEB, None)
-    assert hold.judge({}, (), Facts(witnesses, set(), True, False))
-    assert hold.judge({}, (), Facts(witnesses, set(), True, True)) is None
+    assert hold.evaluate({}, (), Facts(witnesses, set(), True, False))
+    assert hold.evaluate({}, (), Facts(witnesses, set(), True, True)) is None
 
 
 def test_a_restart_is_no_confirmation() -> None:
     hold = NewProxy(WEB, HeldChanges("differs", "token"))
-    assert hold.judge({}, (), facts(BASE))
-    assert hold.judge({}, (), facts(BASE, "token")) is None
+    assert hold.evaluate({}, (), facts(BASE))
+    assert hold.evaluate({}, (), facts(BASE, "token")) is None
 
 
 def test_each_restore_of_one_backup_begins_another_epoch() -> None:

@@ -10,7 +10,7 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import resource, transaction_of, view_of
 from cp.problems import Problem
 from cp.runtime.settings.loader import load
-from cp.write.lost_identities import plain_text_faults, without_identity
+from cp.write.lost_identities import plain_text_errors, without_identity
 from cp.write.operations import DeleteOp, Operation, PutOp
 from cp.write.planner import plan
 from cp.write.writer import allow_everything
@@ -107,7 +107,7 @@ def test_a_zone_allows_plain_text_only_for_its_own_proxies(zone: str, is_refused
     before = view_of([mesh(), API, main, resource(PERMISSIVE, zone)], "east")
     after, _ = before.with_changes(9, [(main.key, None)])
     found = without_identity(before, after, [main.key], on_global=True)
-    assert bool(list(plain_text_faults(before, after, found, on_global=True))) == is_refused
+    assert bool(list(plain_text_errors(before, after, found, on_global=True))) == is_refused
 
 
 def test_two_writes_at_once_do_not_each_rely_on_what_the_other_removes() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.zones.joining import compare, faults_of_global, named_as_by_global
+from cp.zones.joining import compare, join_errors, named_as_by_global
 from mesh.documents.codec import decode
 from mesh.view import View
 
@@ -115,7 +115,7 @@ def test_the_operator_decides_about_what_differs() -> None:
     ],
 )
 def test_faults_of_global(index: Any, config: Any, insight: Any, named: str) -> None:
-    faults = faults_of_global(index, config, "east", insight)
+    faults = join_errors(index, config, "east", insight)
     assert bool(faults) == bool(named) and all(named in fault for fault in faults)
 
 

@@ -9,7 +9,7 @@ import pytest
 from cryptography import x509
 
 from chaos.virtual_time import run
-from cp.pki.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_ca
 from dp.cache.store import Cache
 from dp.control_plane import Bootstrap
 from tests.support.cp.pki.certificates.issuer import Opened, World, in_virtual_time
@@ -60,7 +60,7 @@ def test_whenever_the_outage_begins_the_saved_certificate_lasts_half_its_life(tm
     async def scenario(world: World) -> None:
         loop, began_s = asyncio.get_running_loop(), world.now_s
         world.issuer._clock._system = lambda: began_s + loop.time()
-        await world.authority(new_authority("default", began_s, 1e8, key_type="ecdsa"))
+        await world.authority(new_ca("default", began_s, 1e8, key_type="ecdsa"))
         opened = Opened(world)
 
         def left_s() -> float:

@@ -17,7 +17,7 @@ from cp.auth.renewal import NotRenewable, renew
 from cp.auth.token_keys import Verifier
 from cp.auth.tokens import InvalidToken, issue, key_document, new_key, of_dataplanes, verify
 from dp.credentials.credential import Credential
-from dp.credentials.renewal import Answer, Outcome
+from dp.credentials.renewal import Outcome, TokenResponse
 from dp.credentials.state import State, state_file
 from dp.errors import BadInput
 from dp.options import Options
@@ -40,22 +40,24 @@ class Host:
         self.options = Options(
             ("",), "web-1", "default", work_dir=directory / "work", token_file=str(self.file)
         )
-        self.answer: Answer | None = None
+        self.answer: TokenResponse | None = None
         self.is_issuer, self.asked = True, 0
 
     def give(self) -> str:
         self.file.write_text(issue(VIEW, KEYS, {"Name": "web-1"}, int(now()), LIFE_S) + "\n")
         return self.file.read_text().strip()
 
-    async def renew(self, token: str) -> Answer:
+    async def renew(self, token: str) -> TokenResponse:
         self.asked += 1
         try:
             found = renew(VIEW, KEYS, token, now(), Verifier(True, {}), is_issuer=self.is_issuer)
         except (InvalidToken, NotRenewable) as error:
-            return Answer(
+            return TokenResponse(
                 Outcome.REFUSED if isinstance(error, InvalidToken) else Outcome.IMPOSSIBLE, str(error)
             )
-        return self.answer or Answer(Outcome.VALID, found.token, found.due_s - now(), found.expires_s - now())
+        return self.answer or TokenResponse(
+            Outcome.VALID, found.token, found.due_s - now(), found.expires_s - now()
+        )
 
     @contextlib.asynccontextmanager
     async def runner(self) -> AsyncIterator[None]:
@@ -98,7 +100,7 @@ def test_an_outage_of_less_than_half_a_life_is_outlasted(
         host.give()
         async with host.runner():
             await asyncio.sleep(29)
-            host.answer = Answer(Outcome.UNREACHABLE, "connection refused")
+            host.answer = TokenResponse(Outcome.UNREACHABLE, "connection refused")
             await asyncio.sleep(27)
             host.answer = None
             await asyncio.sleep(30)
@@ -139,7 +141,7 @@ def test_what_cannot_be_renewed_is_said_once_at_the_start(
     async def work() -> None:
         host = Host(tmp_path)
         host.file.write_text(issue(VIEW, KEYS, {}, int(now()), 86_400))
-        host.is_issuer, host.answer = reason == "Kuma", Answer(Outcome.UNSUPPORTED, reason)
+        host.is_issuer, host.answer = reason == "Kuma", TokenResponse(Outcome.UNSUPPORTED, reason)
         async with host.runner():
             await asyncio.sleep(2)
             assert reason in logged(caplog)[0]

@@ -4,7 +4,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportM
 
 from dp.metrics.families import parse
 from dp.metrics.open_telemetry import Distribution, Metric, Point, Scope, batches
-from dp.metrics.otlp import encoded
+from dp.metrics.otlp import encode_request
 
 
 def test_each_type_of_metric() -> None:
@@ -25,7 +25,7 @@ def test_each_type_of_metric() -> None:
         {"name": "took", "histogram": cumulative | {"data_points": [buckets]}},
     ]
     group = {"scope": attributes | {"name": "n", "version": "v"}, "schema_url": "u", "metrics": expected}
-    found = encoded({Scope("n", "v", "u", labels): metrics}, 9, dict(labels))
+    found = encode_request({Scope("n", "v", "u", labels): metrics}, 9, dict(labels))
     assert ExportMetricsServiceRequest.FromString(found) == ExportMetricsServiceRequest(
         resource_metrics=[{"resource": attributes, "scope_metrics": [group]}]
     )

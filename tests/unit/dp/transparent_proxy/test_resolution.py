@@ -12,11 +12,11 @@ from dp.control_plane import bootstrap_request
 from dp.options import Options
 from dp.transparent_proxy.record import Installed
 from dp.transparent_proxy.resolution import disagreements, resolve
-from dp.transparent_proxy.settings import merged
+from dp.transparent_proxy.settings import merge_settings
 
 UID = 5678
 PLAIN = Options(("https://a:1",), "web", "default", resource={})
-FLAG = replace(PLAIN, redirection=merged([]))
+FLAG = replace(PLAIN, redirection=merge_settings([]))
 FILE = replace(FLAG, redirection_documents=[{"redirect": {"outbound": {"port": 3}, "dns": {"port": 33}}}])
 PORTS = {"transparentProxying": {"redirectPortInbound": 15006, "redirectPortOutbound": 1}}
 NO_PORTS = {"transparentProxying": {"reachableBackends": {}}}
@@ -24,7 +24,9 @@ NO_PORTS = {"transparentProxying": {"reachableBackends": {}}}
 
 def rules(uid: int = UID, **facts: Any) -> Installed:
     redirect = {"outbound": {"port": 2}, "dns": {"enabled": True, "port": 22}}
-    return Installed(msgspec.to_builtins(merged([{"kumaDPUser": str(uid), "redirect": redirect}])), **facts)
+    return Installed(
+        msgspec.to_builtins(merge_settings([{"kumaDPUser": str(uid), "redirect": redirect}])), **facts
+    )
 
 
 @pytest.mark.parametrize(
@@ -70,7 +72,7 @@ def test_what_the_control_plane_is_told(
         (FLAG, rules(uid=1), {2, 15006}, [f"--kuma-dp-user {UID}"]),
         (replace(FLAG, dns_port=0), rules(), {2, 15006}, ["--dns-enabled=false"]),
         (
-            replace(FLAG, redirection=merged([{"ipFamilyMode": "ipv4"}])),
+            replace(FLAG, redirection=merge_settings([{"ipFamilyMode": "ipv4"}])),
             rules(),
             {2, 15006},
             ["--ip-family-mode"],

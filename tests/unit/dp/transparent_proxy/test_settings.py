@@ -10,14 +10,14 @@ from dp.errors import BadInput
 from dp.transparent_proxy.iptables import removal_text, restore_text
 from dp.transparent_proxy.nftables import ruleset
 from dp.transparent_proxy.rules import Host, Rules
-from dp.transparent_proxy.settings import exclusion, merged, read_file
+from dp.transparent_proxy.settings import exclusion, merge_settings, read_file
 from dp.transparent_proxy.ssh import ssh_ports, with_open_ssh
 
 
 def test_later_sources_win() -> None:
     file = read_file("redirect: {inbound: {excludePorts: [22, 80]}, outbound: {port: 15011}}", "a.yaml")
     variables = {"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOUND_EXCLUDE_PORTS": "443,444"}
-    settings = merged([file], variables, {"redirect.outbound.port": "15021"})
+    settings = merge_settings([file], variables, {"redirect.outbound.port": "15021"})
     assert settings.redirect.inbound.exclude_ports == [443, 444]
     assert settings.redirect.outbound.port == 15021
 
@@ -36,12 +36,12 @@ def test_later_sources_win() -> None:
 )
 def test_what_is_wrong_is_named(document: dict[str, Any], message: str) -> None:
     with pytest.raises(BadInput, match=message):
-        merged([document])
+        merge_settings([document])
 
 
 def test_a_variable_without_a_setting_is_named() -> None:
     with pytest.raises(BadInput, match="KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND"):
-        merged([], {"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND": "1"})
+        merge_settings([], {"KUMA_TRANSPARENT_PROXY_REDIRECT_INBOND": "1"})
 
 
 def test_lists_and_maps_in_variables() -> None:
@@ -51,7 +51,9 @@ def test_lists_and_maps_in_variables() -> None:
         "REDIRECT_DNS_TCP": "f",
         "EBPF_ENABLED": "false",
     }
-    settings = merged([], {f"KUMA_TRANSPARENT_PROXY_{name}": value for name, value in variables.items()})
+    settings = merge_settings(
+        [], {f"KUMA_TRANSPARENT_PROXY_{name}": value for name, value in variables.items()}
+    )
     assert settings.redirect.outbound.exclude_ports_for_uids == ["53,3000-5000:106-108"]
     assert settings.iptables_executables == {"iptables": "/a", "iptables-save": "/b"}
     assert settings.redirect.dns.tcp is False
@@ -72,18 +74,18 @@ def test_users_of_directories_have_large_ids() -> None:
 
 @pytest.mark.parametrize(("connection", "ports"), [("", [22]), ("10.0.0.9 50000 10.0.0.1 2222", [22, 2222])])
 def test_the_operators_way_in_stays_open(connection: str, ports: list[int]) -> None:
-    found = with_open_ssh(merged([]), ssh_ports(connection)).redirect.inbound.exclude_ports
+    found = with_open_ssh(merge_settings([]), ssh_ports(connection)).redirect.inbound.exclude_ports
     assert set(found) >= set(ports)
 
 
 def test_rules_without_comments_are_not_removed() -> None:
     assert removal_text("*nat\n:OUTPUT ACCEPT [0:0]\n-A OUTPUT -p tcp -j ACCEPT\nCOMMIT\n") is None
     with pytest.raises(ValueError, match="without comments"):
-        removal_text(restore_text(Rules(merged([]), Host(5678), "ipv4").tables(), comments=False))
+        removal_text(restore_text(Rules(merge_settings([]), Host(5678), "ipv4").tables(), comments=False))
 
 
 def test_the_same_rules_for_nft() -> None:
-    settings = merged(
+    settings = merge_settings(
         [{"redirect": {"dns": {"enabled": True}, "outbound": {"excludePortsForUIDs": ["53,80-90:7"]}}}]
     )
     text = ruleset(Rules(settings, Host(5678, ["10.0.0.53"]), "ipv4").tables(), "ipv4")

@@ -11,7 +11,7 @@ import pytest
 from chaos.stored_resources import resource
 from chaos.virtual_time import run
 from kds.events import frames
-from kds.events.frames import Change, Commit, Frame, Hello, ProtocolError, Resume, encoded
+from kds.events.frames import Change, Commit, Frame, Hello, ProtocolError, Resume, encode_message
 from kds.events.limits import SILENCE_S, UNPROCESSED_BYTES_MAX, WINDOW_BYTES
 from kds.events.receiver import Superseded
 from kds.events.session import Session, Silent
@@ -28,7 +28,7 @@ def session(zone: TestCluster, *, is_global: bool = False) -> Session:
 
 
 def message(*sent: Frame, counted: bool = False) -> bytes:
-    (data,) = encoded(sent, counted=counted)
+    (data,) = encode_message(sent, counted=counted)
     return data
 
 
@@ -163,7 +163,7 @@ def test_a_commit_that_exceeds_a_transaction_is_divided() -> None:
     async def divides(zone: TestCluster, one: Session) -> None:
         changes = [Change("MeshTimeout", "default", f"t{n}", value(timeout(f"t{n}"))) for n in range(2_500)]
         one.received(message(Commit(9, tuple(changes[:100])), counted=True), 0.0)
-        for part in encoded([Commit(10, tuple(changes))], counted=True):
+        for part in encode_message([Commit(10, tuple(changes))], counted=True):
             one.received(part, 0.0)
         written = await write(zone, one)
         assert sum(len(txn.writes) - 1 for txn in written) == len(changes)

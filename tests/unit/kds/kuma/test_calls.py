@@ -10,11 +10,11 @@ from chaos.memory.store import MemoryStore
 from chaos.stored_resources import transaction_of
 from cp.runtime.view.live import LiveView
 from kds.apply.writer import CopyWriter, Destination
-from kds.kuma.answering import AnsweringSession
-from kds.kuma.answering_call import answer
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_ZONES
 from kds.kuma.node import make_node
+from kds.kuma.responding import RespondingSession
+from kds.kuma.responding_call import serve_call
 from kds.kuma.subscribing import SubscribingSession
 from kds.kuma.subscribing_call import subscribe
 from kds.rules.incoming import FromZone
@@ -76,7 +76,7 @@ async def connected(
     """The call by which Global gets the resources of zone east. damage: changes each response."""
     requests: asyncio.Queue[bytes] = asyncio.Queue()
     responses: asyncio.Queue[bytes] = asyncio.Queue()
-    answering = AnsweringSession("east", FROM_ZONES, lambda receiver: ToGlobal("east"), Encoder())
+    answering = RespondingSession("east", FROM_ZONES, lambda receiver: ToGlobal("east"), Encoder())
     subscribing = SubscribingSession(make_node("east", instance="cp-1", version="2.14.3"), FROM_ZONES)
     destination = Destination(
         store=central.store, live=central.live, actor="zone east", cause="sent by zone east", via="cp-1"
@@ -84,7 +84,7 @@ async def connected(
     copies = CopyWriter("east", FromZone("east"), destination)
     calls = [
         asyncio.ensure_future(
-            answer(answering, zone.live, requests.get, lambda data: responses.put(damage(data)))
+            serve_call(answering, zone.live, requests.get, lambda data: responses.put(damage(data)))
         ),
         asyncio.ensure_future(subscribe(subscribing, copies, central.live, responses.get, requests.put)),
     ]

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from kds.kuma.answering import Send
 from kds.kuma.encoding import encode, response
 from kds.kuma.messages import DeltaRequest
 from kds.kuma.node import make_node, receiver_of
+from kds.kuma.responding import Send
 from kds.kuma.subscribing import Received, SubscribingSession
 from kds.port import CallRefused
 from kds.rules.receiver import Receiver

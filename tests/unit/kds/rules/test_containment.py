@@ -15,7 +15,7 @@ from kds.rules.incoming import FromGlobal, FromZone, IncomingRules
 from kds.rules.outgoing import ToGlobal, ToZone
 from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, changed_copies
-from kds.rules.sharing import held_back
+from kds.rules.sharing import list_withheld
 from mesh.documents.codec import decode, encode_value
 from mesh.kinds.base import Kds
 from mesh.naming import copy_name
@@ -275,7 +275,7 @@ def test_a_service_cannot_have_the_name_of_another_cluster() -> None:
     passed = NORTH.convert(ingress, view)
     assert isinstance(passed, Resource)
     assert [each.tags["kuma.io/service"] for each in passed.spec.available_services] == usual
-    assert "'default_cart__west_msvc_80' is left out" in next(held_back(view, "east")).reason
+    assert "'default_cart__west_msvc_80' is left out" in next(list_withheld(view, "east")).reason
 
 
 def test_other_zones_get_no_addresses_or_host_names_of_a_service() -> None:

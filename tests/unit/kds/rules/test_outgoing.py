@@ -15,7 +15,7 @@ from kds.rules.receiver import Receiver, Withheld
 from kds.rules.sent import all_copies, changed_copies
 from mesh.documents.codec import decode, to_document
 from mesh.kinds.base import POLICY_KDS, Kds, Kind
-from mesh.redaction import redacted
+from mesh.redaction import redact_resource
 from mesh.registry import KINDS
 from mesh.resource import Resource
 from mesh.view import View
@@ -259,7 +259,7 @@ def test_a_key_stays_in_its_zone_and_the_copy_is_valid(kind: str, source: dict[s
     assert isinstance(copy, Resource)
     assert "the key" not in str(copy.spec) and "dGhlIGtleQ" not in str(copy.spec)
     assert list(KINDS[kind].validate(decode(to_document(copy)), view)) == []
-    assert "the key" not in str(redacted(own).spec), (
+    assert "the key" not in str(redact_resource(own).spec), (
         "what most users see of the copy that a zone of Kuma sends"
     )
     for_zone = ToZone(Receiver(name="east", is_kuma=False)).convert(own, view)

@@ -213,7 +213,7 @@ def test_every_policy_is_rewritten_or_withheld(data: st.DataObject) -> None:
             assert part.reason
         else:
             assert not validate(part)
-            assert not list(removed_forms.found(part))
+            assert not list(removed_forms.find_removed_forms(part))
             assert rewritten_policy(part) == part
 
 

@@ -9,7 +9,7 @@ import pytest
 from kds.rules.outgoing import ToZone
 from kds.rules.receiver import Outgoing, Receiver, Withheld
 from kds.rules.sent import changed_copies
-from kds.rules.sharing import held_back
+from kds.rules.sharing import list_withheld
 from mesh.admission.validation import validate
 from mesh.documents.codec import decode
 from mesh.documents.plain_values import plain
@@ -125,7 +125,7 @@ def test_a_target_must_exist_in_the_zone_and_the_copy_follows_it() -> None:
     """Another zone has a service of that name and namespace all the time."""
     source, own = timeout(WEB | {"name": "bank_shop_svc_80"}), service("bank")
     without, _ = VIEW.with_changes(2, [(source.key, source)])
-    assert "none of the targets" in next(held_back(without, "east")).reason
+    assert "none of the targets" in next(list_withheld(without, "east")).reason
     added, changes = without.with_changes(3, [(own.key, own)])
     (copy,) = (
         each for each in changed_copies(WEST, without, added, changes).copies if each.kind == source.kind
@@ -139,7 +139,7 @@ def test_the_operator_allows_a_zone_to_have_producers() -> None:
     before = View.of([service("web"), source])
     withheld = WEST.convert(source, before)
     assert isinstance(withheld, Withheld) and "zone allow east --producer-policies" in withheld.reason
-    assert list(held_back(before, "east")) == [withheld]
+    assert list(list_withheld(before, "east")) == [withheld]
     after, changes = before.with_changes(2, [(ALLOWED.key, ALLOWED)])
     assert [each.display_name for each in changed_copies(WEST, before, after, changes).copies] == ["p"]
 

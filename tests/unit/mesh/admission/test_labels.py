@@ -33,7 +33,7 @@ def resource(document: dict[str, Any], given: dict[str, str] | None = None) -> R
 def in_zone(item: Resource, previous: Resource | None = None, *, federated: bool = False) -> Any:
     """The labels to store, and the faults of those that were sent."""
     control_plane = ControlPlane(mode="zone", zone="z1", federated=federated)
-    found = labels.computed(item, control_plane)
+    found = labels.compute_labels(item, control_plane)
     errors = labels.check(item, control_plane)
     return found, errors or (labels.immutability(previous.labels, found) if previous else [])
 
@@ -83,7 +83,10 @@ def test_kinds_of_global_are_not_stamped_in_a_zone() -> None:
 
 def test_global_stamps_its_origin() -> None:
     assert labels.check(resource(EXTERNAL), GLOBAL) == []
-    assert labels.computed(resource(EXTERNAL), GLOBAL) == {"kuma.io/mesh": "m", "kuma.io/origin": "global"}
+    assert labels.compute_labels(resource(EXTERNAL), GLOBAL) == {
+        "kuma.io/mesh": "m",
+        "kuma.io/origin": "global",
+    }
 
 
 def test_what_is_labelled_global_is_not_located() -> None:
@@ -107,7 +110,7 @@ def test_labels_that_decide_the_names_in_zones_stay_on_global() -> None:
     """As after a takeover from Kuma 3.0 or Kubernetes, whose manifests do not have these labels."""
     kept = {"kuma.io/display-name": "e", "k8s.kuma.io/namespace": "kuma-system"}
     stored = resource(EXTERNAL, {**kept, "team": "a"})
-    assert labels.inherited(resource(EXTERNAL, {"team": "b"}), stored, GLOBAL) == {**kept, "team": "b"}
+    assert labels.inherit_labels(resource(EXTERNAL, {"team": "b"}), stored, GLOBAL) == {**kept, "team": "b"}
 
 
 def test_labels_may_be_added_to_what_had_none() -> None:

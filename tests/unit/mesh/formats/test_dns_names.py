@@ -23,14 +23,14 @@ from mesh.formats import dns_names
     ],
 )
 def test_label_keys(key: str, count: int) -> None:
-    assert len(list(dns_names.label_key_faults(key))) == count
+    assert len(list(dns_names.label_key_errors(key))) == count
 
 
 @pytest.mark.parametrize(
     ("value", "count"), [("", 0), ("a_B.c-1", 0), ("not valid!!", 1), ("a" * 64, 1), ("-", 1)]
 )
 def test_label_values(value: str, count: int) -> None:
-    assert len(list(dns_names.label_value_faults(value))) == count
+    assert len(list(dns_names.label_value_errors(value))) == count
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def test_label_values(value: str, count: int) -> None:
 )
 def test_1035_labels(name: str, good: bool) -> None:
     assert dns_names.is_1035_label(name) is good
-    assert (dns_names.label_1035_faults(name) == []) is good
+    assert (dns_names.label_1035_errors(name) == []) is good
 
 
 @pytest.mark.parametrize(
@@ -46,4 +46,4 @@ def test_1035_labels(name: str, good: bool) -> None:
 )
 def test_1123_subdomains(name: str, good: bool) -> None:
     assert dns_names.is_1123_subdomain(name) is good
-    assert (dns_names.subdomain_faults(name) == []) is good
+    assert (dns_names.subdomain_errors(name) == []) is good

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.formats.regexes import NOTHING, fault, for_envoy, literal, searcher
-from mesh.work import Meter, metered
+from mesh.formats.regexes import NOTHING, for_envoy, literal, pattern_error, searcher
+from mesh.work import Meter, run_metered
 
 
 @pytest.mark.parametrize(
@@ -25,25 +25,25 @@ from mesh.work import Meter, metered
     ],
 )
 def test_what_is_taken(pattern: str) -> None:
-    assert fault(pattern) == ""
+    assert pattern_error(pattern) == ""
 
 
 @pytest.mark.parametrize(
     "pattern", ["[a", "*", "(", "(?=a)", "(?<!a)", r"(a)\1", "a++", "a{1001}", r"\u0041", "a" * 9_000]
 )
 def test_what_is_refused(pattern: str) -> None:
-    assert fault(pattern)
+    assert pattern_error(pattern)
 
 
 @pytest.mark.parametrize("pattern", [r"\pL{1000}", r"\pL" * 101])
 def test_a_pattern_that_takes_long_to_compile_is_refused(pattern: str) -> None:
-    assert fault(pattern)
+    assert pattern_error(pattern)
 
 
 def test_work_is_counted_whether_or_not_the_result_is_cached() -> None:
     first, second = Meter("first"), Meter("second")
     for meter in (first, second):
-        metered(meter, fault, r"\pL{7}cached")
+        run_metered(meter, pattern_error, r"\pL{7}cached")
     assert first.spent == second.spent > 1_000
 
 

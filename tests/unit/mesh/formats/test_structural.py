@@ -81,8 +81,8 @@ GOOD: dict[str, Any] = {"parts": [{"name": "a"}]}
     ],
 )
 def test_one_fault(changes: dict[str, Any], field: str, reason: str) -> None:
-    assert structural.faults(Whole, {**GOOD, **changes}, "") == [FieldError(field, reason)]
-    assert structural.faults(Whole, {**GOOD, **changes}, "spec")[0].field == f"spec.{field}"
+    assert structural.validation_errors(Whole, {**GOOD, **changes}, "") == [FieldError(field, reason)]
+    assert structural.validation_errors(Whole, {**GOOD, **changes}, "spec")[0].field == f"spec.{field}"
     with pytest.raises(msgspec.ValidationError):
         msgspec.convert({**GOOD, **changes}, Whole)
 
@@ -98,12 +98,12 @@ def test_good_values_have_none() -> None:
         "free": [{}],
         "code": 301,
     }
-    assert structural.faults(Whole, value, "") == []
+    assert structural.validation_errors(Whole, value, "") == []
 
 
 def test_the_report_is_bounded() -> None:
     value = {"parts": [{} for _ in range(ERRORS_MAX * 2)]}
-    assert len(structural.faults(Whole, value, "")) == ERRORS_MAX
+    assert len(structural.validation_errors(Whole, value, "")) == ERRORS_MAX
 
 
 def test_unknown_fields_are_found_at_any_depth() -> None:
@@ -125,4 +125,4 @@ def test_what_decodes_has_no_faults(document: dict[str, Any]) -> None:
 
     kind = KINDS[document["type"]]
     value = document["spec"] if kind.wrapped else document
-    assert structural.faults(kind.spec_type, value, "") == []
+    assert structural.validation_errors(kind.spec_type, value, "") == []

@@ -94,12 +94,12 @@ async def test_a_write_that_does_not_return_is_trouble_until_it_does() -> None:
     written.disk.gate.clear()
     written.add()
     written.commit.schedule()
-    assert written.commit.trouble == "", "every write takes its time"
-    await eventually(lambda: written.commit.trouble)
-    assert "stalls" in written.commit.trouble
+    assert written.commit.problem == "", "every write takes its time"
+    await eventually(lambda: written.commit.problem)
+    assert "stalls" in written.commit.problem
     written.disk.gate.set()
     await eventually(lambda: written.wal.durable_index == 1)
-    assert written.commit.trouble == ""
+    assert written.commit.problem == ""
     await written.close()
 
 

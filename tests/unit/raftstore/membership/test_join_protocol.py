@@ -11,7 +11,7 @@ from cryptography import x509
 
 from raftstore.errors import Unavailable
 from raftstore.membership import join_protocol
-from raftstore.membership.join_protocol import BadAnswer, Grant, Token
+from raftstore.membership.join_protocol import BadResponse, Grant, Token
 from raftstore.net.certificate_parts import new_ec_key
 from raftstore.net.certificates import BadCertificate, cluster_id, create_ca, save_node, sign_request
 from raftstore.state.membership_record import Refused
@@ -52,8 +52,8 @@ def test_the_whole_way(tls: Path, token: Token, tmp_path: Path) -> None:
     key, grant = new_ec_key(), grant_of(token)
     request = join_protocol.make_request(token, "n4", "10.0.0.4:5683", key)
     assert join_protocol.check_request(request, grant, NOW_MS)[:2] == ("n4", "10.0.0.4:5683")
-    answer = join_protocol.make_answer(grant, *join_protocol.sign(str(tls), request, "n4"), VOTERS)
-    ca, certificate, voters = join_protocol.check_answer(token, "n4", key, answer)
+    answer = join_protocol.make_response(grant, *join_protocol.sign(str(tls), request, "n4"), VOTERS)
+    ca, certificate, voters = join_protocol.check_response(token, "n4", key, answer)
     assert ca == (tls / "ca.pem").read_bytes() and voters == VOTERS
     assert x509.load_pem_x509_certificate(certificate).public_key() == key.public_key()
 
@@ -106,22 +106,22 @@ def test_answers_that_are_not_the_clusters(tls: Path, token: Token, tmp_path: Pa
     )[1]
     for answer, why in [
         (
-            join_protocol.make_answer(grant, ca, certificate, VOTERS, "{}")
+            join_protocol.make_response(grant, ca, certificate, VOTERS, "{}")
             | {"settings": '{"mode": "global"}'},
             "not from the join token",
         ),
         (
-            join_protocol.make_answer(grant, ca, certificate, VOTERS) | {"voters": {}},
+            join_protocol.make_response(grant, ca, certificate, VOTERS) | {"voters": {}},
             "not from the join token",
         ),
-        (join_protocol.make_answer(grant, evil_ca, evil, VOTERS), "CA .* not the join token"),
-        (join_protocol.make_answer(grant, ca, evil, VOTERS), "not issued by that CA"),
-        (join_protocol.make_answer(grant, ca, foreign, VOTERS), "not issued by that CA"),
-        (join_protocol.make_answer(grant, ca, "no pem", VOTERS), "cannot be read"),
+        (join_protocol.make_response(grant, evil_ca, evil, VOTERS), "CA .* not the join token"),
+        (join_protocol.make_response(grant, ca, evil, VOTERS), "not issued by that CA"),
+        (join_protocol.make_response(grant, ca, foreign, VOTERS), "not issued by that CA"),
+        (join_protocol.make_response(grant, ca, "no pem", VOTERS), "cannot be read"),
         ({}, "not from the join token"),
     ]:
-        with pytest.raises(BadAnswer, match=why):
-            join_protocol.check_answer(token, "n4", key, answer)
+        with pytest.raises(BadResponse, match=why):
+            join_protocol.check_response(token, "n4", key, answer)
 
 
 def test_without_the_cas_key_another_replica_must_be_asked(tls: Path, token: Token) -> None:

@@ -20,12 +20,12 @@ from typing import Any
 
 import pytest
 
-from cp.pki.certificates.x509 import Authority, new_authority
+from cp.pki.certificates.x509 import Ca, new_ca
 from tests.support.xds.envoy.collected import FOLDER, Kept, kept
 from tests.support.xds.holder import NOTHING, Snapshots, envoy
 from xds import proto
 from xds.encode import encode
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.types import SECRET, Encoded
 
 pytestmark = [pytest.mark.envoy, pytest.mark.process]
@@ -64,8 +64,8 @@ class Filler:
 
     def __init__(self, folder: Path) -> None:
         now = time.time()
-        authority = new_authority("tests", now, 86400.0, key_type="ecdsa")
-        self._leaf = Authority(authority).issue(now, 3600.0, uris=["spiffe://default/any"]).pair
+        authority = new_ca("tests", now, 86400.0, key_type="ecdsa")
+        self._leaf = Ca(authority).issue(now, 3600.0, uris=["spiffe://default/any"]).pair
         self._roots = authority.certificate
         self._places = {name: str(folder / Path(name).name) for name in ("/run/web", "/cert.pem", "/key.pem")}
         (folder / "web").mkdir()
@@ -100,7 +100,7 @@ class Filler:
 
     def _secret(self, name: str, is_authority: bool) -> Encoded:
         if is_authority:
-            return authority_secret(name, self._roots)
+            return ca_secret(name, self._roots)
         return certificate_secret(name, self._leaf.certificate, self._leaf.key)
 
 

@@ -5,7 +5,16 @@ from __future__ import annotations
 import pytest
 
 from xds import proto
-from xds.envoy.draft import Fields, copied, duration, duration_ns, message, named, socket_address, stat_name
+from xds.envoy.draft import (
+    Fields,
+    copy_draft,
+    duration,
+    duration_ns,
+    message,
+    named_extension,
+    socket_address,
+    stat_name,
+)
 
 CLUSTER = "envoy.config.cluster.v3.Cluster"
 ROUTER = "envoy.extensions.filters.http.router.v3.Router"
@@ -15,7 +24,7 @@ def test_any_and_struct_at_any_depth() -> None:
     draft = {
         "name": "c",
         "metadata": {"filter_metadata": {"a": Fields({"b": ["c", {"d": 1}]})}},
-        "transport_socket": named("s", ROUTER, {"suppress_envoy_headers": True}),
+        "transport_socket": named_extension("s", ROUTER, {"suppress_envoy_headers": True}),
     }
     found = proto.to_json(message(CLUSTER, draft))
     assert found["metadata"]["filterMetadata"]["a"] == {"b": ["c", {"d": 1.0}]}
@@ -28,8 +37,8 @@ def test_an_unknown_field_is_named() -> None:
 
 
 def test_a_copy_can_be_edited() -> None:
-    draft = {"f": [named("s", ROUTER, {"x": [1]})]}
-    twin = copied(draft)
+    draft = {"f": [named_extension("s", ROUTER, {"x": [1]})]}
+    twin = copy_draft(draft)
     twin["f"][0]["typed_config"]["x"].append(2)
     assert draft["f"][0]["typed_config"]["x"] == [1]  # type: ignore[index]
     assert twin["f"][0]["typed_config"].name == ROUTER

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cp.pki.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_ca
 from tests.support.xds.envoy.worlds import (
     MTLS,
     TRANSPARENT,
@@ -145,7 +145,7 @@ def test_both_forms_of_certificates_of_external_services_are_equal() -> None:
         found: dict[str, Any] = config("3.0", external)[CLUSTER]
         return found
 
-    pem = new_authority("ext", time.time(), 86400.0, key_type="ecdsa").certificate.decode()
+    pem = new_ca("ext", time.time(), 86400.0, key_type="ecdsa").certificate.decode()
     new = clusters(type="InsecureInline", insecureInline={"value": pem})
     assert new == clusters(inlineString=pem)
     assert repr(pem) in str(new)

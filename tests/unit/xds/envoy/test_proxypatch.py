@@ -12,7 +12,7 @@ from chaos.stored_resources import resource
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
 from xds.engine import Derivation
 from xds.envoy import observability, resources
-from xds.envoy.messages.json_patch import PatchError, apply, merged
+from xds.envoy.messages.json_patch import PatchError, apply, merge_messages
 from xds.envoy.plans.patched import ORIGINS
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.types import CLUSTER, LISTENER, ROUTE
@@ -233,7 +233,7 @@ def test_an_error_does_not_quote_the_document(op: str, path: str) -> None:
 
 
 def test_messages_merge_as_protobuf_merges() -> None:
-    assert merged({"a": [1], "b": {"c": 1, "d": 2}}, {"a": [2], "b": {"c": 3}}) == {
+    assert merge_messages({"a": [1], "b": {"c": 1, "d": 2}}, {"a": [2], "b": {"c": 3}}) == {
         "a": [1, 2],
         "b": {"c": 3, "d": 2},
     }

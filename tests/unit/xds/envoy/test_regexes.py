@@ -102,10 +102,10 @@ def with_patterns(*patterns: str) -> Json:
 @pytest.mark.envoy
 def test_envoy_agrees_with_the_library(tmp_path: Path) -> None:
     valid = [r"\pL{40}", r"(?<name>a)(?P<other>b)", r"\Qa(\E\z", r"[[:alpha:]]\x{FF}\C[à-₀]", "(?U)a{1000}"]
-    assert not any(map(regexes.fault, valid))
+    assert not any(map(regexes.pattern_error, valid))
     validate(with_patterns(*valid, regexes.NOTHING), tmp_path)
     for invalid in (BAD, r"\x{100}"):
-        assert regexes.fault(invalid)
+        assert regexes.pattern_error(invalid)
         with pytest.raises(AssertionError, match=r"invalid (perl operator|escape sequence)"):
             validate(with_patterns(invalid), tmp_path)
 
@@ -134,7 +134,7 @@ def patch(change: Json) -> Json:
 
 
 def test_a_value_of_a_patch_is_refused() -> None:
-    (error,) = proxypatch_values.faults(resource(patch(BY_VALUE)).spec)
+    (error,) = proxypatch_values.validation_errors(resource(patch(BY_VALUE)).spec)
     assert "urlPath.path.safeRegex.regex: invalid regular expression" in error.reason
 
 
@@ -230,6 +230,6 @@ def test_no_text_of_a_stored_policy_becomes_an_invalid_pattern(kind: str) -> Non
                     checked.add(body)
                     if b"(?!b)" in body:
                         matchers = regex_matchers(proto.parse(proto.msg_of_url(type_url), body))
-                        assert not [each.regex for each in matchers if regexes.fault(each.regex)]
+                        assert not [each.regex for each in matchers if regexes.pattern_error(each.regex)]
     replaces = any(regexes.NOTHING.encode() in body for body in checked)
     assert replaces or kind not in ("MeshHTTPRoute", "MeshRetry"), "no sample reaches a pattern"

@@ -30,7 +30,7 @@ from tests.support.xds.incremental.dangling import dangling
 from xds import proto
 from xds.config_source import NodeInfo
 from xds.engine import Derivation
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource, ProxyStream
 from xds.envoy.proxies.scheduler import Later
 from xds.model.identity.provider import Identity
@@ -63,7 +63,7 @@ class Certificates:
             def secrets(self) -> dict[str, Encoded]:
                 own, ca = identity.identity_secret, identity.ca_secret
                 found = {own: certificate_secret(own, repr(identity).encode(), b"key")}
-                return found | ({ca: authority_secret(ca, b"roots")} if ca else {})
+                return found | ({ca: ca_secret(ca, b"roots")} if ca else {})
 
             def close(self) -> None:
                 return

@@ -10,7 +10,7 @@ import msgspec
 
 from xds.encode import encode
 from xds.engine import Context, derivation
-from xds.envoy.draft import ADS, Draft, Fields, duration_ns, named, seconds, serialized, wrapped
+from xds.envoy.draft import ADS, Draft, Fields, duration_ns, named_extension, seconds, serialized, wrap_value
 from xds.envoy.messages import hcm, latency, routes
 from xds.envoy.messages.sockets import ALPN_MESH, downstream_socket, server_socket
 from xds.envoy.policies import hooks
@@ -76,7 +76,7 @@ def gateway_routes(ctx: Context, value: Routes) -> Encoded:
         "virtual_hosts": [_virtual_host(value, host) for host in value.hosts],
         "request_headers_to_remove": [TAGS_HEADER],
         "ignore_port_in_host_matching": True,
-        "validate_clusters": wrapped(False),
+        "validate_clusters": wrap_value(False),
     }
     if value.sends_tags:  # Envoy applies the removal above after the headers of routes
         draft["request_headers_to_add"] = [{"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}]
@@ -123,7 +123,7 @@ def _route(route: Route, draft: Draft, value: Routes, host: Host) -> Draft:
     action["cluster_not_found_response_code"] = "INTERNAL_SERVER_ERROR"
     header = {"header": {"key": TAGS_HEADER, "value": tags_header(value.tags)}}
     clusters = [
-        {"name": split.cluster, "weight": wrapped(split.weight), "request_headers_to_add": [header]}
+        {"name": split.cluster, "weight": wrap_value(split.weight), "request_headers_to_add": [header]}
         for split in route.splits
     ]
     action["weighted_clusters"] = {"clusters": clusters}
@@ -137,8 +137,8 @@ def _route(route: Route, draft: Draft, value: Routes, host: Host) -> Draft:
 def gateway_listener(ctx: Context, value: GatewayListener) -> Encoded:
     """The listener of one port."""
     draft = hcm.listener(value.name, value.address, value.port, "INBOUND")
-    draft["enable_reuse_port"] = wrapped(value.reuse_port)
-    draft["per_connection_buffer_limit_bytes"] = wrapped(GATEWAY_BUFFER_BYTES)
+    draft["enable_reuse_port"] = wrap_value(value.reuse_port)
+    draft["per_connection_buffer_limit_bytes"] = wrap_value(GATEWAY_BUFFER_BYTES)
     if value.protocol != "TCP":  # the inspector would wait for a client that waits for the server
         hcm.add_tls_inspector(draft)
     draft["filter_chains"] = list(_chains(value))
@@ -193,21 +193,21 @@ def _manager(name: str, route_config: str) -> Draft:
         "http2_protocol_options": {
             "allow_connect": True,
             **HTTP2_WINDOWS,
-            "max_concurrent_streams": wrapped(100),
+            "max_concurrent_streams": wrap_value(100),
         },
         "merge_slashes": True,
-        "normalize_path": wrapped(True),
+        "normalize_path": wrap_value(True),
         "path_with_escaped_slashes_action": "UNESCAPE_AND_REDIRECT",
         "request_headers_timeout": duration_ns(REQUEST_HEADERS_NS),
         "server_name": "Kuma Gateway",
         "stream_idle_timeout": seconds(STREAM_IDLE_S),
-        "use_remote_address": wrapped(True),
+        "use_remote_address": wrap_value(True),
     }
     compression = {
-        "compressor_library": named("gzip", GZIP),
+        "compressor_library": named_extension("gzip", GZIP),
         "response_direction_config": {"disable_on_etag_header": True},
     }
     limit = {"stat_prefix": "rate_limit"}
-    hcm.insert_http_filter(config, named("envoy.filters.http.local_ratelimit", LOCAL_LIMIT, limit))
-    hcm.insert_http_filter(config, named("gzip-compress", COMPRESSOR, compression))
+    hcm.insert_http_filter(config, named_extension("envoy.filters.http.local_ratelimit", LOCAL_LIMIT, limit))
+    hcm.insert_http_filter(config, named_extension("gzip-compress", COMPRESSOR, compression))
     return manager

@@ -9,7 +9,7 @@ from __future__ import annotations
 ANY_HOST = "*"
 
 
-def normalized(hostname: str) -> str:
+def normalize_hostname(hostname: str) -> str:
     """A host name as Envoy compares it: in lower case; `*` if it is empty."""
     return hostname.lower() or ANY_HOST
 

@@ -26,7 +26,7 @@ from xds.envoy.resources.gateway.encoding import (
     gateway_routes,
     runtime_layer,
 )
-from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalized, specificity
+from xds.envoy.resources.gateway.hostnames import ANY_HOST, normalize_hostname, specificity
 from xds.envoy.resources.gateway.listeners import Entry, served_gateway
 from xds.envoy.resources.gateway.virtual_hosts import (
     ListenerRoutes,
@@ -100,7 +100,7 @@ class _Served(NamedTuple):
     def hostnames(self) -> list[tuple[str, int]]:
         """The positions of the route configs by their host names."""
         return [
-            (normalized("".join(config.get("hostnames") or ())), position)
+            (normalize_hostname("".join(config.get("hostnames") or ())), position)
             for position, config in enumerate(self.route_configs)
         ]
 
@@ -176,7 +176,7 @@ class _Planner:
     ) -> Iterator[tuple[str, tuple[Host, ...]]]:
         """The virtual hosts of each route configuration, by host name: one for all listeners of the port, or with
         HTTPS, one for each."""
-        served = {normalized(entry.hostname): self._served(entry) for entry in entries}
+        served = {normalize_hostname(entry.hostname): self._served(entry) for entry in entries}
         found = virtual_hosts([ListenerRoutes(name, each.hostnames()) for name, each in served.items()])
         if listener.protocol == "HTTP" or listener.security is not None:
             yield ANY_HOST, tuple(self._host(each, served[each.listener]) for each in found)

@@ -11,7 +11,7 @@ import pytest
 from chaos.stored_resources import view_of
 from cp.api.summaries.expirations import _of_proxies, diagnose_expirations
 from cp.auth.tokens import sign
-from cp.pki.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_ca
 from raftmesh.demo.scenario import until
 from tests.support.cli.running import Cli, cli
 from tests.support.cp.auth.endpoints import CLIENTS, DELTA, PEMS, grpc_call, started
@@ -73,7 +73,7 @@ def test_when_a_token_is_announced(expires: float, renewed_for: int, online: boo
 
 
 async def test_a_ca_in_a_file_that_no_proxy_uses(make_api: ApiFactory, tmp_path: Path) -> None:
-    pair = new_authority("ca", time.time(), 20 * DAY_S, key_type="ecdsa")
+    pair = new_ca("ca", time.time(), 20 * DAY_S, key_type="ecdsa")
     (tmp_path / "ca.pem").write_bytes(pair.certificate)
     (tmp_path / "ca.key").write_bytes(pair.key)
     api = await make_api(RAFTMESH_GENERAL_DATA_SOURCE_DIR=str(tmp_path))

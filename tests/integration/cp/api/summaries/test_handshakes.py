@@ -12,7 +12,14 @@ from typing import Any
 import pytest
 
 from cp.api.summaries import handshakes
-from cp.api.summaries.handshakes import PROXIES_MAX, Failures, HandshakeCheck, Sample, chosen, lasting_rise
+from cp.api.summaries.handshakes import (
+    PROXIES_MAX,
+    Failures,
+    HandshakeCheck,
+    Sample,
+    choose_sample,
+    lasting_rise,
+)
 from dp.ports import free_ports
 from mesh.health.topology import Topology
 from mesh.resource import ResourceKey
@@ -52,7 +59,7 @@ def test_samples_are_limited_reach_all_proxies_and_keep_those_that_fail() -> Non
     proxies = [ResourceKey("Dataplane", "default", f"p{n}") for n in range(4 * PROXIES_MAX)]
     position, seen = 0, set[ResourceKey]()
     for _ in range(5):
-        sample, position = chosen(proxies, [proxies[-1]], position)
+        sample, position = choose_sample(proxies, [proxies[-1]], position)
         assert len(sample) <= PROXIES_MAX and proxies[-1] in sample
         seen.update(sample)
     assert seen == set(proxies)

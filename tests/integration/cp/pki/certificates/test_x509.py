@@ -12,7 +12,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from cp.pki.certificates.x509 import SKEW_S, Authority, NoAuthority, Pair, new_authority
+from cp.pki.certificates.x509 import SKEW_S, Ca, InvalidCa, Pair, new_ca
 
 NOW_S = 1_700_000_000.0
 DAY_S = 86_400.0
@@ -20,12 +20,12 @@ DAY_S = 86_400.0
 
 @pytest.fixture(scope="module")
 def pair() -> Pair:
-    return new_authority("default", NOW_S, 10 * DAY_S, uri="spiffe://default")
+    return new_ca("default", NOW_S, 10 * DAY_S, uri="spiffe://default")
 
 
 @pytest.fixture(scope="module")
-def authority(pair: Pair) -> Authority:
-    return Authority(pair)
+def authority(pair: Pair) -> Ca:
+    return Ca(pair)
 
 
 def test_an_authority_signs_certificates_and_nothing_else(pair: Pair) -> None:
@@ -39,7 +39,7 @@ def test_an_authority_signs_certificates_and_nothing_else(pair: Pair) -> None:
     found.verify_directly_issued_by(found)
 
 
-def test_a_leaf_has_its_names_its_time_and_its_issuer(authority: Authority) -> None:
+def test_a_leaf_has_its_names_its_time_and_its_issuer(authority: Ca) -> None:
     uris = ["spiffe://default/web", "kuma://team/a"]
     leaf = authority.issue(NOW_S, DAY_S, uris=uris)
     found = x509.load_pem_x509_certificate(leaf.pair.certificate)
@@ -52,16 +52,16 @@ def test_a_leaf_has_its_names_its_time_and_its_issuer(authority: Authority) -> N
     assert not found.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
 
 
-def test_a_leaf_does_not_outlive_its_authority(authority: Authority) -> None:
+def test_a_leaf_does_not_outlive_its_authority(authority: Ca) -> None:
     assert authority.issue(NOW_S, 365 * DAY_S, uris=["spiffe://a/b"]).not_after_s == authority.not_after_s
 
 
-def test_an_expired_authority_issues_nothing(authority: Authority) -> None:
+def test_an_expired_authority_issues_nothing(authority: Ca) -> None:
     with pytest.raises(ValueError, match="not valid"):
         authority.issue(NOW_S + 11 * DAY_S, DAY_S, uris=["spiffe://a/b"])
 
 
-def test_keys_are_of_the_type_that_is_wanted(authority: Authority) -> None:
+def test_keys_are_of_the_type_that_is_wanted(authority: Ca) -> None:
     keys = [
         load_pem_private_key(authority.issue(NOW_S, DAY_S, dns="x", key=kind).pair.key, None)
         for kind in ("ecdsa", "rsa")
@@ -70,12 +70,12 @@ def test_keys_are_of_the_type_that_is_wanted(authority: Authority) -> None:
     assert isinstance(keys[1], rsa.RSAPrivateKey) and keys[1].key_size == 2048
 
 
-def test_keys_are_not_shown(authority: Authority) -> None:
+def test_keys_are_not_shown(authority: Ca) -> None:
     leaf = authority.issue(NOW_S, DAY_S, dns="x")
     assert "PRIVATE" not in repr(leaf) and "key" not in repr(leaf.pair)
 
 
-def test_openssl_takes_the_chain(authority: Authority, tmp_path: Path) -> None:
+def test_openssl_takes_the_chain(authority: Ca, tmp_path: Path) -> None:
     file = tmp_path / "leaf.pem"
     leaf = authority.issue(NOW_S, DAY_S, dns="x").pair
     file.write_bytes(leaf.certificate + leaf.key)
@@ -84,7 +84,7 @@ def test_openssl_takes_the_chain(authority: Authority, tmp_path: Path) -> None:
     context.load_verify_locations(cadata=authority.roots.decode())
 
 
-def test_what_is_no_authority(pair: Pair, authority: Authority) -> None:
+def test_what_is_no_authority(pair: Pair, authority: Ca) -> None:
     leaf = authority.issue(NOW_S, DAY_S, dns="x").pair
     for wrong, reason in (
         (Pair(b"", pair.key), "PEM"),
@@ -92,17 +92,17 @@ def test_what_is_no_authority(pair: Pair, authority: Authority) -> None:
         (Pair(pair.certificate, leaf.key), "private key"),
         (leaf, "basic constraints"),
     ):
-        with pytest.raises(NoAuthority, match=reason):
-            Authority(wrong)
+        with pytest.raises(InvalidCa, match=reason):
+            Ca(wrong)
 
 
 def test_the_serial_number_of_kumas_authorities_is_read_without_a_warning() -> None:
-    pair = new_authority("default", 1_700_000_000.0, 3600, key_type="ecdsa")
+    pair = new_ca("default", 1_700_000_000.0, 3600, key_type="ecdsa")
     der = ssl.PEM_cert_to_DER_cert(pair.certificate.decode())
     begin = (
         der.index(b"\xa0\x03\x02\x01\x02\x02") + 7
     )  # after the version, and the tag and length of the number
     pem = ssl.DER_cert_to_PEM_cert(der[:begin] + b"\x80" + der[begin + 1 :]).encode()  # not positive
-    code = f"from cp.pki.certificates.x509 import *; Authority(Pair({pem!r}, {pair.key!r}))"
+    code = f"from cp.pki.certificates.x509 import *; Ca(Pair({pem!r}, {pair.key!r}))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True)
     assert (done.returncode, done.stderr) == (0, b"")

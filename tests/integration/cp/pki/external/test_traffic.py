@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from cp.pki.external.authorities import open_authority
 from cp.pki.external.chains import roots_of
+from cp.pki.external.clients import open_ca
 from cp.process.worker import Worker
 from dp.ports import free_ports
 from raftmesh.demo.scenario import until
@@ -52,7 +52,7 @@ class External(Migrating):
         await until(reason, is_shown, DEADLINE_S)
 
     async def rotation_to(self, kind: str, name: str) -> tuple[str, ...]:
-        authority = open_authority(
+        authority = open_ca(
             next(each for each in self.worker.config.external_authorities if each.name == name)
         )
         (roots := self.directory / f"{name}.pem").write_bytes(

@@ -20,9 +20,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from cp.pki.encryption.envelope import KeyProblem
 from cp.pki.encryption.master_keys import TransitKey
-from cp.pki.external.chains import roots_of, signing_request, verified
-from cp.pki.external.interface import ANSWER_BYTES_MAX, ExternalError
-from cp.pki.external.vault import VaultAuthority
+from cp.pki.external.chains import roots_of, signing_request, verify_chain
+from cp.pki.external.interface import RESPONSE_BYTES_MAX, ExternalError
+from cp.pki.external.vault import VaultCa
 from cp.runtime.settings.schema import VaultPki, VaultTransit
 from tests.support.cp.pki.external.servers import RealVault, app_role, needs_vault, real_vault
 from tests.support.paths import FIXTURES
@@ -38,7 +38,7 @@ async def converse(
 ) -> None:
     async with serving(App("vault", answer=answer)) as server:
         login = app_role(directory) | {"address": f"http://127.0.0.1:{server.port}"}
-        authority = VaultAuthority(msgspec.convert(login | {"role": "proxies"}, VaultPki))
+        authority = VaultCa(msgspec.convert(login | {"role": "proxies"}, VaultPki))
         transit = TransitKey(msgspec.convert(login | {"keyName": "raftmesh"}, VaultTransit))
         roots = roots_of(await authority.chain("default"), now_s)
         assert [each.subject.rfc4514_string() for each in x509.load_pem_x509_certificates(roots)] == [
@@ -48,7 +48,7 @@ async def converse(
         if real:
             await real.write("sys/leases/revoke-prefix/auth/approle", sync=True)  # it has to log in again
             await real.write("transit/keys/raftmesh/rotate")
-        leaf = verified(
+        leaf = verify_chain(
             await authority.sign("default", signing_request(KEY, URIS), 3600), KEY, URIS, roots, now_s
         )
         assert len(x509.load_pem_x509_certificates(leaf.pair.certificate)) == 2, "with the intermediate"
@@ -120,7 +120,7 @@ async def test_with_its_recording(tmp_path: Path) -> None:
         (307, "", "status 307"),
         (200, "<html>", "without the expected JSON object"),
         (200, "{}", "unexpected response"),
-        (200, " " * (ANSWER_BYTES_MAX + 1), "exceeds"),
+        (200, " " * (RESPONSE_BYTES_MAX + 1), "exceeds"),
         (403, '{"errors": ["who is my-token?"]}', r"who is \(hidden\)"),
     ],
     ids=["redirect", "html", "empty", "long", "echo"],
@@ -132,7 +132,7 @@ async def test_another_server_at_its_address(tmp_path: Path, status: int, text: 
     (tmp_path / "token").write_text("my-token\n")
     async with serving(App("other", answer=answer)) as server:
         address = f"http://127.0.0.1:{server.port}"
-        authority = VaultAuthority(VaultPki(address, namespace="team", token_file=str(tmp_path / "token")))
+        authority = VaultCa(VaultPki(address, namespace="team", token_file=str(tmp_path / "token")))
         with pytest.raises(ExternalError, match=message):
             await authority.chain("default")
         await authority.close()

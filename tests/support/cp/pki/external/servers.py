@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from cp.net.api_client import ApiClient
-from cp.pki.certificates.x509 import new_authority
+from cp.pki.certificates.x509 import new_ca
 from dp.ports import free_ports
 from raftmesh.demo.processes import Process
 from raftmesh.demo.scenario import until
@@ -155,6 +155,6 @@ class Script:
         self.new_root()
 
     def new_root(self) -> None:
-        self.pair = new_authority("corp", time.time(), 1e7, key_type="ecdsa")
+        self.pair = new_ca("corp", time.time(), 1e7, key_type="ecdsa")
         (self.directory / "ca.pem").write_bytes(self.pair.certificate)
         (self.directory / "ca.key").write_bytes(self.pair.key)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from chaos.stored_resources import resource, view_of
-from cp.pki.certificates.authorities import Backend
 from cp.pki.certificates.bundled import bundled_backend
-from cp.pki.certificates.x509 import NoAuthority
+from cp.pki.certificates.ca_backends import Backend
+from cp.pki.certificates.x509 import InvalidCa
 from tests.support.identity.documents import Document, identity, inline, root, secret
 
 ROOT = root()
@@ -40,7 +40,7 @@ def test_each_source(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     ("name", "text"), [("PATH", "must begin with MESH_CA_"), ("MESH_CA_X", "is not set")]
 )
 def test_other_variables_are_not_read(name: str, text: str) -> None:
-    with pytest.raises(NoAuthority, match=text):
+    with pytest.raises(InvalidCa, match=text):
         backend({"ca": {part: {"type": "EnvVar", "envVar": {"name": name}} for part in PARTS}})
 
 

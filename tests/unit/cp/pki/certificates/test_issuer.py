@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from chaos.stored_resources import transaction_of
 from cp.pki.certificates.issuer import WALL_CLOCK_LOOK_S, Issued, key_type
-from cp.pki.certificates.x509 import Authority, Leaf, Pair, new_authority
+from cp.pki.certificates.x509 import Ca, Leaf, Pair, new_ca
 from tests.support.cp.pki.certificates.issuer import IDENTITY, Opened, World, authority, in_virtual_time
 from tests.support.virtualtime import MEETINGS
 from tests.support.xds.envoy.worlds import MTLS, policy, view_of
@@ -37,7 +37,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 
 @pytest.fixture(scope="module")
 def pair() -> Pair:
-    return new_authority("default", 1_700_000_000.0, 1e8, key_type="ecdsa")
+    return new_ca("default", 1_700_000_000.0, 1e8, key_type="ecdsa")
 
 
 async def test_a_certificate_names_services_and_tags_and_comes_with_its_authority(
@@ -77,7 +77,7 @@ async def test_a_new_authority_issues_for_everybody(world: World, pair: Pair) ->
     opened = [Opened(world), Opened(world, IDENTITY._replace(dataplane="web-2"))]
     for each in opened:
         await each.certificate()
-    other = new_authority("default", world.now_s, 1e8, key_type="ecdsa")
+    other = new_ca("default", world.now_s, 1e8, key_type="ecdsa")
     await world.authority(other)
     root = x509.load_pem_x509_certificate(other.certificate)
     for each in opened:
@@ -91,14 +91,14 @@ async def test_a_very_large_key_keeps_no_other_mesh_waiting(
     monkeypatch.setattr(
         "cp.pki.certificates.x509.RSA_BITS_FAST_MAX", 1024
     )  # a truly large one takes a minute to make
-    ended, issue = threading.Event(), Authority.issue
+    ended, issue = threading.Event(), Ca.issue
 
-    def issue_late(self: Authority, *args: Any, **kwargs: Any) -> Leaf:
+    def issue_late(self: Ca, *args: Any, **kwargs: Any) -> Leaf:
         assert not self.slow or ended.wait(60)
         return issue(self, *args, **kwargs)
 
-    monkeypatch.setattr(Authority, "issue", issue_late)
-    await world.authority(new_authority("large", world.now_s, 1e8), "large")
+    monkeypatch.setattr(Ca, "issue", issue_late)
+    await world.authority(new_ca("large", world.now_s, 1e8), "large")
     await world.authority(pair)
     slow = Opened(world, IDENTITY._replace(mesh="large"))
     try:
@@ -136,7 +136,7 @@ def test_another_authority_meets_the_renewal(pair: Pair, offset_s: float) -> Non
         await world.authority(pair)
         opened = Opened(world)
         await opened.certificate()
-        other = new_authority("default", world.now_s, 1e8, key_type="ecdsa")
+        other = new_ca("default", world.now_s, 1e8, key_type="ecdsa")
         await asyncio.sleep(0.5 * 86_400 + offset_s - loop.time())
         await world.authority(other)
         await asyncio.sleep(1.0)
@@ -212,7 +212,7 @@ async def test_an_authority_of_an_unknown_curve_keeps_no_other_mesh_waiting(worl
     proxies = {mesh: Opened(world, Identity(mesh, "web-1", "own", "ca", ("web",), ())) for mesh in meshes}
     for opened in proxies.values():
         await opened.certificate()
-    renewed = new_authority("next", world.now_s, 1e8, key_type="ecdsa")
+    renewed = new_ca("next", world.now_s, 1e8, key_type="ecdsa")
     await world.store.submit(
         transaction_of(
             *(document for mesh in meshes for document in authority(odd if mesh == "m2" else renewed, mesh))

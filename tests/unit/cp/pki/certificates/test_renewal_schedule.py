@@ -7,17 +7,17 @@ from dataclasses import replace
 
 import pytest
 
-from cp.pki.certificates.authorities import Backend
+from cp.pki.certificates.ca_backends import Backend
 from cp.pki.certificates.renewal_schedule import Entry, RenewalSchedule, Signer
-from cp.pki.certificates.x509 import Authority, Leaf, Pair, new_authority
+from cp.pki.certificates.x509 import Ca, Leaf, Pair, new_ca
 from cp.runtime.reconciliation.work_queue import RETRY_S_MAX, RETRY_S_MIN
 from xds.model.identity.provider import Identity
 
 
 @pytest.fixture(scope="module")
 def signer() -> Signer:
-    pair = new_authority("m", 0, 1000, key_type="ecdsa")
-    return Signer(Backend("ca-1", pair, 100.0), "ecdsa", Authority(pair))
+    pair = new_ca("m", 0, 1000, key_type="ecdsa")
+    return Signer(Backend("ca-1", pair, 100.0), "ecdsa", Ca(pair))
 
 
 def identity(name: str, mesh: str = "m") -> Identity:

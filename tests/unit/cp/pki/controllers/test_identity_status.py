@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from chaos.stored_resources import resource, view_of
-from cp.pki.certificates.provisioned_authorities import identity_authorities
+from cp.pki.certificates.provisioned_cas import identity_cas
 from cp.pki.certificates.x509 import Pair
 from cp.pki.controllers.identity_status import UNUSED_KEY_S, changes_of
 from mesh.proxies.identity import is_in_use, is_ready
@@ -52,7 +52,7 @@ def edited(view: View, document: Document) -> View:
 
 def generated() -> list[Resource]:
     view, now_s = view_of([mesh(), identity()], "east"), time.time()
-    (need,) = identity_authorities(view, "default", "east")
+    (need,) = identity_cas(view, "default", "east")
     return [replace(resource(each, "east"), modified_ms=int(now_s * 1000)) for each in need.make(view, now_s)]
 
 

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from cp.pki.external.chains import roots_of, verified
+from cp.pki.external.chains import roots_of, verify_chain
 from cp.pki.external.interface import ExternalError
 from raftstore.net.certificate_parts import certificate_builder, common_name, key_usage, new_ec_key
 
@@ -58,21 +58,21 @@ WRONG = {
 
 
 def test_a_chain_is_valid_while_all_its_certificates_are() -> None:
-    leaf = verified(LEAF + ROOT + MIDDLE, KEYS["leaf"], [URI], ROOT, NOW)
+    leaf = verify_chain(LEAF + ROOT + MIDDLE, KEYS["leaf"], [URI], ROOT, NOW)
     assert (leaf.pair.certificate, leaf.not_after_s) == (LEAF + MIDDLE, NOW + 500)
-    assert verified(LEAF + MIDDLE, KEYS["leaf"], [URI], MIDDLE, NOW).pair.certificate == LEAF
+    assert verify_chain(LEAF + MIDDLE, KEYS["leaf"], [URI], MIDDLE, NOW).pair.certificate == LEAF
 
 
 @pytest.mark.parametrize("case", WRONG)
 def test_what_is_refused(case: str) -> None:
     answer, message = WRONG[case]
     with pytest.raises(ExternalError, match=message):
-        verified(answer, KEYS["leaf"], [URI], ROOT, NOW)
+        verify_chain(answer, KEYS["leaf"], [URI], ROOT, NOW)
 
 
 def test_a_root_may_forbid_intermediates() -> None:
     with pytest.raises(ExternalError, match="does not lead"):
-        verified(
+        verify_chain(
             LEAF + MIDDLE, KEYS["leaf"], [URI], made("root", "root", x509.BasicConstraints(True, 0)), NOW
         )
 

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from cp.pki.external.command import CommandAuthority
+from cp.pki.external.command import CommandCa
 from cp.pki.external.interface import ExternalError
 from tests.support.waiting import eventually
 
 
-def shell(script: str) -> CommandAuthority:
-    return CommandAuthority(["/bin/sh", "-c", script, "sh"])
+def shell(script: str) -> CommandCa:
+    return CommandCa(["/bin/sh", "-c", script, "sh"])
 
 
 def test_it_gets_the_request_and_nothing_of_the_replica(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -26,13 +26,13 @@ def test_it_gets_the_request_and_nothing_of_the_replica(monkeypatch: pytest.Monk
 @pytest.mark.parametrize(
     ("authority", "message"),
     [
-        (CommandAuthority(["/no/such/program"]), "cannot be started"),
+        (CommandCa(["/no/such/program"]), "cannot be started"),
         (shell("echo no >&2; exit 3"), "exit status 3: no$"),
         (shell("echo '-----BEGIN PRIVATE KEY-----abc' >&2; exit 1"), r"1: \(hidden\)$"),
         (shell("yes"), "printed more than"),
     ],
 )
-def test_failures(authority: CommandAuthority, message: str) -> None:
+def test_failures(authority: CommandCa, message: str) -> None:
     with pytest.raises(ExternalError, match=message):
         uvloop.run(authority.sign("default", b"csr", 60))
 

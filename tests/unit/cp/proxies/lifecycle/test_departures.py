@@ -10,7 +10,7 @@ from msgspec import structs
 
 from chaos.stored_resources import resource
 from cp.proxies.lifecycle.departures import ORPHAN_S, OTHERS_S, RECHECK_S, Delays, Departures
-from cp.proxies.lifecycle.presence import RECONNECT_S, connected, disconnected
+from cp.proxies.lifecycle.presence import RECONNECT_S, record_connect, record_disconnect
 from cp.runtime.provenance import ACTOR
 from cp.runtime.reconciliation.reconciler import Attempt, Reconciler
 from mesh.documents.codec import rfc3339
@@ -48,9 +48,9 @@ def insight(
     stream = DiscoverySubscription(
         id=f"{node_id}/0/a", connect_time="then", state="goodbye" if goodbye and not silent else None
     )
-    spec = connected(DataplaneInsight(registered_version=registered), stream, "")
+    spec = record_connect(DataplaneInsight(registered_version=registered), stream, "")
     if ended_ms is not None:
-        spec = disconnected(spec, rfc3339(ended_ms), silent=silent)
+        spec = record_disconnect(spec, rfc3339(ended_ms), silent=silent)
     return Resource("DataplaneInsight", "default", "web", spec=spec, version=version, modified_ms=modified_ms)
 
 

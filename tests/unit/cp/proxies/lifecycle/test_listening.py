@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cp.proxies.lifecycle.listening import Listening, continued, listening_of, with_listening
+from cp.proxies.lifecycle.listening import Listening, continue_subscription, listening_of, with_listening
 from mesh.documents.codec import decode
 from mesh.kinds.observability.insights import DiscoverySubscription
 from tests.support.xds.playbook import (
@@ -34,7 +34,7 @@ NETWORKING = {
     "listeners": [{"type": "ZoneEgress", "port": 90}],
 }
 PROXY = decode({"type": "Dataplane", "mesh": "default", "name": "web", "networking": NETWORKING})
-LISTENS = Listening(has_started=True, has_answered=True)
+LISTENS = Listening(has_started=True, has_responded=True)
 
 
 def shown(session: Session) -> Listening:
@@ -120,6 +120,8 @@ def test_a_state_of_the_world_client_keeps_the_listener_whose_update_it_rejected
 )
 def test_the_state_of_a_new_stream(last: Any, run_id: str, may_listen: bool, state: str | None) -> None:
     before = last and DiscoverySubscription(id="1", **last)
-    stream = continued(DiscoverySubscription(id="2", run_id=run_id), before, may_listen=may_listen)
+    stream = continue_subscription(
+        DiscoverySubscription(id="2", run_id=run_id), before, may_listen=may_listen
+    )
     assert stream.state == state
     assert with_listening(stream, LISTENS).state == (None if state == "starting" else state)

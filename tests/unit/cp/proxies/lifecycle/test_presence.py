@@ -9,9 +9,9 @@ from cp.proxies.lifecycle.presence import (
     SUBSCRIPTIONS_KEPT,
     THIS_VERSION,
     belongs_to_proxy,
-    certified,
-    connected,
-    disconnected,
+    record_certificate,
+    record_connect,
+    record_disconnect,
     slot_of,
     subscription_id,
 )
@@ -21,7 +21,7 @@ from mesh.resource import Resource
 
 
 def joined(insight: DataplaneInsight, stream: str, now: str = "t1") -> DataplaneInsight:
-    return connected(insight, DiscoverySubscription(id=stream, connect_time=now), now)
+    return record_connect(insight, DiscoverySubscription(id=stream, connect_time=now), now)
 
 
 def test_a_stream_whose_control_plane_died_is_closed_by_the_next() -> None:
@@ -39,7 +39,7 @@ def test_only_the_newest_subscriptions_are_kept() -> None:
 
 
 def test_a_stream_that_goes_on_is_open_again() -> None:
-    insight = disconnected(joined(DataplaneInsight(), "a"), "t2")
+    insight = record_disconnect(joined(DataplaneInsight(), "a"), "t2")
     assert insight.subscriptions[-1].disconnect_time == "t2"
     (again,) = joined(insight, "a").subscriptions
     assert not again.disconnect_time
@@ -87,9 +87,9 @@ def test_each_other_certificate_is_a_regeneration() -> None:
         last_certificate_regeneration="2026-01-01T00:00:00Z",
         certificate_expiration_time="2026-01-02T00:00:00Z",
     )
-    first = certified(None, issued, ["ca-1"])
+    first = record_certificate(None, issued, ["ca-1"])
     assert first == replace(issued, supported_backends=("ca-1",), certificate_regenerations=1)
-    assert certified(first, issued, ["ca-1"]) == first
-    assert certified(first, issued, ["ca-1", "ca-2"]).certificate_regenerations == 1
+    assert record_certificate(first, issued, ["ca-1"]) == first
+    assert record_certificate(first, issued, ["ca-1", "ca-2"]).certificate_regenerations == 1
     renewed = replace(issued, last_certificate_regeneration="2026-01-01T20:00:00Z")
-    assert certified(first, renewed, ["ca-1"]).certificate_regenerations == 2
+    assert record_certificate(first, renewed, ["ca-1"]).certificate_regenerations == 2

@@ -17,7 +17,7 @@ from cp.runtime.reconciliation.controller import Context, Controller, Placement,
 from cp.runtime.reconciliation.leadership import POLL_S
 from cp.runtime.reconciliation.reconciler import FREE_WRITES, Result, RetryLater, Writes
 from cp.runtime.view.live import LiveView
-from kds.submission import put_of, unchanged
+from kds.submission import guard_unchanged, put_of
 from mesh.resource import ResourceKey
 from mesh.view import View
 from raftstore.errors import StoreError, UnknownOutcome
@@ -32,7 +32,7 @@ def label(context: Context, key: ResourceKey, view: View, now: float) -> Result:
     if stored is None or "team" in stored.labels:
         return None
     labelled = replace(stored, labels={**stored.labels, "team": "unknown"})
-    return Writes((put_of(labelled),), (unchanged(view, key),), "every Mesh has a team")
+    return Writes((put_of(labelled),), (guard_unchanged(view, key),), "every Mesh has a team")
 
 
 LABELS = Controller(name="labels", watches={"Mesh": own_key}, reconcile=label)

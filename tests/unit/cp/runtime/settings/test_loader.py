@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cp.runtime.settings.loader import SCHEMA, load, redacted
+from cp.runtime.settings.loader import SCHEMA, load, redact_settings
 from cp.runtime.settings.schema import Config
 from mesh.formats.settings import SettingsError
 
@@ -138,7 +138,7 @@ def test_settings_that_only_kuma_has_are_warnings(tmp_path: Path) -> None:
 def test_secrets_never_leave() -> None:
     config = load(None, {"KUMA_MULTIZONE_ZONE_KDS_AUTH_TOKEN_INLINE": "hunter2"}).config
     assert config.multizone.zone.kds.auth.token_inline == "hunter2"
-    tree = redacted(config)
+    tree = redact_settings(config)
     assert "hunter2" not in str(tree)
     assert tree["multizone"]["zone"]["kds"]["auth"]["tokenInline"] == "*****"
     assert tree["xdsServer"]["dataplaneDeregistrationDelay"] == "10s"

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from mesh.documents.codec import decode, to_document
-from mesh.redaction import redacted, secret_references
+from mesh.redaction import redact_resource, secret_references
 from tests.support.mesh.kinds.documents import faults
 
 INLINE = {"type": "InsecureInline", "insecureInline": {"value": "text"}}
@@ -47,5 +47,5 @@ def test_bytes_are_base64_whatever_they_mean() -> None:
 def test_keys_are_hidden_and_secrets_are_known() -> None:
     service = decode(external(caCert=SECRET, clientCert=INLINE, clientKey=INLINE))
     assert secret_references(service) == [("spec.tls.verification.caCert.secretRef.name", "ca")]
-    shown = to_document(redacted(service))["spec"]["tls"]["verification"]
+    shown = to_document(redact_resource(service))["spec"]["tls"]["verification"]
     assert "text" not in str(shown)

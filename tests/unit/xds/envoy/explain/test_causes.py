@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 from mesh.policy.matching.proxy import item_of
 from tests.support.xds.envoy.explained import API, TO_API, TO_MESH, probe, timeout, world
 from tests.support.xds.envoy.worlds import mesh, policy, resource
-from xds.envoy.explain.causes import needed, ordered_parts, parts_of
+from xds.envoy.explain.causes import find_needed, ordered_parts, parts_of
 from xds.envoy.limits import CAUSES_MAX
 from xds.types import CLUSTER
 
 
 def test_more_causes_than_are_told() -> None:
     parts = parts_of(resource(timeout("p", *[(TO_MESH, "1s")] * (CAUSES_MAX + 1))))
-    found = needed(lambda gone: len(gone), 0, parts)
+    found = find_needed(lambda gone: len(gone), 0, parts)
     assert (len(found.parts), found.complete) == (CAUSES_MAX, False)
 
 
@@ -37,7 +37,7 @@ def test_causes_are_sufficient_and_each_is_needed(made: Any) -> None:
     view = world(*policies)
     trial = probe(view, CLUSTER, API, "connectTimeout")
     parts = [part for each in policies for part in parts_of(resource(each))]
-    used = needed(trial.without, trial.value, parts).parts
+    used = find_needed(trial.without, trial.value, parts).parts
     others = [part for part in parts if part not in used]
     assert trial.without(others) == trial.value
     for part in used:

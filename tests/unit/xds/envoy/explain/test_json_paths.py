@@ -10,7 +10,7 @@ from xds.envoy.explain.json_paths import (
     ABSENT,
     PATH_CHARS_MAX,
     counterpart,
-    normalised,
+    normalize_path,
     parse,
     pointer,
     value_at,
@@ -36,7 +36,7 @@ DOCUMENT = {"connectTimeout": "5s", "endpoints": [{"lbEndpoints": ["a", "b"]}], 
     ],
 )
 def test_spellings(text: str, value: object) -> None:
-    path = normalised(parse(text), DOCUMENT)
+    path = normalize_path(parse(text), DOCUMENT)
     assert value_at(DOCUMENT, path) == value
     assert value_at(DOCUMENT, parse(pointer(path))) == value
 

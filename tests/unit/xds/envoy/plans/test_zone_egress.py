@@ -11,7 +11,7 @@ from tests.support.xds.envoy.envoy_check import validate
 from tests.support.xds.envoy.worlds import MTLS, TRANSPARENT, dataplane, mesh, node, policy, rendered, view_of
 from tests.support.xds.model.other_zones import ADDRESS, far_service, ingress
 from xds.config_source import NodeInfo
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.identity.provider import Identity
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta
@@ -55,7 +55,7 @@ class Provider:
         class Handle:
             def secrets(self) -> Any:
                 own, ca = identity.identity_secret, identity.ca_secret
-                return {own: certificate_secret(own, b"", b""), ca: authority_secret(ca, b"")}
+                return {own: certificate_secret(own, b"", b""), ca: ca_secret(ca, b"")}
 
             def close(self) -> None:
                 return

@@ -18,7 +18,7 @@ from tests.support.xds.envoy.policies.sidecar import (
     rules,
     to,
 )
-from xds.envoy.policies.accesslog import HTTP_FORMAT, TCP_FORMAT, filled
+from xds.envoy.policies.accesslog import HTTP_FORMAT, TCP_FORMAT, fill_placeholders
 from xds.types import CLUSTER
 
 KIND = "MeshAccessLog"
@@ -85,7 +85,7 @@ def test_defaults_know_the_protocol() -> None:
 @pytest.mark.parametrize("format_", [HTTP_FORMAT, TCP_FORMAT])
 def test_every_placeholder_of_the_defaults_is_known(format_: str) -> None:
     names = ["MESH", "SOURCE_SERVICE", "SOURCE_ADDRESS_WITHOUT_PORT", "DESTINATION_SERVICE"]
-    assert "KUMA" not in filled(format_, {f"%KUMA_{name}%": "" for name in names})
+    assert "KUMA" not in fill_placeholders(format_, {f"%KUMA_{name}%": "" for name in names})
 
 
 def test_json() -> None:
@@ -195,5 +195,5 @@ def test_envoy_accepts(tmp_path: Path) -> None:
 
 def test_values_do_not_complete_an_operator_that_reads_the_host() -> None:
     text = "%%KUMA_DESTINATION_SERVICE%(A)%"
-    assert filled(text, {"%KUMA_DESTINATION_SERVICE%": "REQ"}) == "%REQ(A)%"
-    assert filled(text, {"%KUMA_DESTINATION_SERVICE%": "ENVIRONMENT"}) == text
+    assert fill_placeholders(text, {"%KUMA_DESTINATION_SERVICE%": "REQ"}) == "%REQ(A)%"
+    assert fill_placeholders(text, {"%KUMA_DESTINATION_SERVICE%": "ENVIRONMENT"}) == text

@@ -30,7 +30,7 @@ def patch(name: str, operation: str, value: str) -> Any:
     ],
 )
 def test_valid(name: str, operation: str, value: str) -> None:
-    assert list(proxypatch_values.faults(patch(name, operation, value))) == []
+    assert list(proxypatch_values.validation_errors(patch(name, operation, value))) == []
     assert list(proxypatch_values.warnings(patch(name, operation, value))) == []
 
 
@@ -57,7 +57,7 @@ def test_valid(name: str, operation: str, value: str) -> None:
     ],
 )
 def test_invalid(name: str, operation: str, value: str, words: str) -> None:
-    (fault,) = proxypatch_values.faults(patch(name, operation, value))
+    (fault,) = proxypatch_values.validation_errors(patch(name, operation, value))
     assert fault.field == f"spec.default.appendModifications[0].{name}.value"
     assert words in fault.reason
 
@@ -65,7 +65,7 @@ def test_invalid(name: str, operation: str, value: str, words: str) -> None:
 def test_unknown_fields_have_no_effect() -> None:
     """As with Kuma. They must not keep the rest of the patch from being applied."""
     spec = patch("cluster", "Patch", "connectTimeuot: 5s\nconnectTimeout: 5s")
-    assert list(proxypatch_values.faults(spec)) == []
+    assert list(proxypatch_values.validation_errors(spec)) == []
     (warning,) = proxypatch_values.warnings(spec)
     assert "connectTimeuot" in warning
 
@@ -76,6 +76,6 @@ def test_large_patches_are_refused_in_little_time() -> None:
     change = {"cluster": {"operation": "Add", "value": value}}
     spec = {"default": {"appendModifications": [change] * 100}}
     patch = decode({"type": "MeshProxyPatch", "mesh": "default", "name": "p", "spec": spec}).spec
-    found = list(proxypatch_values.faults(patch))
+    found = list(proxypatch_values.validation_errors(patch))
     assert 0 < len(found) < 5
     assert "values" in found[-1].reason

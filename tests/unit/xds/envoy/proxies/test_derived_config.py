@@ -23,7 +23,7 @@ from tests.support.xds.envoy.worlds import (
     resource,
     view_of,
 )
-from xds.envoy.messages.secrets import authority_secret, certificate_secret
+from xds.envoy.messages.secrets import ca_secret, certificate_secret
 from xds.envoy.proxies.derived_config import DerivedConfigSource
 from xds.model.identity.provider import Identity
 from xds.types import CLUSTER, ENDPOINT, LISTENER, SECRET, Delta, Encoded
@@ -329,7 +329,7 @@ class RotatingSecrets:
             def secrets(self) -> dict[str, Encoded]:
                 own, ca = identity.identity_secret, identity.ca_secret
                 chain = certificate_secret(own, b"cert " + provider.generation, b"key")
-                return {own: chain, ca: authority_secret(ca, b"roots")}
+                return {own: chain, ca: ca_secret(ca, b"roots")}
 
             def close(self) -> None:
                 provider.open_identities.pop(identity, None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from xds.envoy.resources.gateway.hostnames import covers, intersection, normalized, specificity
+from xds.envoy.resources.gateway.hostnames import covers, intersection, normalize_hostname, specificity
 
 
 @pytest.mark.parametrize(
@@ -36,5 +36,5 @@ def test_exact_names_come_first_then_the_longest_wildcards() -> None:
 
 
 def test_names_are_compared_in_lower_case() -> None:
-    assert normalized("Shop.Test") == "shop.test"
-    assert normalized("") == "*"
+    assert normalize_hostname("Shop.Test") == "shop.test"
+    assert normalize_hostname("") == "*"

@@ -10,12 +10,12 @@ import base64
 from collections.abc import Iterator
 from functools import partial
 
-from cp.pki.certificates.authorities import BUILTIN, ca_settings, cert_secret, enabled, key_secret
-from cp.pki.certificates.x509 import Authority, Pair, new_authority
+from cp.pki.certificates.ca_backends import BUILTIN, ca_settings, cert_secret, enabled_backend, key_secret
+from cp.pki.certificates.x509 import Ca, Pair, new_ca
 from cp.write.provisioning import Document, Need
 from mesh.formats.go_templates import TemplateError
 from mesh.kinds.mesh import CertificateAuthorityBackend
-from mesh.kinds.security.meshidentity import MANAGER, authority_secrets, bundled_of
+from mesh.kinds.security.meshidentity import MANAGER, bundled_of, ca_secret_names
 from mesh.proxies.identity import trust_domain
 from mesh.proxies.types import TYPE_OF_KIND
 from mesh.reader import Reader
@@ -25,12 +25,12 @@ from xds.model.identity.admin_tls import ADMIN_CA, CONTROL_PLANE_NAME
 TEN_YEARS_S = 10 * 365 * 86_400
 
 
-def builtin_authority(reader: Reader, mesh: str) -> Iterator[Need]:
+def builtin_ca(reader: Reader, mesh: str) -> Iterator[Need]:
     """The authority of a mesh with a builtin backend, if it is absent.
 
     If only one of its two Secrets exists, nothing is created: proxies may trust it. The issuer reports the missing one.
     """
-    backend = enabled(reader, mesh)
+    backend = enabled_backend(reader, mesh)
     if backend is None or backend.type != BUILTIN:
         return
     names = cert_secret(mesh, backend.name), key_secret(mesh, backend.name)
@@ -42,15 +42,15 @@ def _builtin(
     mesh: str, backend: CertificateAuthorityBackend, reader: Reader, now_s: float
 ) -> list[dict[str, str]]:
     bits, lifetime_s = ca_settings(backend)
-    pair = new_authority(mesh, now_s, lifetime_s, uri=f"spiffe://{mesh}", bits=bits)
+    pair = new_ca(mesh, now_s, lifetime_s, uri=f"spiffe://{mesh}", bits=bits)
     named = {cert_secret(mesh, backend.name): pair.certificate, key_secret(mesh, backend.name): pair.key}
     return [_document("Secret", name, data, mesh) for name, data in named.items()]
 
 
-def identity_authorities(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
+def identity_cas(reader: Reader, mesh: str, zone: str) -> Iterator[Need]:
     """The absent authorities of MeshIdentities with `autogenerate`. Each zone has its own; the keys never leave it."""
     for identity in reader.list("MeshIdentity", mesh):
-        bundled, names = bundled_of(identity), authority_secrets(identity)
+        bundled, names = bundled_of(identity), ca_secret_names(identity)
         if (
             bundled is None
             or bundled.ca is not None
@@ -68,14 +68,14 @@ def identity_authorities(reader: Reader, mesh: str, zone: str) -> Iterator[Need]
 def _generated(
     mesh: str, domain: str, names: tuple[str, str], reader: Reader, now_s: float
 ) -> list[Document]:
-    pair = new_authority(domain, now_s, TEN_YEARS_S, uri=f"spiffe://{domain}")
+    pair = new_ca(domain, now_s, TEN_YEARS_S, uri=f"spiffe://{domain}")
     return [
         {**_document("Secret", name, data, mesh), "labels": {MANAGED_BY: MANAGER, ORIGIN: "zone"}}
         for name, data in zip(names, (pair.certificate, pair.key), strict=True)
     ]
 
 
-def admin_authority(reader: Reader) -> Iterator[Need]:
+def admin_ca(reader: Reader) -> Iterator[Need]:
     """The authority for the admin interfaces of proxies, and the certificate that they present, if absent.
 
     It is created with the first proxy: a control plane without proxies needs none.
@@ -93,16 +93,16 @@ def admin_bundle(now_s: float) -> bytes:
 
     Only replicas of earlier releases use that certificate, during an upgrade; this one does not accept it.
     """
-    ca = new_authority("envoy-admin-ca", now_s, TEN_YEARS_S, key_type="ecdsa")
-    shown = Authority(ca).issue(now_s, TEN_YEARS_S, dns="envoy-admin").pair
+    ca = new_ca("envoy-admin-ca", now_s, TEN_YEARS_S, key_type="ecdsa")
+    shown = Ca(ca).issue(now_s, TEN_YEARS_S, dns="envoy-admin").pair
     return ca.certificate + ca.key + shown.certificate + shown.key
 
 
 def admin_client(bundle: bytes, now_s: float) -> Pair:
-    """A certificate with which the control plane connects to admin interfaces. Raises NoAuthority."""
+    """A certificate with which the control plane connects to admin interfaces. Raises InvalidCa."""
     certificate, _, rest = bundle.partition(_END_OF_CERTIFICATE)
     key, _, _ = rest.partition(_BEGIN_OF_CERTIFICATE)
-    ca = Authority(Pair(certificate + _END_OF_CERTIFICATE, key))
+    ca = Ca(Pair(certificate + _END_OF_CERTIFICATE, key))
     return ca.issue(now_s, TEN_YEARS_S, dns=CONTROL_PLANE_NAME).pair
 
 

@@ -10,9 +10,9 @@ from chaos.stored_resources import view_of
 from mesh.kinds.security.transition import Side, Transition
 from raftmesh.cli.errors import CommandError
 from raftmesh.cli.identity.beginnings import Replacement, rotation, to_identity
-from raftmesh.cli.identity.obstacles import obstacles
+from raftmesh.cli.identity.blockers import find_blockers
 from raftmesh.cli.identity.steps import MeshState, shared_trusts
-from raftmesh.cli.identity.waiting import awaited, held
+from raftmesh.cli.identity.waiting import held_proxies, wait_reasons
 from tests.support.identity.documents import (
     DAY_S,
     MTLS,
@@ -55,7 +55,7 @@ IN_FILES = with_backend(type="provided", conf={"cert": {"file": "/ca.pem"}, "key
 def found(*documents: Document, to: Document | None = None, keep_mtls: bool = False) -> list[str]:
     transition = to_identity(state := state_of(*documents), to, keep_mtls=keep_mtls)
     assert transition is not None
-    return list(obstacles(state, transition))
+    return list(find_blockers(state, transition))
 
 
 @pytest.mark.parametrize(
@@ -135,22 +135,24 @@ def insight(*steps: str, mesh: str = "default", **stream: str) -> Document:
 
 def test_a_proxy_that_is_held_after_a_restore_is_named() -> None:
     step, document = Transition("rotate-ca", Side(), Side(), "trust", "now"), insight()
-    assert not held(state_of(document), step)
+    assert not held_proxies(state_of(document), step)
     document["subscriptions"][0]["status"]["held"] = {"reason": "differs"}
-    assert held(state_of(document), step) == ["web"]
-    assert "held after a restore" in awaited(state_of(document), step)[0]
+    assert held_proxies(state_of(document), step) == ["web"]
+    assert "held after a restore" in wait_reasons(state_of(document), step)[0]
 
 
 def test_who_is_waited_for() -> None:
     step = Transition("rotate-ca", Side(), Side(), "issue", "now")
-    assert not awaited(state_of(insight("now")), step)
-    assert awaited(state_of(insight("earlier")), step, "offline") == ["web: not applied yet"]
-    assert not awaited(state_of(insight("earlier")), step, "all")
+    assert not wait_reasons(state_of(insight("now")), step)
+    assert wait_reasons(state_of(insight("earlier")), step, "offline") == ["web: not applied yet"]
+    assert not wait_reasons(state_of(insight("earlier")), step, "all")
     gone = state_of(insight(disconnectTime="2026-01-01T00:00:00Z"))
-    assert "not connected" in awaited(gone, step)[0] and not awaited(gone, step, "offline")
-    assert not awaited(state_of(insight(state="goodbye", disconnectTime="2026-01-01T00:00:00Z")), step)
-    assert awaited(state_of(insight(state="goodbye")), step) == ["web: not applied yet"]  # it still serves
-    assert "no certificate of MeshIdentity" in awaited(state_of(insight("now"), identity()), step)[0]
+    assert "not connected" in wait_reasons(gone, step)[0] and not wait_reasons(gone, step, "offline")
+    assert not wait_reasons(state_of(insight(state="goodbye", disconnectTime="2026-01-01T00:00:00Z")), step)
+    assert wait_reasons(state_of(insight(state="goodbye")), step) == [
+        "web: not applied yet"
+    ]  # it still serves
+    assert "no certificate of MeshIdentity" in wait_reasons(state_of(insight("now"), identity()), step)[0]
     elsewhere = state_of(insight(mesh="other"))
-    assert not awaited(elsewhere, step)
-    assert awaited(elsewhere, Transition("rotate-ca", Side(), Side(), "issue", "now", cross_mesh=True))
+    assert not wait_reasons(elsewhere, step)
+    assert wait_reasons(elsewhere, Transition("rotate-ca", Side(), Side(), "issue", "now", cross_mesh=True))

@@ -5,9 +5,9 @@ from __future__ import annotations
 from cryptography import x509
 
 from cp.controllers.initial_resources import provided_by
-from cp.pki.certificates.authorities import backend_of
-from cp.pki.certificates.provisioned_authorities import admin_bundle, admin_client
-from cp.pki.certificates.x509 import Authority, NoAuthority
+from cp.pki.certificates.ca_backends import backend_of
+from cp.pki.certificates.provisioned_cas import admin_bundle, admin_client
+from cp.pki.certificates.x509 import Ca, InvalidCa
 from cp.runtime.settings.loader import load
 from mesh.resource import ResourceKey
 from raftmesh.demo.scenario import until
@@ -35,7 +35,7 @@ async def test_mtls_brings_an_authority(api: Api) -> None:
     assert len({view.get("Secret", "default", name).version for name in SECRETS}) == 1  # type: ignore[union-attr]
     found = backend_of(view, "default", str.encode)
     assert found is not None
-    assert Authority(found.pair).certificate.public_key().key_size == 2048  # type: ignore[union-attr]
+    assert Ca(found.pair).certificate.public_key().key_size == 2048  # type: ignore[union-attr]
 
 
 async def test_it_stays_when_mtls_is_switched_off_and_on(api: Api) -> None:
@@ -64,7 +64,7 @@ async def test_half_an_authority_is_not_overwritten(api: Api) -> None:
     async def there() -> bool:
         try:
             return backend_of(api.worker.live.view, "other", str.encode) is not None
-        except NoAuthority:
+        except InvalidCa:
             return False
 
     await until("the authority of the other mesh", there)

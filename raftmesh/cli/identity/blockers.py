@@ -41,7 +41,7 @@ class Renaming(NamedTuple):
     of_mesh_ca: bool
 
 
-def obstacles(state: MeshState, transition: Transition) -> Iterator[str]:
+def find_blockers(state: MeshState, transition: Transition) -> Iterator[str]:
     """One sentence for each."""
     before, after = state.at(transition, "trust"), state.at(transition, "drop")
     renamed = renamings(state, transition)

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import unvalidated, view_of
-from cp.pki.certificates.authorities import Backend, backend_of, ca_settings, enabled
-from cp.pki.certificates.x509 import NoAuthority, Pair
+from cp.pki.certificates.ca_backends import Backend, backend_of, ca_settings, enabled_backend
+from cp.pki.certificates.x509 import InvalidCa, Pair
 from cp.runtime.settings.data_source_files import Unreadable
 from mesh.view import View
 
@@ -41,7 +41,7 @@ def test_a_builtin_authority_is_in_secrets_with_kumas_names() -> None:
     rotation = {"rotation": {"expiration": "1h"}}
     found = backend_of(with_backend("builtin", more=kept, dpCert=rotation), "m", read_file)
     assert found == Backend("ca-1", Pair(b"cert", b"key"), 3600.0)
-    with pytest.raises(NoAuthority, match=r"m\.ca-builtin-key-ca-1"):
+    with pytest.raises(InvalidCa, match=r"m\.ca-builtin-key-ca-1"):
         backend_of(with_backend("builtin", more=kept[:1]), "m", read_file)
 
 
@@ -80,13 +80,13 @@ def test_a_provided_authority_is_where_the_user_says() -> None:
     ],
 )
 def test_what_is_not_to_be_had_says_why(source: Any, reason: str) -> None:
-    with pytest.raises(NoAuthority, match=reason):
+    with pytest.raises(InvalidCa, match=reason):
         backend_of(with_backend("provided", {"cert": source, "key": {"inlineString": "key"}}), "m", read_file)
 
 
 def test_settings_of_an_authority_to_be_made() -> None:
     def settings(conf: Any) -> tuple[int, float]:
-        backend = enabled(with_backend("builtin", {"caCert": conf}), "m")
+        backend = enabled_backend(with_backend("builtin", {"caCert": conf}), "m")
         assert backend is not None
         return ca_settings(backend)
 

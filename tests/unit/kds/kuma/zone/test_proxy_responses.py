@@ -11,7 +11,7 @@ import pytest
 from chaos.virtual_time import run
 from kds.kuma import messages
 from kds.kuma.proxy_requests import CannotInspect
-from kds.kuma.zone.proxy_answers import TIMEOUT_S, answer_requests
+from kds.kuma.zone.proxy_responses import TIMEOUT_S, serve_requests
 from kds.port import CallRefused
 from mesh.resource import ResourceKey
 
@@ -46,7 +46,7 @@ def answers(method: str, *requests: bytes) -> list[tuple[float, Any]]:
         async def write(data: bytes) -> None:
             found.append((clock(), messages.parse(response, data)))
 
-        await answer_requests(method, inspect, read, write)
+        await serve_requests(method, inspect, read, write)
         return found
 
     return run(scenario())

@@ -11,9 +11,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from chaos.virtual_time import run
-from cp.pki.certificates.authorities import External
+from cp.pki.certificates.ca_backends import External
 from cp.pki.certificates.signing import NotSigned, Order, Remote
-from cp.pki.external.authorities import ExternalAuthorities
+from cp.pki.external.clients import ExternalCas
 from cp.runtime.settings.loader import load
 from mesh.formats.settings import SettingsError
 from raftmesh.demo.scenario import until
@@ -112,7 +112,7 @@ def test_many_proxies_cause_few_requests_and_one_log_line(caplog: pytest.LogCapt
     registry = CollectorRegistry()
 
     async def scenario() -> None:
-        authorities = ExternalAuthorities(load(None, {}).config, registry)
+        authorities = ExternalCas(load(None, {}).config, registry)
         remote = Remote(External("vault", "corp", 10), b"")
         results = await asyncio.gather(
             *(authorities.issue(remote, ORDER) for _ in range(200)), return_exceptions=True

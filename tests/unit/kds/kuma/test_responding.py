@@ -2,11 +2,11 @@ from __future__ import annotations
 
 import pytest
 
-from kds.kuma.answering import AnsweringSession
 from kds.kuma.encoding import Encoder
 from kds.kuma.kinds import FROM_GLOBAL
 from kds.kuma.messages import DeltaRequest, DeltaResponse, serialize
 from kds.kuma.node import make_node
+from kds.kuma.responding import RespondingSession
 from kds.port import CallRefused
 from kds.rules.outgoing import ToZone
 from mesh.resource import Resource
@@ -30,7 +30,7 @@ def test_the_first_response_is_complete_and_later_ones_have_differences() -> Non
 
 
 def test_there_is_no_response_before_the_view_is_complete() -> None:
-    session = AnsweringSession("global", FROM_GLOBAL, ToZone, Encoder(), "east")
+    session = RespondingSession("global", FROM_GLOBAL, ToZone, Encoder(), "east")
     assert session.receive(request("MeshTimeout"), 0.0) == []
     assert session.receive(request("Mesh"), 0.0) == []
     side = Global()

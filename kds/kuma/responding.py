@@ -30,11 +30,11 @@ from kds.kuma.encoding import Encoded, Encoder, response
 from kds.kuma.messages import MESSAGE_BYTES_MAX, DeltaRequest, parse
 from kds.kuma.node import receiver_of
 from kds.kuma.steps import Steps
-from kds.link_status import bounded
+from kds.link_status import truncate_problem
 from kds.port import CallRefused
 from kds.rules.outgoing import OutgoingRules
 from kds.rules.receiver import Receiver, Withheld
-from kds.rules.sent import all_copies, converted
+from kds.rules.sent import all_copies, convert_source
 from mesh.records.links import Problem
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Changes, View
@@ -84,7 +84,7 @@ class _Subscription:
     refusal: Problem | None = None
 
 
-class AnsweringSession:
+class RespondingSession:
     """See the module.
 
     identifier: "global", or the zone's name. kinds: those that this side carries (kds/kuma/kinds.py).
@@ -181,7 +181,7 @@ class AnsweringSession:
             known.refusal = None
             return True
         known.counters.rejected += 1
-        lines = bounded("", "", "", request.error_detail.message)[3].splitlines()
+        lines = truncate_problem("", "", "", request.error_detail.message)[3].splitlines()
         reason = "; ".join(line for line in lines if line != _FILLER)
         if not sent:
             known.refusal = Problem(kind, "", "deletions", reason, "peer")
@@ -196,7 +196,7 @@ class AnsweringSession:
     def _respond(self, kinds: Iterable[str], now: float) -> Iterator[Send]:
         """The responses that are due for these kinds."""
         view, rule = self._view, self._rule
-        if view is None or rule is None or not self._may_answer(view, rule):
+        if view is None or rule is None or not self._may_respond(view, rule):
             return
         for kind in kinds:
             known = self._subscriptions[kind]
@@ -209,7 +209,7 @@ class AnsweringSession:
             if found is not None:
                 yield self._send(kind, known, *found, now)
 
-    def _may_answer(self, view: View, rule: OutgoingRules) -> bool:
+    def _may_respond(self, view: View, rule: OutgoingRules) -> bool:
         if not self._has_resources:
             self._has_resources = any(all_copies(rule, kind, view).copies for kind in self._kinds)
         return self._has_resources
@@ -260,7 +260,7 @@ class AnsweringSession:
         return (list(resources.values()), gone) if resources or gone else None
 
     def _copy(self, rule: OutgoingRules, view: View, key: ResourceKey) -> Encoded | None:
-        copy = converted(rule, key, view)
+        copy = convert_source(rule, key, view)
         if isinstance(copy, Withheld):
             self._withheld[key] = copy.reason
             return None

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from cp.pki.certificates.source_files import NotReadYet
-from cp.pki.certificates.x509 import NoAuthority, Pair
+from cp.pki.certificates.x509 import InvalidCa, Pair
 from cp.runtime.settings.data_source_files import PROVIDED, Unreadable
 from mesh.formats.durations import parse_long_ms, parse_s
 from mesh.kinds.mesh import (
@@ -71,7 +71,7 @@ def key_secret(mesh: str, backend: str) -> str:
     return f"{mesh}.ca-builtin-key-{backend}"
 
 
-def enabled(reader: Reader, mesh: str) -> CertificateAuthorityBackend | None:
+def enabled_backend(reader: Reader, mesh: str) -> CertificateAuthorityBackend | None:
     """The backend that a mesh has enabled; None without mTLS."""
     resource = MESH.get(reader, "", mesh)
     backend: CertificateAuthorityBackend | None = resource.spec.enabled_ca if resource is not None else None
@@ -85,9 +85,9 @@ ReadFile = Callable[[str], bytes]
 def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None:
     """The authority of a mesh; None while mTLS is off.
 
-    Raises NoAuthority if it is not usable, NotReadYet while one of its files is being read.
+    Raises InvalidCa if it is not usable, NotReadYet while one of its files is being read.
     """
-    found = enabled(reader, mesh) or departing_backend(reader, mesh)
+    found = enabled_backend(reader, mesh) or departing_backend(reader, mesh)
     if found is None:
         return None
     if found.type in EXTERNAL_TYPES:
@@ -102,7 +102,7 @@ def backend_of(reader: Reader, mesh: str, read_file: ReadFile) -> Backend | None
             _source(reader, mesh, conf.get(field), field, read_file) for field in ("cert", "key")
         )
     else:
-        raise NoAuthority(f"mtls.backends: type {found.type!r} is not supported; use {BUILTIN} or {PROVIDED}")
+        raise InvalidCa(f"mtls.backends: type {found.type!r} is not supported; use {BUILTIN} or {PROVIDED}")
     return Backend(found.name, Pair(certificate, key), leaf_lifetime_s(found))
 
 
@@ -131,10 +131,10 @@ def ca_settings(backend: CertificateAuthorityBackend) -> tuple[int, float]:
 
 
 def secret_value(reader: Reader, mesh: str, name: str) -> bytes:
-    """The contents of a Secret. Raises NoAuthority."""
+    """The contents of a Secret. Raises InvalidCa."""
     resource = SECRET.get(reader, mesh, name)
     if resource is None:
-        raise NoAuthority(f"Secret {name!r} does not exist in mesh {mesh!r}")
+        raise InvalidCa(f"Secret {name!r} does not exist in mesh {mesh!r}")
     value: bytes = resource.spec.value()
     return value
 
@@ -150,12 +150,12 @@ def _source(reader: Reader, mesh: str, source: Any, field: str, read_file: ReadF
         try:
             return base64.b64decode(str(text), validate=True)
         except (binascii.Error, ValueError):
-            raise NoAuthority(f"conf.{field}.inline: must be base64-encoded") from None
+            raise InvalidCa(f"conf.{field}.inline: must be base64-encoded") from None
     if path := given.get("file"):
         try:
             return read_file(str(path))
         except NotReadYet:
             raise
         except Unreadable as error:
-            raise NoAuthority(f"conf.{field}.file: {error}") from None
-    raise NoAuthority(f"conf.{field}: one of secret, file, inline and inlineString must be set")
+            raise InvalidCa(f"conf.{field}.file: {error}") from None
+    raise InvalidCa(f"conf.{field}: one of secret, file, inline and inlineString must be set")

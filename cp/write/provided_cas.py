@@ -30,7 +30,7 @@ class _Missing(Exception):
     """A source has no data; the message gives the reason."""
 
 
-def authority_faults(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldError]:
+def ca_errors(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldError]:
     """Faults of the provided authorities of a valid Mesh, unless it has `mtls.skipValidation`.
 
     reader: reads the Secrets, including those that the same transaction writes.
@@ -41,7 +41,7 @@ def authority_faults(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldErro
     for position, backend in enumerate(mtls.backends):
         conf, _ = read_conf(AuthorityConf, backend.conf)
         if backend.type in EXTERNAL_TYPES and conf.cert is not None:
-            yield from _roots_faults(f"mtls.backends[{position}].conf.cert", reader, mesh.name, conf.cert)
+            yield from _roots_errors(f"mtls.backends[{position}].conf.cert", reader, mesh.name, conf.cert)
         if backend.type != PROVIDED or conf.cert is None or conf.key is None:
             continue
         path = f"mtls.backends[{position}].conf"
@@ -51,15 +51,15 @@ def authority_faults(mesh: Resource[Mesh], reader: Reader) -> Iterator[FieldErro
             yield from (FieldError(f"{path}.{part}", str(missing)) for part in ("cert", "key"))
             continue
         if certificate is not None and key is not None:
-            yield from pair_faults(f"{path}.cert", certificate, key)
+            yield from pair_errors(f"{path}.cert", certificate, key)
 
 
-def _roots_faults(path: str, reader: Reader, mesh: str, source: DataSource) -> Iterator[FieldError]:
+def _roots_errors(path: str, reader: Reader, mesh: str, source: DataSource) -> Iterator[FieldError]:
     """Faults of the certificates that a Mesh trusts for an external authority."""
     try:
         pem = _data(reader, mesh, source)
         for position, each in enumerate(() if pem is None else x509.load_pem_x509_certificates(pem)):
-            yield from _signer_faults(f"{path}[{position}]", each)
+            yield from _signer_errors(f"{path}[{position}]", each)
     except _Missing as missing:
         yield FieldError(path, str(missing))
     except ValueError:
@@ -87,7 +87,7 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
     return value
 
 
-def pair_faults(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
+def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
     """Why a certificate chain and a key, both PEM, are no authority."""
     if len(certificate) > CERTIFICATES_BYTES_MAX:
         yield FieldError(path, f"has to be PEM of at most {CERTIFICATES_BYTES_MAX} bytes")
@@ -102,10 +102,10 @@ def pair_faults(path: str, certificate: bytes, key: bytes) -> Iterator[FieldErro
         yield FieldError(path, "not a valid TLS key pair: private key does not match public key")
         return
     for position, each in enumerate(chain):
-        yield from _signer_faults(f"{path}[{position}]", each)
+        yield from _signer_errors(f"{path}[{position}]", each)
 
 
-def _signer_faults(path: str, certificate: x509.Certificate) -> Iterator[FieldError]:
+def _signer_errors(path: str, certificate: x509.Certificate) -> Iterator[FieldError]:
     """Faults of a certificate that cannot sign others, by the rules of SPIFFE."""
     try:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value

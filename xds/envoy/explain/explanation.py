@@ -14,11 +14,11 @@ from mesh.policy.values import Item
 from mesh.registry import POLICY_KINDS
 from mesh.resource import Resource, ResourceKey
 from mesh.view import Change, View
-from xds.envoy.explain.causes import Needed, Part, Probe, needed, ordered_parts
+from xds.envoy.explain.causes import Needed, Part, Probe, find_needed, ordered_parts
 from xds.envoy.explain.dependencies import explain
 from xds.envoy.explain.json_diff import diff
 from xds.envoy.explain.json_paths import ABSENT, Path
-from xds.envoy.explain.unused_policies import PassedOver, unused, verdicts
+from xds.envoy.explain.unused_policies import PassedOver, find_unused, verdicts
 from xds.envoy.limits import CANDIDATES_MAX, COMMITS_TRIED_MAX, PASSED_OVER_MAX
 
 PATHS_SHOWN_MAX = 20
@@ -74,10 +74,13 @@ def why(view: View, probe: Probe, proxy: Proxy, past: Iterable[Undone], *, shado
     found = explain(probe.engine, probe.plan, probe.type_url, probe.name)
     assert found is not None, "the resource exists"
     policies = _policy_causes(view, probe, [policy for policy, _ in decided.chosen])
-    others = needed(probe.without, probe.value, _others(view, found.keys, found.index_keys))
+    others = find_needed(probe.without, probe.value, _others(view, found.keys, found.index_keys))
     parts = (*reversed(policies.parts), *others.parts)
     causes = tuple(_cause(view, probe, key, parts) for key in dict.fromkeys(part.key for part in parts))
-    passed = (*unused(view, probe, proxy, decided.chosen, policies.parts)[:PASSED_OVER_MAX], *decided.passed)
+    passed = (
+        *find_unused(view, probe, proxy, decided.chosen, policies.parts)[:PASSED_OVER_MAX],
+        *decided.passed,
+    )
     used = {part.key for part in policies.parts}
     return Why(
         probe.path,
@@ -100,7 +103,7 @@ def _policy_causes(view: View, probe: Probe, selected: Sequence[Item]) -> Needed
         for policy in view.list(kind, mesh)
         if policy.key not in mine
     ]
-    return needed(probe.without, probe.value, parts + ordered_parts(view, selected), probe.causes_max)
+    return find_needed(probe.without, probe.value, parts + ordered_parts(view, selected), probe.causes_max)
 
 
 def _others(view: View, keys: Iterable[tuple[str, str, str]], index_keys: Iterable[Any]) -> list[Part]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.resource import ResourceKey
 from tests.support.xds.envoy.explained import API, TO_API, TO_MESH, causes, explained, reasons, timeout, world
 from tests.support.xds.envoy.worlds import mesh_service, policy, resource
-from xds.envoy.explain.answer import Undone
+from xds.envoy.explain.explanation import Undone
 from xds.envoy.explain.json_paths import ABSENT
 from xds.types import CLUSTER, ENDPOINT, LISTENER
 

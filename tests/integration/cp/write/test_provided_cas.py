@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from chaos.stored_resources import unvalidated, view_of
-from cp.pki.certificates.x509 import Authority, new_authority
-from cp.write.provided_authorities import authority_faults
+from cp.pki.certificates.x509 import Ca, new_ca
+from cp.write.provided_cas import ca_errors
 from tests.support.cp.worker import Api
 
 NOW_S = 1_700_000_000.0
-CA = new_authority("ca", NOW_S, 1e9, key_type="ecdsa")
-OTHER = new_authority("other", NOW_S, 1e9, key_type="ecdsa")
-LEAF = Authority(CA).issue(NOW_S, 1e6, uris=["spiffe://m/a"]).pair
+CA = new_ca("ca", NOW_S, 1e9, key_type="ecdsa")
+OTHER = new_ca("other", NOW_S, 1e9, key_type="ecdsa")
+LEAF = Ca(CA).issue(NOW_S, 1e6, uris=["spiffe://m/a"]).pair
 BACKEND = "mtls.backends[0].conf"
 
 
@@ -34,7 +34,7 @@ def mesh(cert: Any, key: Any, **mtls: Any) -> dict[str, Any]:
 
 def fields(cert: Any, key: Any, **mtls: Any) -> set[str]:
     view = view_of([{"type": "Mesh", "name": "m"}, secret("cert", CA.certificate), secret("key", CA.key)])
-    return {error.field for error in authority_faults(unvalidated(mesh(cert, key, **mtls)), view)}
+    return {error.field for error in ca_errors(unvalidated(mesh(cert, key, **mtls)), view)}
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ Inspect = Callable[[ResourceKey, str, Mapping[str, str]], Awaitable[bytes]]
 proxy_requests.ASPECTS), and the query. Raises CannotInspect."""
 
 
-async def answer_requests(
+async def serve_requests(
     method: str,
     inspect: Inspect,
     read: Callable[[], Awaitable[bytes | None]],
@@ -43,7 +43,7 @@ async def answer_requests(
 
     async def respond(request: Any) -> None:
         try:
-            response = await answer_to(method, request, inspect)
+            response = await respond_to(method, request, inspect)
             async with writing:
                 await write(response)
         finally:
@@ -74,7 +74,7 @@ async def answer_requests(
         await asyncio.gather(*responses, return_exceptions=True)
 
 
-async def answer_to(method: str, request: Any, inspect: Inspect) -> bytes:
+async def respond_to(method: str, request: Any, inspect: Inspect) -> bytes:
     """The response to one request: the result, or the reason why there is none."""
     aspect, path = BY_METHOD[method], _PATHS[method]
     key = ResourceKey(request.resource_type, request.resource_mesh, request.resource_name)

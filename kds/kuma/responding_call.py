@@ -1,4 +1,4 @@
-"""Runs an AnsweringSession over one call: requests and changes of the view in, responses out.
+"""Runs an RespondingSession over one call: requests and changes of the view in, responses out.
 
 Changes that arrive while the peer reads slowly are united, and the session compares once.
 """
@@ -9,7 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 
-from kds.kuma.answering import AnsweringSession, Send
+from kds.kuma.responding import RespondingSession, Send
 from kds.kuma.steps import in_slices
 from kds.port import LiveViews
 from mesh.tasks.concurrency import race
@@ -19,8 +19,8 @@ Read = Callable[[], Awaitable[bytes | None]]
 Write = Callable[[bytes], Awaitable[None]]
 
 
-async def answer(
-    session: AnsweringSession,
+async def serve_call(
+    session: RespondingSession,
     live: LiveViews,
     read: Read,
     write: Write,

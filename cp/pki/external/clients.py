@@ -16,15 +16,15 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from cp.pki.certificates.authorities import REQUEST_TIMEOUT, External, external_of
+from cp.pki.certificates.ca_backends import REQUEST_TIMEOUT, External, external_of
 from cp.pki.certificates.signing import NotSigned, Order, Remote
 from cp.pki.certificates.x509 import Leaf, new_key
-from cp.pki.external.acmpca import AcmPcaAuthority
-from cp.pki.external.chains import roots_of, signing_request, verified
-from cp.pki.external.command import CommandAuthority
-from cp.pki.external.interface import ExternalAuthority, ExternalError
+from cp.pki.external.acmpca import AcmPcaCa
+from cp.pki.external.chains import roots_of, signing_request, verify_chain
+from cp.pki.external.command import CommandCa
+from cp.pki.external.interface import ExternalCa, ExternalError
 from cp.pki.external.throttle import IN_FLIGHT_MAX, PAUSE_S_MIN, Throttle
-from cp.pki.external.vault import VaultAuthority
+from cp.pki.external.vault import VaultCa
 from cp.runtime.reconciliation.reconciler import RetryLater
 from cp.runtime.settings.external_services import external_backends, why_unusable
 from cp.runtime.settings.schema import AuthoritySettings, Config
@@ -39,21 +39,21 @@ log = logging.getLogger(__name__)
 QUEUED_S_MAX = 10.0
 
 
-def open_authority(settings: AuthoritySettings) -> ExternalAuthority:
+def open_ca(settings: AuthoritySettings) -> ExternalCa:
     """The client for an entry of the settings. It connects when it is used."""
     if settings.vault is not None:
-        return VaultAuthority(settings.vault)
+        return VaultCa(settings.vault)
     if settings.acmpca is not None:
-        return AcmPcaAuthority(settings.acmpca)
-    return CommandAuthority(settings.command)
+        return AcmPcaCa(settings.acmpca)
+    return CommandCa(settings.command)
 
 
-class ExternalAuthorities:
+class ExternalCas:
     """Used on the loop; `close` when the worker stops."""
 
     def __init__(self, config: Config, registry: CollectorRegistry) -> None:
         self._config = config
-        self._clients = {each.name: open_authority(each) for each in config.external_authorities}
+        self._clients = {each.name: open_ca(each) for each in config.external_authorities}
         self._lanes: dict[tuple[str, str], tuple[Throttle, asyncio.Semaphore]] = {}
         self._requests = Counter(
             "external_authority_requests",
@@ -77,7 +77,7 @@ class ExternalAuthorities:
         request = signing_request(key, order.uris)
         async with self._request(remote.external, order.mesh) as authority:
             answer = await authority.sign(order.mesh, request, round(order.lifetime_s))
-            leaf = verified(answer, key, order.uris, remote.roots, time.time() - order.offset_s)
+            leaf = verify_chain(answer, key, order.uris, remote.roots, time.time() - order.offset_s)
         await asyncio.sleep(max(leaf.not_before_s - time.time() + order.offset_s, 0))
         return leaf
 
@@ -119,7 +119,7 @@ class ExternalAuthorities:
         return [{"type": "Secret", "mesh": mesh, "name": name, "data": base64.b64encode(roots).decode()}]
 
     @asynccontextmanager
-    async def _request(self, external: External, mesh: str) -> AsyncIterator[ExternalAuthority]:
+    async def _request(self, external: External, mesh: str) -> AsyncIterator[ExternalCa]:
         """Wait for the turn of one request, and record its result. Raises NotSigned."""
         clock, name = asyncio.get_running_loop().time, external.name
         throttle, slots = self._lane(name, mesh)
