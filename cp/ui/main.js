@@ -29,13 +29,13 @@ function page() {
 
 function content(mesh) {
   const name = route.view;
-  if (!VIEWS.has(name)) return notice("warning", "This address does not exist.");
+  if (!VIEWS.has(name)) return notice("warning", "Page not found.");
   const module = cached(`module ${name}`, 0, () => import(`./views/${name}.js`));
   try {
     return loaded(mesh, (data) => loaded(module, ({ view }) => view(data)));
   } catch (error) {
     reportError(error); // the frame must stay usable, to leave this view
-    return notice("error", `This view failed: ${error.message}`);
+    return notice("error", `Failed to load this view: ${error.message}`);
   }
 }
 

@@ -52,7 +52,7 @@ export async function request(path, params = {}, options = {}) {
   /** @type {RequestInit} */
   const all = { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS), ...options, headers };
   const response = await fetch(apiUrl + path + queryString(params), all).catch(() => {
-    throw new ApiError(0, { title: "The control plane does not answer" });
+    throw new ApiError(0, { title: "The control plane is not responding" });
   });
   if (response.ok) return response;
   const body = await response.json().catch(() => ({ title: `Status ${response.status}` }));

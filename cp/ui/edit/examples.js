@@ -3,25 +3,25 @@ import { call } from "../core/api.js";
 import { toYaml } from "../core/format.js";
 
 const EXAMPLES = {
-  "A timeout": ({ to }) => ["MeshTimeout", to({ default: { http: { requestTimeout: "5s" } } })],
+  Timeout: ({ to }) => ["MeshTimeout", to({ default: { http: { requestTimeout: "5s" } } })],
   Retries: ({ to }) => ["MeshRetry", to({ default: { http: { numRetries: 3 } } })],
-  "A circuit breaker": ({ to }) => ["MeshCircuitBreaker", to({ default: { connectionLimits: { maxRequests: 100 } } })],
-  "A split of traffic": ({ to, service, port }) => {
+  "Circuit breaker": ({ to }) => ["MeshCircuitBreaker", to({ default: { connectionLimits: { maxRequests: 100 } } })],
+  "Traffic split": ({ to, service, port }) => {
     const backend = (name, weight) => ({ kind: "MeshService", name, ...(port && { port }), weight });
     const backendRefs = [backend(service, 90), backend(`${service}-v2`, 10)];
     const rule = { matches: [{ path: { type: "PathPrefix", value: "/" } }], default: { backendRefs } };
     return ["MeshHTTPRoute", to({ rules: [rule] })];
   },
-  "A permission": ({ inbound, mesh }) => {
+  "Traffic permission": ({ inbound, mesh }) => {
     const allow = [{ spiffeID: { type: "Exact", value: `spiffe://${mesh}/web` } }];
     return ["MeshTrafficPermission", inbound({ allow })];
   },
-  "A rate limit": (
+  "Rate limit": (
     { inbound },
   ) => ["MeshRateLimit", inbound({ local: { http: { requestRate: { num: 100, interval: "1s" } } } })],
 };
 
-const SUGGESTED = "Permissions that fit the traffic";
+const SUGGESTED = "Permissions from observed traffic";
 
 export const EXAMPLE_TITLES = [...Object.keys(EXAMPLES), SUGGESTED];
 

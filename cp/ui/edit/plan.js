@@ -39,10 +39,13 @@ export function planDetails(plan) {
   return [
     fields,
     plan.withoutIdentityTotal > 0 && withoutIdentity(plan),
-    h("h3", endedCallsTotal ? `${count(endedCallsTotal, "call")} would end` : "No call that was seen would end"),
+    h(
+      "h3",
+      endedCallsTotal ? `${count(endedCallsTotal, "call")} would be blocked` : "No observed calls would be blocked",
+    ),
     endedCalls.map((each) => notice("error", each.message)),
     endedCallsReason && empty(`Not all calls were checked: ${endedCallsReason}.`),
-    h("h3", `${count(proxiesTotal, "proxy", "proxies")} would get another configuration`),
+    h("h3", `${count(proxiesTotal, "proxy", "proxies")} would be reconfigured`),
     proxies.slice(0, PROXIES_SHOWN).map(proxyChange),
     others.length > 0 && h("details", h("summary", `${others.length} more`), others.map(proxyChange)),
     proxiesReason && empty(proxiesReason),
@@ -51,7 +54,7 @@ export function planDetails(plan) {
 
 function withoutIdentity({ withoutIdentity: proxies, withoutIdentityTotal: total }) {
   const reasons = proxies.slice(0, PROXIES_SHOWN).map(({ name, reason }) => h("p", `${name}: ${reason}`));
-  return notice("warning", h("strong", `${count(total, "proxy", "proxies")} would be without identity`), reasons);
+  return notice("warning", h("strong", `${count(total, "proxy", "proxies")} would have no identity`), reasons);
 }
 
 function proxyChange(proxy) {
@@ -82,7 +85,7 @@ export function applyForm(plan, done, suggestedReason = "") {
   const oninput = ({ target }) => (state.reason = target.value);
   const field = h("input", {
     "aria-label": "Reason",
-    placeholder: "Why? It is kept in the timeline",
+    placeholder: "Reason (recorded in the timeline)",
     value: state.reason,
     oninput,
   });

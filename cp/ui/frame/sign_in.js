@@ -28,7 +28,8 @@ export function signInForm() {
     h("h1", "Sign in"),
     session.linkError && notice("error", session.linkError),
     session.token && notice("error", session.refusal),
-    !isSecureContext && notice("warning", "This connection has no TLS: others on the network can read the token."),
+    !isSecureContext &&
+      notice("warning", "This connection is not encrypted. Others on the network can read the token."),
     document.body.dataset.login === "oidc" && provider(local("login")),
     h("label", "User token", h("input", field)),
     h("div.actions", h("button.button.primary", "Sign in"), button(() => useToken(null), "Continue without a token")),

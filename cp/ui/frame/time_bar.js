@@ -22,7 +22,7 @@ export function timeBar(mesh) {
       linkButton(href("timeline", { from: at, at: null }), "Compare with now"),
       button(() => setParams({ at: null }), "Back to now"),
     ]
-    : badge(...(live.isConnected ? ["ok", "Live"] : ["error", "Not live: reconnecting"]));
+    : badge(...(live.isConnected ? ["ok", "Live"] : ["error", "Reconnecting…"]));
   return h(
     "footer.time-bar",
     { class: at && "past" },
@@ -48,7 +48,7 @@ function slider({ firstIndex, lastIndex }, text) {
     min: firstIndex,
     max,
     value: route.params.at ?? max,
-    "aria-label": "Moment",
+    "aria-label": "Point in time",
     "aria-valuetext": text,
     // Browsers limit how often the address may change, so it is only written at the end of a drag.
     oninput: (event) => (route.params.at = indexOf(event)),

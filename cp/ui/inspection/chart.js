@@ -39,7 +39,7 @@ function chart(mesh, { start, stepSeconds, length }, edges) {
     h(
       "div.axis",
       muted(relative(steps[0].time)),
-      muted(`busiest minute ${perSecond(peak)} · ◆ a change`),
+      muted(`peak ${perSecond(peak)} · ◆ configuration change`),
       muted("now"),
     ),
   ];

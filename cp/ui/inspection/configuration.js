@@ -45,7 +45,7 @@ function valueList(proxy, values) {
   const line = (each) => explained(each.id, each, () => explanation(proxy, each));
   const resources = Map.groupBy(found.slice(0, VALUES_MAX), (each) => each.title);
   const number = count(found.length, "value") +
-    (found.length > VALUES_MAX ? `, the first ${VALUES_MAX} are shown` : "");
+    (found.length > VALUES_MAX ? `, showing the first ${VALUES_MAX}` : "");
   return [
     h("div.toolbar", filterField("values", "Filter, e.g. backend timeout"), muted(number)),
     [...resources].map(([title, own]) => h("div.values.wide", { key: title }, h("h3", title), own.map(line))),
@@ -60,7 +60,7 @@ function explanation(proxy, { type, resource, steps }) {
     return h("p", `From ${each.type} `, resourceLink(each), ` ${each.rules.join(", ")}; without it: `, without, author);
   };
   return loaded(read(`${proxyPath(proxy)}/_explain`, { type, resource, path: pointer }), ({ from, passedOver }) => [
-    from.length ? from.map(cause) : h("p", "A default: no resource sets it."),
+    from.length ? from.map(cause) : h("p", "Default value. No resource sets it."),
     passedOver.map((each) => h("p.muted", `Not from ${each.type} `, resourceLink(each), `: ${each.reason}`)),
   ]);
 }
@@ -71,6 +71,6 @@ function differences(...responses) {
     .map((path) => ({ path, before: then.get(path), after: now.get(path) }))
     .filter(({ before, after }) => JSON.stringify(before) !== JSON.stringify(after))
     .map((each) => ({ ...each, op: !then.has(each.path) ? "add" : now.has(each.path) ? "replace" : "remove" }));
-  if (!changes.length) return empty("Nothing differs.");
+  if (!changes.length) return empty("No differences.");
   return [muted(count(changes.length, "difference")), fieldChanges(changes.slice(0, VALUES_MAX))];
 }

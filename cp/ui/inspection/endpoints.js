@@ -24,14 +24,14 @@ export function endpointTable(sender, service, receivers) {
         value: (row) => row.health,
         cell: (row) => badge(row.health === "healthy" ? "ok" : "error", row.health),
       },
-      "Share now": {
+      "Current share": {
         value: (row) => row.recent,
         cell: (row) => (all ? percent(row.recent, all) : muted("–")),
         isNumber: true,
       },
-      "Errors so far": { value: (row) => row.rq_error, isNumber: true },
+      "Total errors": { value: (row) => row.rq_error, isNumber: true },
     };
-    return table("endpoints", rows, columns, { none: `${sender.name} knows no endpoint of it.` });
+    return table("endpoints", rows, columns, { none: `${sender.name} has no endpoints for this service.` });
   };
   return unavailable(sender, "VIEW_CLUSTERS") || loaded(cached(`${path} ${service}`, every(POLL_S), load), draw);
 }

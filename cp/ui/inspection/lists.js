@@ -26,7 +26,7 @@ export function rateText({ rate, active, isTcp }) {
 }
 
 export function latencyText({ latencyMs }) {
-  const title = "Known for HTTP traffic if the setting traffic.latency is on";
+  const title = "Available for HTTP traffic when traffic.latency is enabled";
   return latencyMs === null ? h("span.muted", { title }, "–") : `${short(latencyMs)} ms`;
 }
 
@@ -57,7 +57,7 @@ export function proxyTable(proxies, options) {
     Address: (proxy) => proxy.address,
     Version: { value: versionOf, cell: (proxy) => marked(versionOf(proxy)) },
     Since: timeColumn((proxy) => proxy.since),
-    "Certificate ends": timeColumn((proxy) => proxy.certificateExpires),
+    "Certificate expires": timeColumn((proxy) => proxy.certificateExpires),
   };
   return table("proxies", worstFirst(proxies), columns, {
     none: "No proxies.",

@@ -14,10 +14,10 @@ const INBOUND = /^(localhost_|self_inbound|inbound_)/;
 
 /** Why the admin interface of a proxy cannot be shown, or nothing if it can. */
 export function unavailable(proxy, right) {
-  if (route.params.at) return empty("Envoy only tells its present state. Return to the present to see it.");
+  if (route.params.at) return empty("Envoy reports only its current state. Go back to now to see it.");
   if (!proxy.since) return empty(`${proxy.name} has never connected, so the address of its Envoy is unknown.`);
-  if (proxy.status === "offline") return empty(`${proxy.name} is disconnected, so its Envoy is not asked.`);
-  return !may(right) && empty(`This needs the right ${right}.`);
+  if (proxy.status === "offline") return empty(`${proxy.name} is disconnected, so its Envoy cannot be queried.`);
+  return !may(right) && empty(`This requires the ${right} right.`);
 }
 
 /** `draw({now, first})` with two lists of diagnostics: the latest, and the first since the view was opened. */
@@ -51,7 +51,7 @@ export function failureReasons(proxy, service) {
     const found = now.filter(isWanted);
     const item = ({ counter, count, cluster, detail }) => {
       const isRising = count > (first.find((each) => each.counter === counter)?.count ?? 0);
-      const reason = !service && cluster ? `towards the application, ${detail}` : detail;
+      const reason = !service && cluster ? `to the application, ${detail}` : detail;
       return h(
         "p",
         { title: counter },
@@ -61,7 +61,7 @@ export function failureReasons(proxy, service) {
         isRising && badge("error", "rising"),
       );
     };
-    return found.length ? found.map(item) : empty("No failure since its Envoy started.");
+    return found.length ? found.map(item) : empty("No failures since Envoy started.");
   };
   return h("div", h("h3", service ? "Sent by " : "Received by ", resourceLink(proxy)), withDiagnostics(proxy, list));
 }

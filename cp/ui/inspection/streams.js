@@ -26,8 +26,8 @@ export function streamTables(streams = []) {
   };
   const byType = types.filter(([, counts]) => counts).map(([name, counts]) => ({ name, ...counts }));
   return [
-    table("streams", rows, { ...columns, ...counters }, { none: "It has never connected." }),
-    byType.length > 0 && table("types", byType, { "Newest stream": (row) => row.name, ...counters }),
+    table("streams", rows, { ...columns, ...counters }, { none: "No connections yet." }),
+    byType.length > 0 && table("types", byType, { "Latest stream": (row) => row.name, ...counters }),
   ];
 }
 
@@ -46,6 +46,6 @@ export function rejectionLog(proxy) {
       const state = current.has(id) ? badge("error", "rejected") : badge("idle", "past");
       return h("div", h("p", state, ` ${typeName(type)} ${name} `, muted(ago(time))), h("pre.quote", message));
     };
-    return all.size ? [...all].map(item) : empty("Envoy has rejected nothing recently.");
+    return all.size ? [...all].map(item) : empty("Envoy has not rejected any configuration recently.");
   });
 }

@@ -48,7 +48,7 @@ export function yamlCard(path) {
 /** A long text, with a filter for its lines. name: of the file to save it in. */
 export function searchable(name, text) {
   const lines = text.trimEnd().split("\n").filter(matcher(route.params.lines ?? ""));
-  const number = count(lines.length, "line") + (lines.length > LINES_MAX ? `, the first ${LINES_MAX} are shown` : "");
+  const number = count(lines.length, "line") + (lines.length > LINES_MAX ? `, showing the first ${LINES_MAX}` : "");
   const save = h("div.actions", button(() => download(name, text), "Download"));
   return [
     h("div.toolbar", filterField("lines", "Text or regular expression"), muted(number), save),

@@ -23,7 +23,7 @@ export function explained(key, { path, value, origin }, explain) {
 }
 
 /** The values at a proxy. options: `params` of the API, `keep(section)`, and `none`, the text if there are none. */
-export function policyValues(proxy, { params = {}, keep = keepAll, none = "No policy applies." } = {}) {
+export function policyValues(proxy, { params = {}, keep = keepAll, none = "No policies apply." } = {}) {
   return loaded(read(`${proxyPath(proxy)}/_values`, params), ({ sections }) => {
     const kept = sections.filter(keep);
     return kept.length ? kept.map((each, n) => section(proxy.mesh, each, n)) : empty(none);
@@ -32,7 +32,7 @@ export function policyValues(proxy, { params = {}, keep = keepAll, none = "No po
 
 function section(mesh, { kind, scope, values }, position) {
   const line = (each, n) => {
-    const overrules = each.overruled.length > 0 && `, overrules ${each.overruled.length}`;
+    const overrules = each.overruled.length > 0 && `, overrides ${each.overruled.length}`;
     const origin = [joined(each.from.map(({ policy }) => policy)), overrules];
     return explained(`${kind} ${scope} ${position} ${n}`, { ...each, origin }, () => why(mesh, kind, each));
   };
@@ -54,7 +54,9 @@ function why(mesh, type, { from, overruled }) {
 /** Who may call a service, by the permissions at one of its proxies. */
 export function permissions(mesh, proxy) {
   const { mtls, resources = {} } = mesh.meshes.find((each) => each.name === mesh.name) ?? {};
-  if (!mtls && !resources.MeshIdentity) return empty("Everybody: the mesh has no mTLS, so permissions have no effect.");
+  if (!mtls && !resources.MeshIdentity) {
+    return empty("All clients. mTLS is disabled in this mesh, so permissions have no effect.");
+  }
   const type = "MeshTrafficPermission";
   const columns = {
     Caller: (row) => row.caller,
@@ -66,7 +68,12 @@ export function permissions(mesh, proxy) {
     table("permissions", sections.filter(({ kind }) => kind === type).flatMap(grants), columns, {
       none: `No ${type} selects it.`,
     }),
-    h("p.muted", "Callers with mTLS that no rule allows are denied. As in force at ", resourceLink(proxy), "."),
+    h(
+      "p.muted",
+      "mTLS clients are denied unless a rule allows them. Showing the rules in effect on ",
+      resourceLink(proxy),
+      ".",
+    ),
   ]);
 }
 

@@ -14,13 +14,13 @@ const LABELLED_CALLS_MAX = 20; // among more, only failing calls and the one und
 const ICONS = { gateway: "gateway", ingress: "gateway", egress: "gateway", external: "external", multizone: "map" };
 const LEGEND = { ok: "traffic", warning: "some errors", error: "failing", idle: "no traffic" };
 const CAPTIONS = {
-  "no-healthy-endpoint": "no healthy endpoint",
-  "configuration-rejected": "rejects configuration",
-  "clients-turned-away": "turns away clients",
+  "no-healthy-endpoint": "no healthy endpoints",
+  "configuration-rejected": "configuration rejected",
+  "clients-turned-away": "rejecting clients",
   "certificate-expired": "certificate expired",
-  "certificate-expiring": "certificate ends soon",
-  "calls-failing": "calls to it fail",
-  "calls-turned-away": "denies requests",
+  "certificate-expiring": "certificate expiring",
+  "calls-failing": "requests failing",
+  "calls-turned-away": "denying requests",
   "no-proxies": "no proxies",
 };
 
@@ -28,7 +28,9 @@ const CAPTIONS = {
 export function meshMap(mesh, traffic, options) {
   const { nodes, calls, total, callsTotal } = choose(mesh, traffic.calls, options);
   if (!nodes.length) {
-    return empty(mesh.services.length ? "No service matches." : "No services yet. Start a proxy with raftmesh dp run.");
+    return empty(
+      mesh.services.length ? "No matching services." : "No services yet. Start a proxy with raftmesh dp run.",
+    );
   }
   const { width, height, lanes, places, curves } = layout(nodes, calls, Math.min(innerWidth, WIDTH));
   const failing = Map.groupBy(callDiagnostics(mesh, traffic), ({ to }) => to.id);
@@ -66,7 +68,7 @@ function arrowHead(tone) {
 }
 
 function lane({ zone, y, height }, width) {
-  const title = h("text", { x: 20, y: y + 23 }, zone ? `zone ${zone}` : "outside the zones");
+  const title = h("text", { x: 20, y: y + 23 }, zone ? `zone ${zone}` : "outside any zone");
   const label = zone ? h("a", { href: hrefOf({ type: "Zone", name: zone }) }, title) : title;
   return h("g.lane", { key: zone }, h("rect", { y, width, height, rx: 10 }), label);
 }
@@ -74,8 +76,8 @@ function lane({ zone, y, height }, width) {
 function arrow(call, { path, label }) {
   const tone = healthOf(call);
   const lines = [call.isTcp && call.active ? `${call.active} open` : perSecond(call.rate)];
-  if (call.errorRate) lines.push(`${percent(call.errorRate, call.rate)} fail`);
-  else if (tone === "error") lines.push("no endpoint");
+  if (call.errorRate) lines.push(`${percent(call.errorRate, call.rate)} errors`);
+  else if (tone === "error") lines.push("no endpoints");
   else if (call.latencyMs !== null) lines.push(`${short(call.latencyMs)} ms`);
   const [width, height] = [14 + 6 * Math.max(...lines.map((line) => line.length)), 6 + 13 * lines.length];
   const text = h(

@@ -26,12 +26,12 @@ const ICONS = {
 
 /** Tone and words for the status of a proxy or service, the worst first. */
 export const STATUSES = {
-  refusing: ["error", "Turns away clients"],
-  rejecting: ["error", "Rejects config"],
+  refusing: ["error", "Rejecting clients"],
+  rejecting: ["error", "Config rejected"],
   offline: ["error", "Offline"],
   unready: ["error", "Not ready"],
   expired: ["error", "Certificate expired"],
-  failing: ["error", "Calls fail"],
+  failing: ["error", "Requests failing"],
   degraded: ["warning", "Degraded"],
   empty: ["warning", "No proxies"],
   online: ["ok", "Online"],

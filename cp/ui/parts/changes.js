@@ -50,7 +50,7 @@ export function commitList(commits, actions = (_commit) => null) {
     const head = h("header", h("p", byline(commit)), h("div.actions", actions(commit), undo));
     return h("li", { key: commit.index }, head, resultList(commit));
   };
-  return commits.length ? h("ol.commits", commits.map(item)) : empty("No such change is in the retained history.");
+  return commits.length ? h("ol.commits", commits.map(item)) : empty("No changes to show.");
 }
 
 /** The latest commits that match parameters of `GET /history/commits`. */

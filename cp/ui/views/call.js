@@ -39,15 +39,15 @@ export function view(mesh) {
   const reasons = [sender && failureReasons(sender, traffic.service), receiver && failureReasons(receiver)];
   const values = sender && traffic.isKnown && policyValues(sender, { params: destinationOf(mesh, to, edges[0]) });
   return [
-    heading(title, "Each attempt counts, also one that a retry made good.", senderMenu, receiverMenu),
+    heading(title, "Failed attempts are counted even if a retry succeeded.", senderMenu, receiverMenu),
     troubleList([...callDiagnostics(mesh, traffic).filter((each) => !each.call), ...troubles], mesh.name),
     columns(trafficCard(mesh, traffic, edges), changes(mesh, sums)),
     columns(
-      card("Why calls fail", sender || receiver ? reasons : empty("No proxy to ask.")),
-      sender && card("Where calls go", endpointTable(sender, traffic.service, proxiesOf(mesh, to))),
+      card("Failure reasons", sender || receiver ? reasons : empty("No proxies to query.")),
+      sender && card("Endpoints", endpointTable(sender, traffic.service, proxiesOf(mesh, to))),
     ),
-    values && card("Policies in force", values, muted("Open a value to see why")),
-    receiver && card(`Who may call ${to}`, permissions(mesh, receiver)),
+    values && card("Effective policies", values, muted("Expand a value to see its source")),
+    receiver && card(`Clients allowed to call ${to}`, permissions(mesh, receiver)),
   ];
 }
 
@@ -69,11 +69,11 @@ function destinationOf(mesh, name, edge) {
 /** The errors began within one load report, from errorsSince to errorsBy. Later changes are listed apart. */
 function changes(mesh, { errorsSince, errorsBy }) {
   const params = { mesh: mesh.name, automatic: false, size: 3 };
-  if (!errorsBy || mesh.isPast) return card("Latest changes", latestChanges(params));
+  if (!errorsBy || mesh.isPast) return card("Recent changes", latestChanges(params));
   const later = read("/history/commits", params).data?.items.filter(({ time }) => new Date(time) > new Date(errorsBy));
   return card(
     "Changes before the errors began",
     [latestChanges({ ...params, at: errorsBy }), later?.length > 0 && [h("h3", "Later changes"), commitList(later)]],
-    muted(`they began between ${clock(errorsSince)} and ${clock(errorsBy)}`),
+    muted(`errors began between ${clock(errorsSince)} and ${clock(errorsBy)}`),
   );
 }

@@ -20,9 +20,7 @@ export function view(mesh) {
   });
   const content = ({ warnings, plan }) => [
     warnings.map((warning) => notice("warning", warning)),
-    plan
-      ? [planDetails(plan), applyForm(plan, (index) => (state.appliedAt = index), title)]
-      : empty("Nothing differs."),
+    plan ? [planDetails(plan), applyForm(plan, (index) => (state.appliedAt = index), title)] : empty("No differences."),
   ];
   return [top, card("Plan", loaded(result, content), button(() => state.round++, "Plan again"))];
 }
@@ -32,12 +30,12 @@ function intent(mesh, /** @type {Record<string, string>} */ { undo, to, type, na
   if (undo) {
     return {
       title: `Undo change ${undo}`,
-      scope: "Its resources become as they were before it.",
+      scope: "Restores the affected resources to their previous state.",
       load: rollback({ undo }),
     };
   }
   if (to) {
-    const scope = "Proxies and secrets stay as they are.";
+    const scope = "Proxies and secrets are not affected.";
     return { title: `Roll back mesh ${mesh} to index ${to}`, scope, load: rollback({ to, mesh }) };
   }
   return {

@@ -11,8 +11,8 @@ const POLL_S = 2;
 
 export function view(mesh) {
   return [
-    heading("Cluster and zones", "The replicas that share the log, as the one that serves this page sees them."),
-    mesh.isPast && notice("info", "The state of replicas is not in the log, so they are shown as they are now."),
+    heading("Cluster and zones", "Raft members, as seen by the replica serving this page."),
+    mesh.isPast && notice("info", "Replica status has no history, so the current status is shown."),
     card("Replicas", loaded(poll("/cluster", {}, POLL_S), replicas)),
     card(config.mode === "global" ? "Zones" : "Link to Global", linkTable(mesh.links)),
     may("METADATA") && card("Checks", loaded(poll("/cluster/checks", {}, 10), checkTable)),
@@ -23,11 +23,11 @@ function replicas(cluster) {
   const voters = cluster.members.filter((each) => !["observer", "removed"].includes(each.role));
   const reachable = voters.filter((each) => each.connected).length;
   const spare = Math.max(reachable - Math.floor(voters.length / 2) - 1, 0);
-  const quorum = `Quorum: ${reachable} of ${count(voters.length, "voter")} reachable; ${spare || "no"} more may fail.`;
+  const quorum = `Quorum: ${reachable} of ${count(voters.length, "voter")} reachable; failure tolerance: ${spare}.`;
   return [
     cluster.hasQuorum
       ? notice(spare ? "ok" : "warning", quorum)
-      : notice("error", "No quorum: no write is possible. Proxies keep their configuration."),
+      : notice("error", "No quorum: writes are unavailable. Proxies keep their configuration."),
     [cluster.readOnlyReason, cluster.staleReason].map((reason) => reason && notice("warning", reason)),
     figures({
       Leader: cluster.leader || "none",
@@ -48,7 +48,7 @@ function replica({ id, address, role, connected }, cluster) {
   return h(
     "li",
     { key: id },
-    h("h3", icon("cluster"), id, badge(...state), id === cluster.id && muted("this one")),
+    h("h3", icon("cluster"), id, badge(...state), id === cluster.id && muted("this replica")),
     facts({ Address: address, Lag: lag }),
   );
 }
@@ -59,13 +59,13 @@ function linkTable(links) {
     Zone: { value: (link) => link.zone, cell: (link) => resourceLink({ type: "Zone", name: link.zone }) },
     Status: { value: (link) => state(link)[1], cell: (link) => badge(...state(link)) },
     Since: timeColumn((link) => link.since),
-    "Version of the peer": (link) => link.peerVersion,
+    "Peer version": (link) => link.peerVersion,
     Lag: {
       value: (link) => link.lagEvents,
       cell: (link) => link.connected && count(link.lagEvents, "event"),
       isNumber: true,
     },
-    "Not copied": { value: (link) => link.withheld + link.refused, isNumber: true },
+    "Not synced": { value: (link) => link.withheld + link.refused, isNumber: true },
     "Last error": (link) => link.lastError,
   };
   return table("zones", links, columns, {

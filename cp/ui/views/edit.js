@@ -27,7 +27,7 @@ export function view(mesh) {
   const draftOf = (all) => cached(`draft ${key} ${discarded}`, 0, () => unsaved.get(key) ?? newDraft(key, mesh, all));
   return [
     heading(name ? `Edit ${type} ${name}` : "Editor", "Nothing is written until you apply the plan."),
-    mesh.isPast && notice("info", "The editor always works on the present state."),
+    mesh.isPast && notice("info", "The editor always uses the current state."),
     loaded(kinds(), (all) => loaded(draftOf(all), (draft) => workspace(mesh, all, draft))),
   ];
 }
@@ -61,7 +61,7 @@ function workspace(mesh, all, draft) {
       h("kbd", "Ctrl"),
       " ",
       h("kbd", "Space"),
-      " lists what fits at the cursor. Separate resources with ---.",
+      " shows completions. Separate resources with ---.",
     ),
   ];
   return columns(
@@ -112,7 +112,7 @@ function planCard(draft, plan, faults, isCurrent) {
     unsaved.delete(draft.key);
   };
   const conflict = plan.error?.status === 412 &&
-    empty("Somebody changed it meanwhile. Plan again to see what you would overwrite.");
+    empty("The resource was modified in the meantime. Plan again to see what you would overwrite.");
   const details = h(
     "div.plan",
     { "aria-busy": !isCurrent },

@@ -13,12 +13,12 @@ export function view(mesh) {
   const focus = ({ name, zone }) => `${name} ${zone}`.toLowerCase().includes(part);
   const calls = traffic.calls.filter(({ from, to }) => focus(from) || focus(to));
   return [
-    heading("Map", "Who calls whom, as the proxies report it. Open a service or a call for all about it."),
+    heading("Map", "Service traffic as reported by the proxies. Select a service or a call for details."),
     card(
       "Services",
       meshMap(mesh, traffic, { focus, limit: SERVICES_MAX }),
       filterField("focus", "Focus on a service or zone"),
     ),
-    card("Calls", callTable("calls", calls, "No call was seen in the last hour.")),
+    card("Calls", callTable("calls", calls, "No calls in the last hour.")),
   ];
 }

@@ -50,7 +50,7 @@ export function view(mesh) {
     card("Map", meshMap(mesh, traffic, { limit: MAP_SERVICES_MAX }), linkButton(href("map"), "All traffic")),
     columns(
       card(
-        "Latest changes",
+        "Recent changes",
         latestChanges({ mesh: mesh.name, automatic: false, size: 4 }),
         linkButton(href("timeline"), "All changes"),
       ),
@@ -68,7 +68,7 @@ export function view(mesh) {
 function verdict(mesh, traffic, severity, number) {
   const isOutdated = !live.isConnected && !mesh.isPast;
   const isKnown = traffic.isKnown && mesh.isChecked && !isOutdated;
-  const allClear = isKnown ? ["ok", "Nothing is broken"] : ["info", "Checking…"];
+  const allClear = isKnown ? ["ok", "No problems detected"] : ["info", "Checking…"];
   const [tone, title] = number ? [severity, count(number, "problem")] : allClear;
   const { rate, errorRate } = total(traffic.calls.filter((call) => !call.isTcp));
   const monitored = mesh.services.filter((each) => each.status !== "unknown");
@@ -112,7 +112,7 @@ function clusterTroubles() {
   const failed = checks.filter(({ name, status }) => status !== "ok" && (name === "certificates" || name === "disk"));
   return [
     !cluster.hasQuorum &&
-    trouble("error", "no-quorum", cluster.id, "has no quorum: no write is possible", "start more voters"),
+    trouble("error", "no-quorum", cluster.id, "has no quorum: writes are unavailable", "start more voters"),
     ...lost.map(({ id }) =>
       trouble("warning", "replica-lost", id, "is not reachable", "check its process and the network")
     ),
@@ -130,9 +130,9 @@ function certificates(mesh) {
     "dl.facts",
     next.map((proxy) => h("div", h("dt", resourceLink(proxy)), h("dd", ago(proxy.certificateExpires)))),
   );
-  const all = linkButton(href("proxies", { "proxies.sort": "Certificate ends" }), "All certificates");
+  const all = linkButton(href("proxies", { "proxies.sort": "Certificate expires" }), "All certificates");
   return card(
-    "Certificates that end next",
+    "Certificates expiring soon",
     next.length ? list : empty("No proxy has a certificate."),
     next.length > 0 && all,
   );

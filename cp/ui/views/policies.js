@@ -12,7 +12,7 @@ const COLUMNS = {
 };
 
 export function view(mesh) {
-  const about = "Within a kind, precedence 1 is the highest. A call or a proxy shows which value wins.";
+  const about = "Within each kind, precedence 1 is the highest. Open a call or a proxy to see the effective values.";
   return [
     heading("Policies", about, may("WRITE") && linkButton(href("edit"), "New policy")),
     card("All policies", inventory("policies", mesh, (row) => row.precedence, COLUMNS)),

@@ -6,7 +6,7 @@ export function view(mesh) {
   return [
     heading(
       "Proxies",
-      "Sidecars, gateways and zone proxies, the broken ones first. Versions that differ from most are marked.",
+      "Sidecars, gateways and zone proxies, unhealthy ones first. Versions that differ from the majority are highlighted.",
     ),
     card("All proxies", proxyTable(mesh.proxies, { hint: "Name, address, tag=value, status:offline" })),
   ];

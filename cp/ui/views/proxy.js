@@ -35,7 +35,7 @@ import { latestChanges } from "../parts/changes.js";
 import { table } from "../parts/table.js";
 import { troubleList } from "../parts/troubles.js";
 
-const DIRECTIONS = { inbound: "Calls that it gets", outbound: "Calls that it makes", proxy: "The whole proxy" };
+const DIRECTIONS = { inbound: "Inbound traffic", outbound: "Outbound traffic", proxy: "Proxy-wide" };
 
 export function view(mesh) {
   const { type = "Dataplane", name } = route.params;
@@ -43,7 +43,7 @@ export function view(mesh) {
   if (!proxy) {
     return [
       heading(name, type),
-      notice("warning", "It does not exist at this moment."),
+      notice("warning", "This proxy does not exist at the selected time."),
       card("Changes", latestChanges({ type, name })),
     ];
   }
@@ -67,9 +67,9 @@ export function view(mesh) {
         card("Rejected configuration", rejectionLog(proxy)),
         card("xDS streams", withOverview(proxy, (_, insight) => streamTables(insight.subscriptions))),
       ],
-      Statistics: adminTab(proxy, "stats", "VIEW_STATS", "Envoy's statistics"),
-      Clusters: adminTab(proxy, "clusters", "VIEW_CLUSTERS", "Envoy's clusters"),
-      Dump: adminTab(proxy, "xds", "VIEW_CONFIG_DUMP", "The configuration that Envoy runs"),
+      Statistics: adminTab(proxy, "stats", "VIEW_STATS", "Envoy statistics"),
+      Clusters: adminTab(proxy, "clusters", "VIEW_CLUSTERS", "Envoy clusters"),
+      Dump: adminTab(proxy, "xds", "VIEW_CONFIG_DUMP", "Envoy config dump"),
       YAML: () => columns(yamlCard(proxyPath(proxy)), card("Changes", latestChanges({ type, mesh: proxy.mesh, name }))),
     }),
   ];
@@ -108,7 +108,7 @@ function status(mesh, proxy, /** @type {any} */ { networking = {}, availableServ
 }
 
 function certificate({ certificateIssued, certificateExpires }, mtls) {
-  if (!certificateExpires) return empty("It has no certificate of a mesh.");
+  if (!certificateExpires) return empty("This proxy has no mesh certificate.");
   const when = (time) => [ago(time), muted(` · ${clock(time)}`)];
   return facts({
     Expires: when(certificateExpires),
@@ -138,8 +138,8 @@ function outbounds(proxy, service, { outbound = [], transparentProxying }) {
   const nameOf = (each) => each.backendRef?.name ?? each.tags?.["kuma.io/service"];
   const callOf = (to) => link(href("call", { from: service?.name, to, sender: proxy.name }), to);
   const redirected = [
-    "Its traffic is redirected. ",
-    proxy.calls.length > 0 && ["It reaches ", joined(proxy.calls.map(callOf))],
+    "Transparent proxying is enabled. ",
+    proxy.calls.length > 0 && ["Reachable services: ", joined(proxy.calls.map(callOf))],
   ];
   const columns = {
     Destination: {

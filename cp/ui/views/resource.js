@@ -31,7 +31,7 @@ function page(mesh, kind, name) {
   const hasLabel = (proxy) => proxy.tags.includes(`kuma.io/workload=${name}`);
   return [
     heading(name, [type, description && ` · ${description}`], isWritable && writes),
-    (kind.policy || type === "MeshService") && card("Proxies that it selects", selected(mesh, path)),
+    (kind.policy || type === "MeshService") && card("Selected proxies", selected(mesh, path)),
     type === "Workload" && card("Proxies", proxyTable(mesh.proxies.filter(hasLabel))),
     type === "MeshGateway" && gateway(mesh, path),
     columns(type.endsWith("Secret") ? secret(path) : yamlCard(path), card("Changes", changes)),
@@ -52,7 +52,8 @@ function selected(mesh, path) {
   const result = cached(`selected ${path}`, route.params.at ?? live.changeIndex, loadAll);
   return loaded(
     result,
-    (items) => proxyTable(proxiesNamed(mesh, items), { none: "It selects no proxy, so it has no effect." }),
+    (items) =>
+      proxyTable(proxiesNamed(mesh, items), { none: "This resource selects no proxies, so it has no effect." }),
   );
 }
 
@@ -61,12 +62,12 @@ function gateway(mesh, path) {
     table("listeners", conf?.listeners ?? [], {
       Port: (each) => each.port,
       Protocol: (each) => each.protocol,
-      "Host name": (each) => each.hostname ?? "*",
+      "Hostname": (each) => each.hostname ?? "*",
     });
   const served = ({ items }) => {
     const proxies = proxiesNamed(mesh, items.map((each) => each.dataplane));
     const routes = proxies[0] &&
-      policyValues(proxies[0], { keep: ({ kind }) => kind.endsWith("Route"), none: "No route." });
+      policyValues(proxies[0], { keep: ({ kind }) => kind.endsWith("Route"), none: "No routes." });
     return [routes && card("Routes", routes), card("Proxies", proxyTable(proxies))];
   };
   return [card("Listeners", loaded(read(path), listeners)), loaded(read(`${path}/dataplanes`), served)];

@@ -6,7 +6,7 @@ const COLUMNS = { Scope: (row) => (row.mesh ? "mesh" : "global"), Zone: (row) =>
 
 export function view(mesh) {
   return [
-    heading("Resources", "All that you may read in this mesh and outside any mesh, except proxies."),
+    heading("Resources", "All resources that you can read in this mesh and at global scope, except proxies."),
     card("All resources", inventory("resources", mesh, () => true, COLUMNS)),
   ];
 }

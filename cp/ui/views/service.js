@@ -43,18 +43,18 @@ export function view(mesh) {
   const isInbound = (section) => section.direction === "inbound";
   return [
     heading([name, " ", parts[0] && statusBadge(parts[0])], [parts[0]?.role, zones && ` in zone ${zones}`]),
-    !parts.length && notice("warning", `Mesh ${mesh.name} has no service of this name at this moment.`),
+    !parts.length && notice("warning", `Mesh ${mesh.name} has no service with this name at the selected time.`),
     troubleList([...ofCalls, ...parts.flatMap((each) => each.troubles)], mesh.name),
     card(
-      "Neighbours",
+      "Service map",
       meshMap(mesh, { ...traffic, notes: [] }, { focus: (node) => node.name === name, limit: NEIGHBOURS_MAX }),
     ),
     columns(
       h(
         "div.view",
-        card("Who calls it", callTable("callers", incoming, "No call from the mesh was seen in the last hour.")),
-        card("What it calls", callTable("callees", outgoing, "No call was seen in the last hour.")),
-        proxies[0] && card("Who may call it", permissions(mesh, proxies[0])),
+        card("Inbound calls", callTable("callers", incoming, "No calls from the mesh in the last hour.")),
+        card("Outbound calls", callTable("callees", outgoing, "No calls in the last hour.")),
+        proxies[0] && card("Allowed clients", permissions(mesh, proxies[0])),
       ),
       h(
         "div.view",
@@ -66,7 +66,7 @@ export function view(mesh) {
     proxies[0] && card("Proxies", proxyTable(proxies)),
     proxies[0] &&
     card(
-      "Policies for the calls that it gets",
+      "Inbound policies",
       policyValues(proxies[0], { keep: isInbound }),
       muted(`at ${proxies[0].name}`),
     ),
@@ -84,25 +84,25 @@ function removal(mesh, name, traffic, outgoing) {
     const observed = duration(coverage.observedSeconds);
     if (callers.length) return notice("error", "No. It is called by ", joined(callers.map(caller)), ".");
     if (traffic.inbounds.length) {
-      return notice("error", "No. In the last hour it got calls from outside this mesh or zone.");
+      return notice("error", "No. It received calls from outside this mesh or zone in the last hour.");
     }
     if (outgoing.length) {
-      return notice("warning", "Nobody calls it, but it calls others: it may be a gateway or a job.");
+      return notice("warning", "It receives no calls but calls other services. It may be a gateway or a job.");
     }
     if (warnings.length || coverage.observedSeconds < 0.9 * coverage.requestedSeconds) {
       return notice(
         "warning",
-        `Not certain. No call was seen, but traffic was observed for only ${observed}. `,
+        `Uncertain. No calls were seen, but traffic was observed for only ${observed}. `,
         warnings.join(" "),
       );
     }
-    return notice("ok", `No proxy of this zone called it in ${observed}, and nobody else in the last hour.`);
+    return notice("ok", `No calls from this zone in ${observed}, and none from elsewhere in the last hour.`);
   };
   return [
     loaded(poll("/traffic/calls", { mesh: mesh.name, service: traffic.service, since: LOOK_BACK }, 10), answer),
     facts({
-      "An outbound of": clients.length ? joined(clients.map(serviceLink)) : muted("no proxy"),
-      "Named in policies": policies.length ? joined(policies.map(resourceLink)) : muted("none"),
+      "Declared as an outbound by": clients.length ? joined(clients.map(serviceLink)) : muted("no proxy"),
+      "Referenced by policies": policies.length ? joined(policies.map(resourceLink)) : muted("none"),
     }),
   ];
 }
@@ -112,8 +112,8 @@ function declaration({ type, mesh, resource: name }) {
   const content = (/** @type {any} */ { spec, status = {} }) =>
     facts({
       Resource: resourceLink({ type, mesh, name }),
-      "Host names": chips((status.addresses ?? []).map((each) => each.hostname)),
-      "Virtual addresses": chips((status.vips ?? [status.vip]).flatMap((each) => each?.ip ?? [])),
+      "Hostnames": chips((status.addresses ?? []).map((each) => each.hostname)),
+      "Virtual IPs": chips((status.vips ?? [status.vip]).flatMap((each) => each?.ip ?? [])),
       Ports: chips(
         (spec.ports ?? [spec.match]).flatMap((
           each,

@@ -20,7 +20,7 @@ export function view(mesh) {
     ...TRAFFIC_COLUMNS,
   };
   return [
-    heading("Services", "Services, gateways and external services, with the calls that they get from the mesh."),
+    heading("Services", "Services, gateways and external services, with their inbound traffic from the mesh."),
     card(
       "All services",
       table("services", rows, columns, { hint: "Filter, e.g. type:gateway", none: "No services yet." }),

@@ -17,7 +17,7 @@ export function view() {
     card("All settings", table("settings", rows, columns)),
   ];
   return [
-    heading("Settings", "As in effect at the replica that serves this page, without secrets."),
+    heading("Settings", "Effective settings of the replica serving this page. Secrets are omitted."),
     loaded(now, (values) => loaded(defaults, (usual) => cards(rowsOf(values, usual, "")))),
   ];
 }

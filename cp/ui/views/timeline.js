@@ -30,7 +30,10 @@ export function view(mesh) {
   ];
   const scopes = menu("Scope", SCOPES, scope, (value) => setParams({ scope: value, older: null }));
   return [
-    heading("Timeline", "Who changed what, when and why. Go to a moment, and every view shows the mesh as it was."),
+    heading(
+      "Timeline",
+      "Who changed what, when and why. Select a point in time, and every view shows the mesh as it was.",
+    ),
     from && comparison(from, filters),
     card("Changes", loaded(commits, list), filterField("search", "Name, kind, user or reason"), scopes),
   ];
@@ -44,7 +47,7 @@ function actions({ index, via }) {
 
 function comparison(from, filters) {
   const { at } = route.params;
-  const differences = (diff) => (diff.total ? resultList(diff) : empty("Nothing differs."));
+  const differences = (diff) => (diff.total ? resultList(diff) : empty("No differences."));
   const content = card(
     `From index ${from} to ${at ? `index ${at}` : "now"}`,
     loaded(read("/history/diff", { from, ...filters }), differences),

@@ -16,11 +16,13 @@ export function view(mesh) {
   const link = mesh.links.find((each) => each.zone === name);
   const state = link && badge(...(link.connected ? ["ok", "Connected"] : ["error", "Disconnected"]));
   const proxies = mesh.proxies.filter((each) => each.zone === name);
-  const none = mesh.zone && mesh.zone !== name ? "Only Global and the zone itself know its proxies." : "No proxies.";
+  const none = mesh.zone && mesh.zone !== name
+    ? "A zone's proxies are visible only in Global and in that zone."
+    : "No proxies.";
   return [
     heading([name, " ", state], "zone", linkButton(href("map", { focus: name }), "On the map")),
     troubleList(mesh.troubles.items.filter((each) => each.zone === name), mesh.name),
-    link && columns(card("Link to Global", linkFacts(link)), card("Resources that were not copied", notCopied(link))),
+    link && columns(card("Link to Global", linkFacts(link)), card("Resources not synced", notCopied(link))),
     card("Proxies, ingresses and egresses", proxyTable(proxies, { none })),
     config.mode === "global" && loaded(read(pathOf("zones", name, "_overview"), {}, live.index), reported),
   ];
@@ -31,7 +33,7 @@ function linkFacts(link) {
     Since: ago(link.since),
     Protocol: { events: "events (raftmesh)", kds: "KDS (Kuma)" }[link.language],
     Peer: link.peer,
-    "Version of the peer": link.peerVersion,
+    "Peer version": link.peerVersion,
     "Held by replica": link.replica,
     Lag: link.connected && `${count(link.lagEvents, "event")}, ${duration(link.lagSeconds)}`,
     Sent: link.sent,
@@ -44,7 +46,7 @@ function notCopied({ zone, problems, held, heldByPeer }) {
   const waiting = ({ deleted, changed, kind }) =>
     notice(
       "warning",
-      `${count(deleted + changed, "difference")} of ${kind} wait for you: see raftmesh zone status ${zone}`,
+      `${count(deleted + changed, "difference")} in ${kind} awaiting confirmation: see raftmesh zone status ${zone}`,
     );
   const resource = ({ kind, mesh, name }) => `${kind} ${mesh && `${mesh}/`}${name}`;
   return [
@@ -60,14 +62,14 @@ function reported({ zone, zoneInsight: { subscriptions = [] } = {} }) {
   const summary = facts({
     Environment: settings?.environment,
     Store: settings?.store?.type,
-    "Authentication of proxies": settings?.dpServer?.authn?.dpProxy?.type,
+    "Proxy authentication": settings?.dpServer?.authn?.dpProxy?.type,
   });
   return [
-    zone?.enabled === false && notice("warning", "The zone is disabled: other zones send it no traffic."),
+    zone?.enabled === false && notice("warning", "The zone is disabled: other zones do not send traffic to it."),
     settings?.store?.type === "memory" &&
-    notice("warning", "Its store is in memory: it loses its resources at each restart."),
+    notice("warning", "This zone uses an in-memory store and loses its resources on every restart."),
     card("Streams", streamTables(subscriptions)),
-    settings && card("Its settings", [summary, searchable("settings.txt", lines.join("\n"))]),
+    settings && card("Zone settings", [summary, searchable("settings.txt", lines.join("\n"))]),
   ];
 }
 

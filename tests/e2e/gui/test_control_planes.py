@@ -81,7 +81,7 @@ async def test_a_remote_user_needs_a_token_and_is_offered_what_it_allows(
         await user.click("Sign in")
         await user.sees(user.page.get_by_role("banner"), "jane")
         await write(api, MESH, reason="<b>stays text</b>")
-        await user.sees("Latest changes", "<b>stays text</b>")
+        await user.sees("Recent changes", "<b>stays text</b>")
         for name in ("Editor", "Undo", "Settings"):
             await expect(user.control(name)).to_have_count(0)
         await user.open("change?type=Mesh&name=default")

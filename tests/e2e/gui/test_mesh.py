@@ -54,7 +54,7 @@ async def envoy_has(shop: Shop, text: str) -> None:
 
 async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, browser: Browser) -> None:
     await user.open()
-    await user.sees(user.main, "Nothing is broken")
+    await user.sees(user.main, "No problems detected")
     await shop.apply(NEVER_STARTED, "ana", "billing starts next week")
     await shop.apply(REJECTED, "ben", "keep an audit log")
     await shop.apply(FAULT, "chris", "resilience drill")
@@ -70,7 +70,7 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
         await user.sees(user.problems, "backend-2 rejects its configuration.*unable to open file")
     async with user.asks("Why do calls from A to B fail? What changed before?", clicks=1):
         await user.click("edge → catalog")
-        await user.sees("Why calls fail", r"injected on purpose \(MeshFaultInjection\)")
+        await user.sees("Failure reasons", r"injected on purpose \(MeshFaultInjection\)")
         await user.sees(
             "Changes before the errors began", "chris.*resilience drill.*MeshFaultInjection drill"
         )
@@ -78,7 +78,7 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
     async with user.asks("Which proxies does this policy hit?", clicks=2):
         await user.click("Policies")
         await user.click("drill", user.card("All policies"))
-        await expect(user.card("Proxies that it selects").get_by_role("link")).to_have_text(["catalog"])
+        await expect(user.card("Selected proxies").get_by_role("link")).to_have_text(["catalog"])
     await user.screenshot("policy")
     async with user.asks("What changed, who did it, how do I undo it?", clicks=2):
         await user.click("Timeline")
@@ -93,9 +93,9 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
     await expect(before).not_to_contain_text("too late")
 
     await user.open("services")
-    await user.sees(user.main.get_by_role("row", name="catalog"), "Calls fail")
+    await user.sees(user.main.get_by_role("row", name="catalog"), "Requests failing")
     await user.open("service?name=billing")
-    await user.sees("Is it safe to remove?", "Not certain. No call was seen")
+    await user.sees("Is it safe to remove?", "Uncertain. No calls were seen")
     await user.open("proxy?name=backend-2&tab=Connections")
     await user.sees("Rejected configuration", "rejected Listener.*unable to open file")
     await every_view_fits_a_phone(user, shop, browser)
@@ -105,7 +105,7 @@ VIEWS = {
     "map": "edge → web",
     "services": "gateway",
     "service?name=backend": "connectionTimeout",
-    "proxies": "Rejects config",
+    "proxies": "Config rejected",
     "proxy?name=backend-2": r"ca-1.*localhost_\d+inbound",
     "policies": "Dataplane catalog",
     "resources": "HostnameGenerator",
@@ -116,7 +116,7 @@ VIEWS = {
 
 
 async def every_view_fits_a_phone(user: Visitor, shop: Shop, browser: Browser) -> None:
-    others = {"call?from=web&to=backend": "9s", "timeline": "chris", "edit?example=Retries": "would get"}
+    others = {"call?from=web&to=backend": "9s", "timeline": "chris", "edit?example=Retries": "would be reconfigured"}
     async with visit(browser, shop.url, color_scheme="dark", **PHONE) as phone:
         for address, text in (VIEWS | others | {"overview": "4 problems"}).items():
             await phone.open(address)
@@ -137,28 +137,28 @@ async def every_view_fits_a_phone(user: Visitor, shop: Shop, browser: Browser) -
 async def test_the_questions_about_a_healthy_mesh(user: Visitor) -> None:
     async with user.asks("Who calls backend? Who may? Is it safe to remove?", clicks=1):
         await user.click(user.on_map("backend"))
-        await expect(user.card("Who calls it").get_by_role("link")).to_have_text(
+        await expect(user.card("Inbound calls").get_by_role("link")).to_have_text(
             ["catalog → backend", "web → backend"]
         )
-        await user.sees("Who may call it", r"edgeallowport \d+shop")
+        await user.sees("Allowed clients", r"edgeallowport \d+shop")
         await user.sees("Is it safe to remove?", "No. It is called by.*web", "backend-timeout")
     async with user.asks("Which timeout is in force from A to B, and why?", clicks=2):
         await user.click(user.on_map("web calls backend"))
-        await user.click(user.card("Policies in force").get_by_text("9s", exact=True))
-        await user.sees("Policies in force", "backend-timeout, last written by ben.*reports take up to 8 s")
-        await user.sees("Policies in force", "precedence over 15s in rule 1 of mesh-timeout-all-default")
+        await user.click(user.card("Effective policies").get_by_text("9s", exact=True))
+        await user.sees("Effective policies", "backend-timeout, last written by ben.*reports take up to 8 s")
+        await user.sees("Effective policies", "precedence over 15s in rule 1 of mesh-timeout-all-default")
     await user.screenshot("why", 1150)
     async with user.asks("How much traffic, how many errors, how slow?", clicks=0):
         await user.sees(user.on_map("edge calls web"), r"[\d.]+/s, [\d.]+K? ms")
     async with user.asks("Which certificates end soon?", clicks=0):
-        await user.sees("Certificates that end next", "backend-1in 24 h")
+        await user.sees("Certificates expiring soon", "backend-1in 24 h")
     async with user.asks("What would this change do?", clicks=2):
         await user.click("Policies")
         await user.click("Edit", user.main.get_by_role("row", name="shop"))
         editor = user.page.get_by_role("textbox", name="YAML")
         await editor.fill((await editor.input_value()).replace("name: web", "name: webshop"))
         await user.sees(
-            "Plan", "1 call would end", "from web to backend would be denied", "~ Listener inbound"
+            "Plan", "1 call would be blocked", "from web to backend would be denied", "~ Listener inbound"
         )
     await user.screenshot("editor")
 
@@ -174,7 +174,7 @@ async def test_a_change_is_planned_applied_seen_in_the_past_and_rolled_back(
     await user.sees(page.locator(".faulty"), "requestTimeout: soon.")
     await expect(user.control("Apply")).to_be_disabled()
     await editor.fill(text.replace("9s", "7s"))
-    await user.sees("Plan", "requestTimeout9s7s", "2 proxies would get")
+    await user.sees("Plan", "requestTimeout9s7s", "2 proxies would be reconfigured")
     await page.get_by_label("Reason").fill("reports are faster → 7 s")
     await user.click("Apply")
     await envoy_has(shop, '"timeout": "7s"')
@@ -224,7 +224,7 @@ async def test_the_keyboard_alone_writes_a_policy_with_completion_and_undoes_it(
     await user.open()
     await user.tab_to(user.on_map("web calls backend"))
     await keys.press("Enter")
-    await user.sees("Policies in force", "9s")
+    await user.sees("Effective policies", "9s")
     await keys.type("/catalog\n")
     await user.sees("Results", "catalogService")
     await activate("Editor")
@@ -279,14 +279,14 @@ async def test_refused_calls_are_a_problem_although_envoy_reports_no_error(user:
         await user.open("call?from=edge&to=catalog")
         await shop.apply(DENIAL, "ana", "lock down")
         await user.sees(user.problems, "catalog is denying requests")
-        await user.sees("Why calls fail", r"denied \(MeshTrafficPermission\) rising")
-        await user.sees("Who may call catalog", "spiffe://default/edgedeny")
+        await user.sees("Failure reasons", r"denied \(MeshTrafficPermission\) rising")
+        await user.sees("Clients allowed to call catalog", "spiffe://default/edgedeny")
 
         await user.open()
         await user.sees(user.problems, "web turns away clients without a certificate", "Permissive")
         await expect(user.on_map("web")).to_contain_class("error")
         await user.click("web", user.problems)
-        await user.sees(user.main.get_by_role("heading", level=1), "Turns away clients")
+        await user.sees(user.main.get_by_role("heading", level=1), "Rejecting clients")
 
 
 async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
@@ -295,9 +295,9 @@ async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     await user.open()
     await expect(user.on_map("web calls backend")).to_have_class(flowing)
     await shop.apply(json.dumps(route_to("v2")), "ana", "release v2")
-    await user.sees("Latest changes", "release v2")
+    await user.sees("Recent changes", "release v2")
     await user.click(user.on_map("web calls backend"))
-    await user.sees("Where calls go", "backend-2healthy100%")
+    await user.sees("Endpoints", "backend-2healthy100%")
 
     leader = await shop.api.leader([shop.url])
     victim, survivor, _ = sorted(shop.mesh.replicas, key=lambda each: each.name != leader)
@@ -306,12 +306,12 @@ async def test_the_story_of_the_demo(user: Visitor, shop: Shop) -> None:
     user = Visitor(user.page, survivor.api)
     await user.open()
     await victim.process.kill()
-    await orphan.sees(orphan.page.get_by_role("contentinfo"), "Not live")
+    await orphan.sees(orphan.page.get_by_role("contentinfo"), "Reconnecting")
     await user.sees(user.problems, f"{victim.name} is not reachable")
     await expect(user.on_map("web calls backend")).to_have_class(flowing)
     await user.click(victim.name)
-    await user.sees("Replicas", "2 of 3 voters reachable; no more may fail", f"Leader(?!{leader})replica")
+    await user.sees("Replicas", "2 of 3 voters reachable; failure tolerance: 0", f"Leader(?!{leader})replica")
     await victim.process.start()
     await user.sees("Replicas", "3 of 3 voters", "(Lag0 entries.*){3}")
-    await orphan.sees(orphan.main, "Nothing is broken")
+    await orphan.sees(orphan.main, "No problems detected")
     assert shop.traffic.tally.failed == failed
