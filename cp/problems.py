@@ -52,9 +52,7 @@ def not_valid(title: str, invalid: Sequence[FieldError]) -> Problem:
 
 def too_many_rules(reason: str) -> Problem:
     """The error for an inspection that would list too many rules by tags."""
-    remedy = (
-        "They are in force all the same; `raftmesh inspect dataplane NAME --type=config` shows the result."
-    )
+    remedy = "They still apply; `raftmesh inspect dataplane NAME --type=config` shows the result."
     return Problem(422, "Too many rules to list", f"{reason}. {remedy}")
 
 

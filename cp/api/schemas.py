@@ -89,7 +89,7 @@ PAGES: tuple[Spec, ...] = (
     query("offset", {"type": "integer", "minimum": 0, "maximum": 999_999_999}, "position of the first item"),
 )
 FILTERS: tuple[Spec, ...] = (
-    query("name", TEXT, "a part of the name"),
+    query("name", TEXT, "a substring of the name"),
     {
         "name": "filter",
         "in": "query",

@@ -155,7 +155,7 @@ class Access:
             if is_foreign_name(self._live.view, mesh, name, set((tags or {})[SERVICE_TAG])):
                 raise access_denied(
                     user,
-                    f'{what} for the name "{name}", which is of another service or selected by a resource',
+                    f'{what} for the name "{name}", which belongs to another service or is selected by a resource',
                 )
 
     def authorize_user_token(self, user: User, wanted: User) -> None:

@@ -34,7 +34,7 @@ def load_private_key(pem: bytes) -> PrivateKey:
     if key.key_size > RSA_BITS_MAX:
         raise ValueError(f"the RSA key has {key.key_size} bits; at most {RSA_BITS_MAX} are allowed")
     if not _is_consistent(key.private_numbers()):
-        raise ValueError("the private key is damaged: its numbers do not belong together")
+        raise ValueError("the private key is corrupt: its parameters are inconsistent")
     return key
 
 

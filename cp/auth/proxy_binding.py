@@ -155,7 +155,7 @@ def check_stored(
     is_covered = found.pairs <= bound.pairs and bool(found.pairs) == bool(bound.pairs)
     if is_unknown and not is_covered:
         raise InvalidToken(
-            f"the stored Dataplane {stored.name!r} has no service, and other labels or tags than the token; "
+            f"the stored Dataplane {stored.name!r} has no service, and its labels or tags differ from the token's; "
             "choose another name, or remove that proxy"
         )
 
@@ -208,7 +208,9 @@ def _check_equal(bound: Description, found: Description) -> None:
                 f"the Dataplane has the {field} {has:.300}, and the token is for {wanted:.300}; {_REMEDY}"
             )
     if found.local and not bound.local:
-        raise InvalidToken(f"the Dataplane has a local address, and that of the token has none; {_REMEDY}")
+        raise InvalidToken(
+            f"the Dataplane has a local address, but the token's Dataplane does not; {_REMEDY}"
+        )
 
 
 def _check_services(found: set[str], allowed: set[str]) -> None:

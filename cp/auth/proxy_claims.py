@@ -68,8 +68,8 @@ def _check_service_of_workload(claims: Claims, dataplane: Resource) -> None:
     for service in (tags.get(SERVICE_TAG, workload) for tags in _tag_sets(dataplane)):
         if service != workload:
             raise InvalidToken(
-                f"the token for the workload {workload!r} admits no other service than {workload!r}; "
-                f"generate a token with --tag {SERVICE_TAG}={service} as well"
+                f"the token for the workload {workload!r} admits no service other than {workload!r}; generate a token "
+                f"with --tag {SERVICE_TAG}={service} as well"
             )
 
 
@@ -91,8 +91,8 @@ def check_workload(claims: Claims, dataplane: Resource, reader: Reader) -> None:
         path = (identity.spec.spiffe_id and identity.spec.spiffe_id.path) or PATH
         if ".Workload" in path or WORKLOAD in path:
             raise InvalidToken(
-                f"the label {WORKLOAD} decides SPIFFE IDs in this mesh, and {workload!r} is no service of the "
-                f"token; generate a token with --workload {workload}"
+                f"the label {WORKLOAD} determines SPIFFE IDs in this mesh, and {workload!r} is not one of the token's "
+                f"services; generate a token with --workload {workload}"
             )
 
 

@@ -60,7 +60,7 @@ def refusal_reason(
 ) -> str:
     """Why this control plane cannot renew a verified token; "" if it can."""
     if keys == USER:
-        return "tokens of users are not renewed"
+        return "user tokens are not renewed"
     if not is_issuer:
         return "this control plane does not issue such tokens (enableIssuer is false)"
     if not verifier.renews:

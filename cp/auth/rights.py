@@ -14,7 +14,7 @@ class Right(Enum):
     NOTHING = "nothing: every client may use these"
     JOIN_TOKEN = "a join token, in the body"
     SIGN_IN_CODE = "the code of a sign-in link (`raftmesh gui`), in the body"
-    LOGIN = "a login at the provider in `apiServer.authn.oidc`; without this setting the paths answer 404"
+    LOGIN = "a login at the provider in `apiServer.authn.oidc`; without this setting the paths return 404"
     READ = "a user"
     READ_RESOURCES = "a user; for secrets `adminResources`, or a role that may write them"
     WRITE = "a user; for secrets and roles `adminResources`. With `rbac`: a role that may write"

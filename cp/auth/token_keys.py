@@ -40,7 +40,7 @@ class Verifier:
         """The claims of the token. is_open: it is that of an open stream. Raises InvalidToken."""
         public, ignore_expiry = self.public_keys(keys), is_open and not self.closes_on_expiry
         if not self.use_secrets and not public:
-            raise InvalidToken("no key is configured that verifies such tokens")
+            raise InvalidToken("no key is configured to verify such tokens")
         return verify(
             reader, keys, token, now_s, public, use_secrets=self.use_secrets, ignore_expiry=ignore_expiry
         )

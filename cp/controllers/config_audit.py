@@ -97,7 +97,7 @@ class Auditor:
         )
         more = f" and {len(found) - NAMES_LOGGED_MAX} more" if len(found) > NAMES_LOGGED_MAX else ""
         log.error(
-            "the configuration of %s differs from one derived from scratch, which is a bug of raftmesh: %s%s; "
+            "the configuration of %s differs from one derived from scratch, which is a bug in raftmesh: %s%s; "
             "restart this replica to derive everything again",
             node.id,
             names,

@@ -89,7 +89,7 @@ def verify_join_token(reader: Reader, mesh: str, token: str, now_s: float) -> tu
         return claims, msgspec.convert(claims.get("Join"), Join)
     except msgspec.ValidationError:
         raise InvalidToken(
-            "this is no join token; generate one with `raftmesh generate join-token`"
+            "this is not a join token; generate one with `raftmesh generate join-token`"
         ) from None
 
 
@@ -113,7 +113,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
         return Enrollment(signed_with_newest(reader, keys, _claims(join, name, holder, now_s)), None)
     uses = JOIN_TOKEN_USES.get(reader, own["jti"]) or JoinTokenUses(own["exp"], 0)
     if uses.count >= join.uses:
-        raise CannotEnroll(f"all {join.uses} uses of the join token are taken; generate another one")
+        raise CannotEnroll(f"the join token has reached its limit of {join.uses} uses; generate another one")
     _check_dataplane(reader, join, dataplane)
     if not is_own and not is_free:
         raise CannotEnroll(
@@ -121,7 +121,7 @@ def enroll(reader: Reader, token: str, dataplane: Resource, secret: str, zone: s
             f"`raftmesh revoke dataplane-token --name {name} -m {mesh}`"
         )
     if not is_own and reader.get(*dataplane.key) is not None:
-        raise CannotEnroll(f"a Dataplane {name!r} exists already; choose another name, or remove that proxy")
+        raise CannotEnroll(f"a Dataplane {name!r} already exists; choose another name, or remove that proxy")
     holder = JoinedName(
         own["exp"], own["jti"], digest, str(uuid.uuid4()), revocations.issue_time(name, now_s)
     )

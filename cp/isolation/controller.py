@@ -130,13 +130,15 @@ class FailureController(Collector):
         """Set aside one resource that blocks a mesh; resume the mesh if there is no more."""
         if mesh not in self._halted_with:
             self._halted_with[mesh] = failures(self._live.view)
-            text = "%s is halted while the cause is sought; its proxies keep their configuration: %s"
+            text = (
+                "%s is halted while the cause is being identified; its proxies keep their configuration: %s"
+            )
             log.error(text, _title(mesh), reason)
         if await self._set_one_aside(mesh):
             self._context.enqueue()  # other meshes first
             return
         if self._halted_with.pop(mesh) == failures(self._live.view):
-            log.warning("%s: no resource is found to be the cause; none is set aside", _title(mesh))
+            log.warning("%s: no resource was identified as the cause; nothing is set aside", _title(mesh))
             if mesh in self._unexplained_until_s:  # again: without this, it might never be derived
                 self._breakers.tolerant.add(mesh)
             self._unexplained_until_s[mesh] = asyncio.get_running_loop().time() + limits.TOLERANT_S
@@ -150,7 +152,7 @@ class FailureController(Collector):
             culprit = await find_culprit(self._trial, Question(mesh, [*self._nodes(view, mesh), None]), view)
             return culprit is not None and await self._set_aside(culprit, view)
         except Inconclusive as error:
-            log.error("%s: the cause cannot be sought: %s", _title(mesh), error)
+            log.error("%s: cannot search for the cause: %s", _title(mesh), error)
             return False
 
     async def _set_aside(self, culprit: Culprit, view: View) -> bool:

@@ -29,7 +29,7 @@ class PerAddress:
         """Count a new connection, which needs a `close`. Returns False if the client has reached the limit."""
         client = network_of(address)
         if self._open[client] >= self._each_max:
-            text = f"{address}: connection refused, it has {self._each_max} already; the limit is {self._setting}"
+            text = f"{address}: connection refused: it already has {self._each_max} open; the limit is {self._setting}"
             self._throttled.warning(client, text)
             return False
         self._open[client] += 1

@@ -90,12 +90,14 @@ def decoded_body(content: bytearray) -> Any:
 def certificate_problem(error: ssl.SSLCertVerificationError) -> str:
     """Why a server's certificate was not accepted, and what to do."""
     if error.verify_code in _WRONG_NAME:
-        remedy = "use an address that the certificate names; `raftmesh doctor` on the replica lists them"
+        remedy = (
+            "use an address that the certificate is valid for; `raftmesh doctor` on the replica lists them"
+        )
     elif error.verify_code in _WRONG_TIME:
         remedy = "renew the certificate, or correct the clock of this machine"
     else:
         remedy = (
-            "name its CA with --ca-cert-file or RAFTMESH_CP_CA_CERT_FILE: the cluster's ca.pem, "
-            "or tls/server.pem in the data directory of a single replica"
+            "specify its CA with --ca-cert-file or RAFTMESH_CP_CA_CERT_FILE: the cluster's ca.pem, or tls/server.pem "
+            "in the data directory of a single replica"
         )
     return f"cannot verify the server's certificate ({error.verify_message.rstrip('.')}); {remedy}"

@@ -109,7 +109,9 @@ async def _wait_for_records(worker: Worker, stop: asyncio.Event) -> None:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), WITHDRAWN_S)
                 return
-        log.info("no replica has the records any more that this one cannot read; it starts to serve")
+        log.info(
+            "the records that this replica cannot read no longer exist on any replica; starting to serve"
+        )
         await asyncio.sleep(RETRY_S_MIN)  # this replica's store may still be behind
     finally:
         await tasks.stop(WITHDRAWN_S)

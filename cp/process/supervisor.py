@@ -117,7 +117,7 @@ class Child:
         assert self.process is not None
         with contextlib.suppress(ProcessLookupError):
             self.process.kill()
-        log.error("%s: was frozen for %g s, and is killed", self.role, FROZEN_S)
+        log.error("%s: was unresponsive for %g s, killing it", self.role, FROZEN_S)
 
     async def _stop(self, process: asyncio.subprocess.Process) -> None:
         """Send SIGTERM, and SIGKILL after the timeout."""

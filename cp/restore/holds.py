@@ -160,7 +160,7 @@ class Holds:
         before, connection.held = connection.held, held
         self._connections.report_soon(stream.node_id)
         if held is None:
-            log.info("proxy %s: nothing is held any more", stream.node_id)
+            log.info("proxy %s: changes are no longer held", stream.node_id)
         elif before is None or before.reason != held.reason:
             log.log(
                 logging.WARNING if held.reason == DIFFERS else logging.INFO,

@@ -305,7 +305,7 @@ class Generators:
             self._look_at_parts(mesh)
         if found.failed:
             self.failures[stored.key] = (
-                f"the services of the mesh {found.failed[0]} cannot be derived; the former stay"
+                f"the services of the mesh {found.failed[0]} cannot be derived; the previous ones remain in effect"
             )
         elif found.left_out:
             refusal = Feature.ZONE_SERVICES.refusal(self._view)

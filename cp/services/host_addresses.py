@@ -130,7 +130,8 @@ class HostAddresses:
             addresses, is_silent = [], True
         if not addresses and not ip_of(self._live.view, name):  # else the last address stays in use
             log.warning(
-                "host name %s of a proxy has no address; proxies that are declared by it get no traffic", name
+                "host name %s of a proxy has no address; proxies that use it as their address receive no traffic",
+                name,
             )
         self._responses[name] = _Response(addresses, clock() + AGAIN_S, is_silent)
         return clock()

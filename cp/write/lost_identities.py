@@ -149,8 +149,8 @@ def plain_text_errors(
         if _has_identities(before, after, mesh):
             yield FieldError(
                 _FIELDS[cause.kind],
-                f"{some_of(names)} would have no identity, and use plain text; select them with a MeshIdentity, "
-                f"enable mtls in the Mesh, or allow plain text with {_PERMISSIVE.format(mesh)}",
+                f"{some_of(names)} would have no identity, and would use plaintext; select them with a MeshIdentity, "
+                f"enable mtls in the Mesh, or allow plaintext with {_PERMISSIVE.format(mesh)}",
             )
 
 
@@ -179,7 +179,7 @@ def trust_advice(trust: Resource[MeshTrust], after: Reader) -> Iterator[str]:
     """Warn about the bundles of a MeshTrust that have no effect, which Kuma does not."""
     for position, bundle in enumerate(trust.spec.ca_bundles):
         if not certificates_in(required(bundle.pem).value.encode()):
-            yield f"spec.caBundles[{position}].pem.value: is no certificate, and has no effect"
+            yield f"spec.caBundles[{position}].pem.value: is not a certificate and has no effect"
 
 
 def some_of(names: Sequence[str]) -> str:

@@ -63,7 +63,7 @@ def _roots_errors(path: str, reader: Reader, mesh: str, source: DataSource) -> I
     except _Missing as missing:
         yield FieldError(path, str(missing))
     except ValueError:
-        yield FieldError(path, "has to be certificates in PEM")
+        yield FieldError(path, "must be PEM-encoded certificates")
 
 
 def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
@@ -90,7 +90,7 @@ def _data(reader: Reader, mesh: str, source: DataSource) -> bytes | None:
 def pair_errors(path: str, certificate: bytes, key: bytes) -> Iterator[FieldError]:
     """Why a certificate chain and a key, both PEM, are no authority."""
     if len(certificate) > CERTIFICATES_BYTES_MAX:
-        yield FieldError(path, f"has to be PEM of at most {CERTIFICATES_BYTES_MAX} bytes")
+        yield FieldError(path, f"must be PEM of at most {CERTIFICATES_BYTES_MAX} bytes")
         return
     try:
         chain = x509.load_pem_x509_certificates(certificate)

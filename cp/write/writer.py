@@ -175,7 +175,7 @@ class ResourceWriter:
         """The error after attempts whose guards failed. An earlier request with the same id may have been applied."""
         if origin.retry:
             return UnknownOutcome(
-                "the write was not decided before its timeout; retry with the same request id"
+                "the write timed out and its outcome is unknown; retry with the same request id"
             )
         if not attempts:
             return Overloaded(

@@ -67,7 +67,7 @@ class ZoneAdmission:
         if not is_zone_name(zone):
             raise CallRefused(
                 "INVALID_ARGUMENT",
-                f"client-id: {zone[:80]!r} is not the name of a zone: it must consist of at most {NAME_CHARS_MAX} "
+                f"client-id: {zone[:80]!r} is not a valid zone name: it must consist of at most {NAME_CHARS_MAX} "
                 "lower case alphanumeric characters or '-'",
             )
         token, permissions = token_in(headers), permissions_of(self._live.view, zone)

@@ -139,8 +139,8 @@ class Claims:
             return None
         return CallRefused(
             "ALREADY_EXISTS",
-            f"the name {zone!r} belongs to another zone control plane, {held.zone_instance_id!r}, which is connected "
-            f"since {held.connect_time}; give each zone its own name (multizone.zone.name)",
+            f"the name {zone!r} belongs to another zone control plane, {held.zone_instance_id!r}, which has been "
+            f"connected since {held.connect_time}; give each zone its own name (multizone.zone.name)",
         )
 
     async def _reaches(self, node_id: str) -> bool:
@@ -179,7 +179,7 @@ def why_not_owner(view: View, zone: str, rival: Holder) -> str:
     if is_guest(view, zone, rival):
         what = "was restored from a backup of the zone. It gets the resources of Global, but none are taken from it"
     else:
-        what = "is another one. Nothing is exchanged with it"
+        what = "is a different cluster. Nothing is exchanged with it"
     return (
         f"the name {zone!r} belongs to the cluster that last connected from {holder_of(view, zone).address}; "
         f"the cluster at {rival.address} {what}. If it is a copy, stop it or give it its own name "

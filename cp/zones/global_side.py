@@ -193,7 +193,7 @@ class GlobalSide:
         for connection in [each for zone in zones for each in self.of(zone)]:
             zone, mine = connection.zone, connection.subscription
             if connection.guest is not None and connection.guest != holder_of(self._live.view, zone).rival:
-                connection.end("UNAVAILABLE", "the holder of the zone's name has changed; connect again")
+                connection.end("UNAVAILABLE", "the holder of the zone's name has changed; reconnect")
             if not connection.claimed.is_set():
                 continue
             insight = ZONE_INSIGHT.get(self._live.view, "", zone)
@@ -201,14 +201,14 @@ class GlobalSide:
             if ZONE_KIND.get(self._live.view, "", zone) is None:
                 connection.end("UNAVAILABLE", f"zone {zone!r} was deleted on Global")
             elif held is None or mine is None or held.id != mine.id:
-                connection.end("UNAVAILABLE", "another replica serves this zone; connect again")
+                connection.end("UNAVAILABLE", "another replica serves this zone; reconnect")
 
     def follow_permissions(self, zone: str) -> None:
         """End the connections of a zone whose permissions have changed. The next ones get the new permissions."""
         for connection in self.of(zone):
             for call in list(connection.calls):
                 self.readmit(call, connection)
-            connection.end("UNAVAILABLE", "the permissions of the zone have changed; connect again")
+            connection.end("UNAVAILABLE", "the permissions of the zone have changed; reconnect")
 
     def readmit_all(self) -> None:
         """End the connections that would no longer be admitted."""
@@ -247,7 +247,7 @@ class GlobalSide:
             if not any(each.method == call.method for each in connection.calls if each is not call):
                 connection.subscription = None
                 connection.claimed.clear()
-                connection.end("UNAVAILABLE", "the stream of resources has ended; connect again")
+                connection.end("UNAVAILABLE", "the resource stream has ended; reconnect")
 
     def _serves(self, subscription_id: str) -> bool:
         return any(

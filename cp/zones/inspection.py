@@ -113,7 +113,7 @@ async def _url(config: Config, store: Store, node_id: str, port: str) -> str:
     except StoreError as error:
         raise Problem(503, TITLE, str(error)) from error
     if node_id not in addresses:
-        raise Problem(502, TITLE, f"replica {node_id}, which served the zone, does not exist any more")
+        raise Problem(502, TITLE, f"replica {node_id}, which served the zone, no longer exists")
     return f"{scheme}://{addresses[node_id].rpartition(':')[0]}:{port}{PATH}"
 
 

@@ -157,8 +157,8 @@ def join_errors(index: Document, config: Document, zone: str, insight: Document 
     subscriptions = ((insight or {}).get("zoneInsight") or {}).get("subscriptions") or ()
     if any(each.get("connectTime") and not each.get("disconnectTime") for each in subscriptions):
         faults.append(
-            f"Global has a connected zone of the name {zone}: two zones of one name delete each other's resources; "
-            "start this zone with another multizone.zone.name"
+            f"Global already has a connected zone named {zone}: two zones with the same name delete each other's "
+            "resources; start this zone with another multizone.zone.name"
         )
     return faults
 
@@ -193,7 +193,7 @@ def _effect(kind: str, name: str) -> str:
     if kind == "Mesh":
         return "the zone's proxies get the settings that the mesh has on Global"
     if name.startswith(TOKEN_KEY):
-        return "tokens of proxies are only valid where they were issued: on Global, or in this zone"
+        return "dataplane tokens are valid only where they were issued: on Global, or in this zone"
     if any(each in name for each in _CAS):
         return "proxies of this zone and of others do not trust each other's certificates"
     return "the zone keeps its own"

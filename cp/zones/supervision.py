@@ -35,9 +35,7 @@ class Supervision:
                 connection.end("UNAVAILABLE", "this replica has lost its cluster; connect to another one")
             sending = connection.kuma.sending
             if sending is not None and sending.lag(now)[1] > UNANSWERED_S:
-                reason = (
-                    f"the zone has not answered a response for {UNANSWERED_S:g} s; see the log of the zone"
-                )
+                reason = f"the zone has not acknowledged a response for {UNANSWERED_S:g} s; see the log of the zone"
                 connection.end("DEADLINE_EXCEEDED", reason)
             reports_health = any(REPORTS_HEALTH in call.features for call in connection.calls)
             if silence_s and reports_health and now - connection.alive_at > silence_s:

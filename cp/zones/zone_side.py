@@ -176,9 +176,7 @@ class ZoneSide:
             if not limit.expired():
                 raise
             self._unclosed = False
-            log.info(
-                "connecting to Global once more, because the previous leader did not close its connection"
-            )
+            log.info("reconnecting to Global, because the previous leader did not close its connection")
             return
         except Exception as error:
             self._failed(str(error) or type(error).__name__)

@@ -15,7 +15,7 @@ from mesh.resource import MESH, SERVICE_TAG, Resource
 
 _SUBSET = (
     "calls to instances in other zones fail, unless a route on Global has a backend with the same service and tags: "
-    "zone ingresses only know those subsets"
+    "zone ingresses know only those subsets"
 )
 
 

@@ -87,8 +87,8 @@ def selecting_by_tags(resource: Resource, reader: Reader) -> Iterator[str]:
                 continue
             if key in _TAGS_ONLY or reader.lookup("dataplane_by_tag", resource.mesh, key, value):
                 yield (
-                    f'{path}["{key}"]: has no effect: it is a tag of Dataplanes, not a label, so none is selected; '
-                    "use a label that your Dataplanes have, or give them this one"
+                    f'{path}["{key}"]: has no effect: it is a tag of Dataplanes, not a label, so nothing is selected; '
+                    "use a label that your Dataplanes have, or add this label to them"
                 )
 
 

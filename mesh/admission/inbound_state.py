@@ -44,7 +44,7 @@ def states_without_effect(sent: Resource, resource: Resource, *, are_probed: boo
         for field, default in (("state", "Ready"), ("health", None)):
             value = getattr(given, field)
             if value not in (default, getattr(stored, field)):
-                yield f"{path}.{field}: has no effect: the state of this inbound is what its serviceProbe finds"
+                yield f"{path}.{field}: has no effect: the state of this inbound is determined by its serviceProbe"
 
 
 def _with_state(inbound: Inbound, stored: Any) -> Any:

@@ -76,7 +76,11 @@ def _excess(resource: Resource) -> Iterator[tuple[str, int, str]]:
         yield root or "(document)", values, _too_many(values, "values", RESOURCE_VALUES_MAX, _SPLIT)
     if MESH_HTTP_ROUTE.owns(resource) and (entries := _route_entries(resource.spec)) > ROUTE_ENTRIES_MAX:
         what = "combinations of a host name, a match and a backend"
-        yield "spec.to", entries, _too_many(entries, what, ROUTE_ENTRIES_MAX, "use fewer of one of them")
+        yield (
+            "spec.to",
+            entries,
+            _too_many(entries, what, ROUTE_ENTRIES_MAX, "reduce the number of any of them"),
+        )
 
 
 def _too_many(count: int, what: str, limit: int, remedy: str) -> str:

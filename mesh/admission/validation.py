@@ -98,4 +98,4 @@ def _role_warnings(role: AccessRole) -> Iterator[str]:
             elif rule.mesh and KINDS[name].scope == "global":
                 yield f"rules[{number}].mesh: {name} is not in a mesh; remove 'mesh', or the rule grants nothing for it"
         if any(each.sources or each.destinations for each in rule.when):
-            yield f"rules[{number}].when: no kind has 'sources' or 'destinations'; such a qualifier is never met"
+            yield f"rules[{number}].when: no kind has 'sources' or 'destinations'; such a qualifier never matches"

@@ -242,7 +242,7 @@ def _shown(value: _Value) -> _Value:
     def show(scope: _Scope) -> str:
         found = value(scope)
         if found is _ROOT:
-            raise TemplateError("the dot is no text; name a field of it")
+            raise TemplateError("dot is not a string; select one of its fields")
         return format_value(found)
 
     return show
@@ -256,7 +256,7 @@ def _call(name: str, arguments: tuple[_Value, ...]) -> _Value:
             return _first(arguments, scope, wanted=name == "or")
         values = [argument(scope) for argument in arguments]
         if any(value is _ROOT for value in values):
-            raise TemplateError(f"{name}: the dot is no text; name a field of it")
+            raise TemplateError(f"{name}: dot is not a string; select one of its fields")
         try:
             return _label(scope, *values) if name == "label" else FUNCTIONS[name](*values)
         except TypeError:

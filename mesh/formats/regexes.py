@@ -17,7 +17,7 @@ from mesh.work import spend
 NOTHING = r"[^\s\S]"
 """A valid pattern that matches no text."""
 
-REMEDY = "write it in the syntax of RE2, which has no look-around and no back references"
+REMEDY = "use RE2 syntax, which does not support lookaround or backreferences"
 
 _BYTES_PER_INSTRUCTION = 12  # of RE2's memory budget
 _UNICODE_CLASS_COST = 250  # units of work: such a class has hundreds of ranges

@@ -109,7 +109,7 @@ class Setting:
             bounds = "".join(
                 f" {word} {bound}" for word, bound in (("from", low), ("to", high)) if bound is not None
             )
-            return f"allowed: a whole number{bounds}"
+            return f"allowed: an integer{bounds}"
         return {str: "allowed: a string", tuple[str, ...]: "allowed: a list of strings"}.get(
             declared, str(error)
         )

@@ -292,5 +292,5 @@ def _integer(event: yaml.ScalarEvent, match: re.Match[str]) -> Any:
     digits, base = next((part, base) for part, base in zip(written, _INTEGER_BASES, strict=True) if part)
     number = int(sign + (digits.replace("_", "") or "0"), base)
     if not -(2**63) <= number < 2**64:
-        raise _yaml_error(event, "the number does not fit into 64 bits")
+        raise _yaml_error(event, "the number does not fit in 64 bits")
     return number

@@ -71,11 +71,11 @@ _HANDSHAKE = "call through a proxy of the same mesh, and check the clocks of bot
 SYMPTOMS = (
     Symptom("application", _APPLICATION, ("upstream_cx_connect_fail",),
             "connections to the application at {} failed", "connecting failed",
-            "start it and let it listen there, or set serviceAddress and servicePort of the inbound"),
+            "make sure that it is running and listening there, or set serviceAddress and servicePort of the inbound"),
     Symptom("application", _APPLICATION, ("upstream_rq_403",),
             "requests to the application at {} failed", "the response had status 403", "see its log"),
     Symptom("application", _APPLICATION, ("upstream_rq_5xx",),
-            "requests to the application at {} failed", "the response had a status of 5xx", "see its log"),
+            "requests to the application at {} failed", "the response had a 5xx status", "see its log"),
     Symptom("permission", r"(?:http\.)?(.*?)\.?", ("rbac.denied",),
             "calls of {} were denied", "a caller was denied (MeshTrafficPermission)",
             "allow the caller in a MeshTrafficPermission: `raftmesh docs howto/allow-only`"),
@@ -84,28 +84,28 @@ SYMPTOMS = (
             f"a MeshTrafficPermission may be missing: {_OTHER_SIDE}"),
     Symptom("inbound", rf"cluster\.({NO_DESTINATION_INBOUND})\.", ("upstream_cx_none_healthy",),
             "connections to ports without an inbound were closed", "the port has no inbound",
-            "if they are wanted, add an inbound to the Dataplane"),
+            "if they are expected, add an inbound to the Dataplane"),
     Symptom("endpoints", _CLUSTER, ("upstream_cx_none_healthy",),
-            "calls of {} found no endpoint", "no endpoint was healthy", _SERVICES),
+            "calls to {} had no healthy endpoint", "no endpoint was healthy", _SERVICES),
     Symptom("network", _CLUSTER, ("upstream_cx_connect_fail",),
             "connections to {} failed", "connecting failed",
-            "unless certificates are refused, check that its proxies run and that firewalls let this host reach them"),
+            "unless certificates are rejected, check that its proxies are running and that no firewall blocks them"),
     Symptom("network", _CLUSTER, ("upstream_rq_rx_reset",),
-            "requests to {} were reset", "a request was reset by the other side", _OTHER_SIDE, "info"),
+            "requests to {} were reset", "a request was reset by the upstream", _OTHER_SIDE, "info"),
     Symptom("timeout", _CLUSTER, ("upstream_rq_timeout",),
             "requests to {} timed out", "a request timed out (MeshTimeout)", _TIMEOUT),
     Symptom("timeout", _CLUSTER, ("upstream_rq_per_try_timeout",),
             "requests to {} timed out", "an attempt timed out (MeshRetry)", _TIMEOUT),
     Symptom("circuit breaker", _CLUSTER, ("upstream_rq_pending_overflow", "upstream_rq_active_overflow"),
-            "calls of {} exceeded a limit", "too many requests (MeshCircuitBreaker)", _LIMIT),
+            "calls to {} exceeded a limit", "too many requests (MeshCircuitBreaker)", _LIMIT),
     Symptom("circuit breaker", _CLUSTER, ("upstream_cx_overflow",),
-            "calls of {} exceeded a limit", "too many connections (MeshCircuitBreaker)", _LIMIT),
+            "calls to {} exceeded a limit", "too many connections (MeshCircuitBreaker)", _LIMIT),
     # Not upstream_cx_protocol_error, which also grows when a changed cluster closes its idle connections of HTTP/2.
     Symptom("protocol", _CLUSTER, ("upstream_rq_502",),
             "requests to {} got status 502", "the response had status 502",
-            "check that the application speaks the protocol that its inbound names"),
+            "check that the application speaks the protocol that its inbound declares"),
     Symptom("destination", _CLUSTER, ("upstream_rq_5xx",),
-            "requests to {} got status 5xx", "the response had a status of 5xx", _OTHER_SIDE),
+            "requests to {} got status 5xx", "the response had a 5xx status", _OTHER_SIDE),
     Symptom("route", rf"http\.(?!{_OWN_LISTENERS})(.+)\.", ("no_route",),
             "requests at {} matched no route", "no route matched", "add a rule to the MeshHTTPRoute"),
     Symptom("rate limit", r"(.*local_rate_limit.*)\.", ("rate_limited",),
@@ -114,14 +114,14 @@ SYMPTOMS = (
     Symptom("rate limit", _CLUSTER, ("upstream_rq_429",),
             "requests to {} got status 429", "the response had status 429", _OTHER_SIDE, "info"),
     Symptom("fault injection", r"http\.(.+)\.", ("fault.aborts_injected",),
-            "requests at {} were aborted on purpose", "an error was injected on purpose (MeshFaultInjection)",
+            "requests at {} were aborted by fault injection", "a fault was injected (MeshFaultInjection)",
             "delete the MeshFaultInjection"),
     Symptom("configuration", r"(?:cluster|listener)_manager\.(cds|lds)\.", ("update_rejected",),
-            "updates of {} were rejected", "an update was rejected", "the log of its control plane has Envoy's reason"),
+            "updates of {} were rejected", "an update was rejected", "see the control plane's log for Envoy's error"),
     Symptom("mTLS", _CLUSTER, ("ssl.fail_verify_error",),
-            "certificates of {} were refused", "the certificate was not trusted", _TRUST),
+            "certificates of {} were rejected", "the certificate was not trusted", _TRUST),
     Symptom("mTLS", _CLUSTER, ("ssl.fail_verify_san",),
-            "certificates of {} were refused", "the certificate had another identity", _TRUST),
+            "certificates of {} were rejected", "the certificate had an unexpected identity", _TRUST),
     Symptom("mTLS", _CLUSTER, ("ssl.connection_error", "ssl.fail_verify_no_cert"),
             "TLS connections at {} failed", "the TLS handshake failed", _HANDSHAKE),
     Symptom("mTLS", _LISTENER, ("ssl.connection_error",),
@@ -130,7 +130,7 @@ SYMPTOMS = (
     Symptom("mTLS", _LISTENER, ("ssl.fail_verify_no_cert",),
             "TLS connections at {} failed", "a caller had no certificate (mTLS)", _HANDSHAKE),
     Symptom("mTLS", _LISTENER, ("ssl.fail_verify_error",),
-            "certificates at {} were refused", "the certificate of a caller was not trusted (mTLS)", _TRUST, "info"),
+            "certificates at {} were rejected", "the certificate of a caller was not trusted (mTLS)", _TRUST, "info"),
 )
 # fmt: on
 
@@ -159,8 +159,8 @@ def diagnose_gauges(proxy: Subject, statistics: Statistics) -> Iterator[Diagnost
         message = "Envoy has no stream to a control plane: it keeps its last configuration"
         yield Diagnostic("error", "connection", *proxy, message, "", "see the log of its runner")
     if waiting := statistics.get("listener_manager.total_listeners_warming"):
-        message = f"{waiting} listeners wait for routes or certificates"
-        remedy = "if this lasts, search the log of the replicas for this proxy and its mesh"
+        message = f"{waiting} listeners are waiting for routes or certificates"
+        remedy = "if this persists, search the replicas' logs for this proxy and its mesh"
         yield Diagnostic("error", "configuration", *proxy, message, "", remedy)
     suspects = (
         name

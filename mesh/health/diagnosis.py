@@ -24,7 +24,7 @@ from mesh.reader import Reader
 # renews with 0.5 left, a zone of Kuma with 0.2. A fixed time would not fit lifetimes from minutes to months.
 LIFETIME_LEFT_MIN = 0.15
 
-_HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies fell silent at once"}
+_HOLDS = {"last": "no connected proxy can take its place", "many": "many proxies went silent at once"}
 
 
 def diagnose_topology(topology: Topology, now_s: float) -> Iterator[Diagnostic]:
@@ -87,7 +87,7 @@ def _of_credential(proxy: ProxySummary, credential: Credential) -> Iterator[Diag
         message = "was registered without labels or tags that its token does not contain"
         yield diagnostic("tags-ignored", subject, message, ", ".join(credential.ignored))
     if credential.overruled:
-        message = "was written by an operator, so the different one that its proxy sent is ignored"
+        message = "was written by an operator, so the definition that its proxy sent is ignored"
         yield diagnostic("resource-ignored", subject, message)
     if credential.admits_zone:
         message = "has a token with the scope cp, with which it can get the keys of all meshes from Global"
@@ -154,7 +154,9 @@ def _of_proxy(proxy: ProxySummary, now_s: float) -> Iterator[Diagnostic]:
             "cache-not-written", subject, "has a runner that cannot write its cache", proxy.cache_error
         )
     if proxy.redirection_error:
-        yield diagnostic("redirection-broken", subject, "has a broken redirection", proxy.redirection_error)
+        yield diagnostic(
+            "redirection-broken", subject, "has broken traffic redirection", proxy.redirection_error
+        )
     if expires := proxy.certificate_expires:
         try:
             end_s, start_s = _seconds(expires), _seconds(proxy.certificate_issued or expires)

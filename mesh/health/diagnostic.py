@@ -64,8 +64,8 @@ class SampledDiagnostics(Diagnostics, frozen=True):
 _RENEW = "check that the proxy is connected, and that the mesh's CA is valid"
 _ROTATE = "replace it with raftmesh mesh rotate-ca"
 _REPLACE = (
-    "replace its token file with a new token of raftmesh generate, or it cannot connect again after the expiry; "
-    "restart it if it was started under an earlier release; the new token is shown from its next connection on"
+    "replace its token file with a new token from raftmesh generate, or it will be unable to reconnect once the "
+    "token expires; restart it if it was started under an earlier release; the new token is shown after it reconnects"
 )
 CODES: dict[str, tuple[Severity, str]] = {
     "set-aside": ("error", "simplify or split it and apply it again, or delete it"),
@@ -84,7 +84,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "clients-turned-away": (
         "error",
-        "give these clients a proxy, or let them in with a MeshTLS that has the mode Permissive",
+        "give these clients a proxy, or allow them with a MeshTLS in Permissive mode",
     ),
     "zone-disconnected": ("error", "check the control planes at both ends, and the zone's token"),
     "authority-expiring": ("warning", _ROTATE),
@@ -114,7 +114,8 @@ CODES: dict[str, tuple[Severity, str]] = {
     ),
     "other-protocol": (
         "warning",
-        "use the settings for that protocol, or declare the right one (appProtocol, protocol or kuma.io/protocol)",
+        "use the settings for that protocol, or declare the correct protocol (appProtocol, protocol or "
+        "kuma.io/protocol)",
     ),
     "no-builtin-gateway": ("warning", "select the proxies of the destination, and use `rules`"),
     "destination-at-gateway": ("warning", "use the kind Mesh or MeshHTTPRoute in the entry's targetRef"),
@@ -141,7 +142,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     "cache-not-written": (
         "warning",
         "free some space or correct the permissions of its --cache-dir; until then it would start with an outdated "
-        "configuration, or not at all, if no control plane answers",
+        "configuration, or not at all, if no control plane is reachable",
     ),
     "redirection-broken": (
         "error",
@@ -166,7 +167,7 @@ CODES: dict[str, tuple[Severity, str]] = {
     "tags-between-zones": ("warning", "use a backendRef to a MeshService or MeshMultiZoneService instead"),
     "name-of-zone-service": ("warning", "select it with `labels: {kuma.io/display-name: NAME}` instead"),
     "no-proxies": ("warning", "start a proxy for it, correct its selector, or delete it"),
-    "inbound-not-ready": ("warning", "check that the application runs and listens on its port"),
+    "inbound-not-ready": ("warning", "check that the application is running and listening on its port"),
     "proxy-offline": ("warning", "check the log of its runner, or delete it if it is gone"),
     "zone-token-on-proxy": (
         "warning",

@@ -31,12 +31,12 @@ def unreachable_outbounds(resource: Resource, reader: Reader) -> Iterator[str]:
             if not has_ca or intended_identity(reader, resource) is not None:
                 yield (
                     f"{where}: has no effect: the gateway of another mesh accepts only certificates of Mesh.mtls; "
-                    "enable mtls in this mesh, and let no MeshIdentity select this proxy"
+                    "enable mtls in this mesh, and make sure that no MeshIdentity selects this proxy"
                 )
         elif ref is not None and ref.kind == "MeshService" and not has_ca:
             is_far = (ref.labels or {}).get(ZONE, resource.zone) != resource.zone
             if is_far and not has_issuing_identity(reader, resource.mesh):
                 yield (
-                    f"{where}: has no endpoints: another zone is only reached with mTLS; enable mtls in this mesh, "
+                    f"{where}: has no endpoints: other zones are reachable only with mTLS; enable mtls in this mesh, "
                     "or add a MeshIdentity"
                 )

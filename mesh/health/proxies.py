@@ -111,7 +111,7 @@ def _rejections(status: DiscoverySubscriptionStatus) -> tuple[RejectedResource, 
     """Kuma only counts responses. That proves a present rejection if none of a type was ever accepted."""
     counted = {"Cluster": status.cds, "Endpoints": status.eds, "Listener": status.lds, "Routes": status.rds}
     return status.rejections or tuple(
-        RejectedResource(name, "(all responses)", message="the log of its control plane has Envoy's reason")
+        RejectedResource(name, "(all responses)", message="see the control plane's log for Envoy's error")
         for name, each in counted.items()
         if each and each.responses_rejected not in _NONE and each.responses_acknowledged in _NONE
     )

@@ -39,7 +39,7 @@ def problems_of(reader: Reader, dataplane: Resource) -> Iterator[tuple[str, str,
             yield (
                 "port-conflict",
                 service,
-                f"has {where}; its MeshService only leads to the ports of the first by name",
+                f"has {where}; its MeshService uses only the ports of the first Dataplane by name",
             )
 
 

@@ -88,7 +88,7 @@ def _of_permission(
     reduced = replace(policy, spec=_without_new_allows(spec, before))
     if reduced.spec != spec and _can_be_recorded(reduced):
         yield Substitute(
-            reduced, "its denials apply, but it allows only what its previous version allowed, too"
+            reduced, "its denials apply, but it allows only what its previous version also allowed"
         )
     denies = any(map(_denies, spec.from_)) or any(rule.default.deny for rule in spec.rules)
     if not denies and not spec.rules:

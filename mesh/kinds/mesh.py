@@ -263,13 +263,13 @@ def _external(path: str, backend: CertificateAuthorityBackend, conf: AuthorityCo
             f"{path}.conf.{name}", f"is not allowed; addresses, credentials and commands are in {setting}"
         )
     if not conf.authority:
-        yield FieldError(f"{path}.conf.authority", f"has to name an entry of {setting}")
+        yield FieldError(f"{path}.conf.authority", f"must name an entry of {setting}")
     if conf.cert is not None:
         yield from _source(f"{path}.conf.cert", conf.cert, CERTIFICATES_BYTES_MAX)
     for name, section in (("dpCert", backend.dp_cert), ("rootChain", backend.root_chain)):
         if section is not None and section.request_timeout and not _is_timeout(section.request_timeout):
             yield FieldError(
-                f"{path}.{name}.requestTimeout", f"has to be above 0s and at most {_TIMEOUT_S_MAX}s"
+                f"{path}.{name}.requestTimeout", f"must be greater than 0s and at most {_TIMEOUT_S_MAX}s"
             )
 
 
@@ -305,7 +305,7 @@ def _source(path: str, source: DataSource | None, bytes_max: int) -> Errors:
         if not text:
             yield FieldError(path if form == "inlineString" else f"{path}.{form}", "cannot be empty")
         elif len(text) > (bytes_max * 4 // 3 + 4 if form == "inline" else bytes_max):
-            yield FieldError(f"{path}.{form}", f"has to be PEM of at most {bytes_max} bytes")
+            yield FieldError(f"{path}.{form}", f"must be PEM of at most {bytes_max} bytes")
 
 
 def _builtin(path: str, certificate: CaCert) -> Errors:

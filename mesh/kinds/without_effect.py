@@ -30,8 +30,8 @@ FIELDS: Mapping[str, Mapping[str, str]] = MappingProxyType(
         "Mesh": {
             "logging": _LEGACY.format("TrafficLog", "MeshAccessLog"),
             "mtls.backends[].dpCert.requestTimeout": "certificates are issued without a request to another service",
-            "mtls.backends[].rootChain.requestTimeout": "authorities are read without a request to another service",
-            "mtls.skipValidation": "authorities are checked when they are used",
+            "mtls.backends[].rootChain.requestTimeout": "CAs are read without a request to another service",
+            "mtls.skipValidation": "CAs are checked when they are used",
             "tracing": _LEGACY.format("TrafficTrace", "MeshTrace"),
         },
         "MeshExternalService": {"extension": _EXTENSION},

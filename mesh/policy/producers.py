@@ -100,7 +100,7 @@ def _labels(policy: Meta, ref: Json, path: str) -> tuple[dict[str, str], int]:
     """The labels of what a reference means in the policy's zone, and the port in a service tag (0 without one)."""
     if labels := ref.get("labels"):
         if labels.get(ZONE, policy.zone) != policy.zone:
-            raise NotConfined(f"{path}.labels: select another zone than {policy.zone!r}")
+            raise NotConfined(f"{path}.labels: select a zone other than {policy.zone!r}")
         return {**labels, ZONE: policy.zone}, 0
     name, namespace, port = ref.get("name") or "", ref.get("namespace") or policy.namespace, 0
     if ref["kind"] == "MeshService" and (tag := parse_service_tag(name)) is not None:

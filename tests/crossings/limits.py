@@ -78,7 +78,7 @@ _IDENTITIES = (
     impossible("Zone proxies route by the server name of TLS.", identity={Id.NONE}, path=ZONE_PROXIES),
     unsupported(
         "Another zone is only reached with mTLS.",
-        says="another zone is only reached with mTLS",
+        says="other zones are reachable only with mTLS",
         example=[_MESH, _calling(backendRef=_FAR)],
         identity={Id.NONE},
         destination={To.OTHER_ZONE},

@@ -192,7 +192,7 @@ async def restore_before_a_switch_of_mtls(rig: Rig) -> None:
         await rig.mesh(cluster, mtls=mtls)
 
         async def has_ended() -> bool:
-            return "all proxies follow the mode" in log()[logged:] and await is_released(cluster)
+            return "all proxies have applied the mTLS mode" in log()[logged:] and await is_released(cluster)
 
         await watch_until(rig, f"mTLS is {mtls}", has_ended)
         await rig.watch(2)

@@ -37,7 +37,7 @@ async def mtls_switch_with_a_stalled_stream(rig: Rig) -> None:
             rig.check("waits for backend-1" in status, f"the step does not say whom it waits for: {status}")
 
         async def has_ended(number: int = number) -> bool:
-            return sum(each.log().count("follow the mode of mTLS") for each in cluster.replicas) >= number
+            return sum(each.log().count("have applied the mTLS mode") for each in cluster.replicas) >= number
 
         await until("the switch has ended", has_ended, 90.0, 0.5)
         await rig.watch(5)

@@ -123,7 +123,7 @@ def _loopback_admin(config: Config, reader: Reader) -> Iterator[Check]:
         text = (
             f"URGENT: {text}, and this machine runs {names}: a client of a proxy can become the administrator"
         )
-    remedy = "set it to false: raftmesh finds the local token by itself; for other clients see `raftmesh docs tokens`"
+    remedy = "set it to false: raftmesh detects the local token; for other clients see `raftmesh docs tokens`"
     yield Check("localhost", "warning", f"{text}; {remedy}")
 
 
@@ -160,7 +160,7 @@ def _disk(data_dir: str) -> Check:
     usage = shutil.disk_usage(existing)
     text = f"{usage.free / (1 << 30):.1f} of {usage.total / (1 << 30):.1f} GiB are free for {data_dir}"
     is_low = usage.free < min(DISK_FREE_MIN, usage.total * DISK_FREE_PART_MIN)
-    remedy = "; free some space, but delete nothing in this directory" if is_low else ""
+    remedy = "; free up space, but do not delete anything in this directory" if is_low else ""
     return Check("disk", "warning" if is_low else "ok", f"raft.dataDir: {text}{remedy}")
 
 
@@ -171,7 +171,7 @@ async def _checks_of_cluster(context: Context) -> list[Check]:
     try:
         status = await context.store.status()
     except StoreError as error:
-        return [Check("replicas", "error", f"the store does not answer: {error}")]
+        return [Check("replicas", "error", f"the store is not responding: {error}")]
     view = context.live.view
     return [
         *replica_checks(status, context.live.stale_reason),
@@ -190,11 +190,11 @@ def replica_checks(status: Status, stale_reason: str = "") -> Iterator[Check]:
     """Whether the replicas reach each other, and this one accepts writes and serves proxies."""
     lost = [member for member in status.members if not member.connected and member.role != "removed"]
     for member in lost:
-        text = f"{status.id} does not reach {member.id} at {member.address or 'an unknown address'}"
+        text = f"{status.id} cannot reach {member.id} at {member.address or 'an unknown address'}"
         remedy = "check its process and the network, or replace it: `raftmesh docs howto/replace-a-replica`"
         yield Check("replicas", "error", f"{text}; {remedy}")
     if not status.has_quorum:
-        remedy = "no write is possible; start more voters, see `raftmesh docs operations`"
+        remedy = "writes are unavailable; start more voters, see `raftmesh docs operations`"
         yield Check("replicas", "error", f"there is no quorum: {remedy}")
     elif not lost:
         yield Check("replicas", "ok", f"{len(status.members)} connected; the leader is {status.leader}")
@@ -264,13 +264,13 @@ def _admission_of_zones(config: Config, reader: Reader) -> Iterator[Check]:
     gets = "gets the keys and CAs of all meshes"
     if config.multizone.global_.kds.auth.type == "none":
         remedy = "remove the setting, and use `raftmesh zone token` or `raftmesh zone allow` for each zone"
-        text = f"multizone.global.kds.auth.type is none: whoever reaches the port for zones {gets}; {remedy}"
+        text = f"multizone.global.kds.auth.type is none: anyone who can reach the KDS port {gets}; {remedy}"
         yield Check("zones", "warning", text)
     for zone in ZONE_WITHOUT_TOKEN.suffixes(reader):
         address = holder_of(reader, zone).address
         remedy = f"run `raftmesh zone allow {zone} --without-token --from CIDR`"
         remedy += f"; it last connected from {address}" if address else ""
-        text = f"zone {zone} may connect without a token from any address: whoever knows its name {gets}; {remedy}"
+        text = f"zone {zone} may connect without a token from any address: anyone who knows its name {gets}; {remedy}"
         yield Check("zones", "warning", text)
 
 
@@ -314,7 +314,7 @@ def link_checks(config: Config, reader: View) -> Iterator[Check]:
             )
         if config.mode == "global":
             if link.connected and (rival := holder_of(reader, link.zone).rival) is not None:
-                text = f"another cluster, at {rival.address}, has asked for the name of zone {link.zone}"
+                text = f"another cluster, at {rival.address}, has claimed the name of zone {link.zone}"
                 yield Check(
                     "zones", "warning", f"{text}; stop it, or give it its own name (multizone.zone.name)"
                 )

@@ -56,5 +56,5 @@ async def rotate_keys(request: web.Request, context: Context) -> Json:
         await rotate(context.store, asked.master_key, force=asked.force)
     except KeyProblem as problem:
         raise Problem(409, TITLE, str(problem)) from None
-    log.info("%s rotated the keys of the encryption", user.name)
+    log.info("%s rotated the encryption keys", user.name)
     return await get_encryption(request, context)

@@ -119,7 +119,7 @@ def _require_no_setting(context: Context) -> None:
     """The settings of a replica take precedence over what is joined at runtime. Raises Problem."""
     config = context.config
     if config.mode != "zone":
-        raise Problem(405, "Method not Allowed", "only zones join a global control plane, and this is one")
+        raise Problem(405, "Method not Allowed", "this is a global control plane; only zones can join one")
     if address := config.multizone.zone.global_address:
         raise Problem(409, TITLE, f"multizone.zone.globalAddress is set to {address}; change it there")
 

@@ -88,7 +88,7 @@ def _asset(path: str) -> web.Response:
     """The file at `HASH/NAME`. During an upgrade, the hash may be another replica's; then it must not be kept."""
     (asked, _, name), (version, assets) = path.partition("/"), _assets()
     if name not in assets:
-        raise not_found("Could not retrieve a file of the GUI")
+        raise not_found("Could not retrieve a GUI file")
     headers = _KEPT if asked == version else _HEADERS
     return web.Response(body=assets[name], content_type=_TYPES[Path(name).suffix], headers=headers)
 

@@ -38,7 +38,7 @@ async def locate_local_token(request: web.Request, context: Context) -> Json:
     if ends is None or context.local_admin.path is None:
         raise Problem(404, TITLE, "there is no local token for this client; use a user token")
     if not _NONCE.fullmatch(nonce):
-        raise bad_request(f"nonce: must be {2 * NONCE_BYTES} hexadecimal digits in lower case", TITLE)
+        raise bad_request(f"nonce: must be {2 * NONCE_BYTES} lowercase hexadecimal digits", TITLE)
     return {"path": str(context.local_admin.path), "proof": proof(context.local_admin.token, nonce, *ends)}
 
 
@@ -47,7 +47,7 @@ async def locate_local_token(request: web.Request, context: Context) -> Json:
     right=Right.READ,
     tag="tokens",
     response=obj({"path": TEXT, "expiresInSeconds": NUMBER}),
-    parameters=[query("reusable", FLAG, "valid repeatedly for 12 hours, instead of once within 2 minutes")],
+    parameters=[query("reusable", FLAG, "reusable for 12 hours, instead of single-use within 2 minutes")],
 )
 async def create_sign_in_link(request: web.Request, context: Context) -> web.Response:
     """A link that signs a browser in as this request's user.

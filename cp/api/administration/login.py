@@ -104,7 +104,7 @@ async def begin_login(request: web.Request, context: Context) -> Json:
         "200": describe_json(
             obj({"token": TEXT, "name": TEXT, "groups": array(TEXT), "expiresInSeconds": NUMBER})
         ),
-        "202": describe_json(obj({"slowDown": FLAG}), "not confirmed yet; ask again after the interval"),
+        "202": describe_json(obj({"slowDown": FLAG}), "not confirmed yet; poll again after the interval"),
     },
     body=obj({"deviceCode": TEXT}),
 )

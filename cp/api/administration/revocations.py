@@ -46,7 +46,7 @@ class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         if bool(self.id) == bool(self.name):
             raise ValueError("exactly one of id and name must be set")
         if self.id and not ID.fullmatch(self.id):
-            raise ValueError("id: must be the claim jti of a token")
+            raise ValueError("id: must be the jti claim of a token")
         if bool(self.mesh) != (self.type == "dataplane"):
             raise ValueError("mesh: must be set for the type dataplane, and only for it")
 
@@ -105,7 +105,7 @@ async def log_out(request: web.Request, context: Context) -> web.Response:
     claims = unverified_claims(token_of(request) or "")
     if claims.get("iss") != LOGIN or not ID.fullmatch(str(claims.get("jti", ""))):
         detail = (
-            "the request has no token of `raftmesh login`; others may be shared, so use `raftmesh revoke`"
+            "the token is not from `raftmesh login`; other tokens may be shared, so use `raftmesh revoke`"
         )
         raise bad_request(detail, TITLE)
 

@@ -240,7 +240,7 @@ def requested_claims(body: _Body, user: User, context: Context) -> dict[str, Any
         for field in filter(given.get, given):
             body.add_error(field, "cannot be combined with dataplane")
         if mesh not in ("", dataplane.mesh):
-            body.add_error("mesh", "must be that of dataplane")
+            body.add_error("mesh", "must match dataplane")
     else:
         claims = dataplane_claims(name, mesh, tags, kind or SIDECAR, workload)
         claims["Binding"] = "none" if is_unbound else "claims"
@@ -356,7 +356,7 @@ class _Body:
 
     def count(self, name: str, most: int) -> int:
         """1 if absent."""
-        reason = f"must be a whole number from 1 to {most}"
+        reason = f"must be an integer from 1 to {most}"
         return self._read(name, 1, lambda value: type(value) is int and 1 <= value <= most, reason)
 
     def matching(self, name: str, pattern: re.Pattern[str]) -> str | None:

@@ -103,7 +103,7 @@ async def confirm_differences(request: web.Request, context: Context, zone: str)
         reason = f"no differences of {unknown[0][:40]} are held; held: {', '.join(known) or 'none'}"
         raise not_valid(TITLE, [FieldError("kinds", reason)])
     if not kinds:
-        raise Problem(409, TITLE, f"the link of {zone} holds nothing that can be confirmed here")
+        raise Problem(409, TITLE, f"the link of {zone} has nothing to confirm here")
     operations = [
         PutOp(record.document(read_allowed(view, zone, record).with_all(chosen), zone))
         for record, held in sides.items()
@@ -248,7 +248,9 @@ def _network_error(text: str) -> str:
     except ValueError:
         return f"{text[:60]!r} is not an IP address or a network such as 10.1.0.0/24, whose host bits are 0"
     return (
-        "" if network.prefixlen else f"{text} is every address; name the networks of the zone's control plane"
+        ""
+        if network.prefixlen
+        else f"{text} matches every address; specify the networks of the zone's control plane"
     )
 
 

@@ -94,7 +94,9 @@ async def explain_proxy(request: web.Request, context: Context, mesh: str, name:
     context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
     if context.config.mode == "global":
         raise Problem(
-            405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
+            405,
+            "Method not allowed",
+            "a proxy is configured by its zone's control plane; send the request there",
         )
     view = effective(await view_for(request, context))
     question = _question(request, context, view)

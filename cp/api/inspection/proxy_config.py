@@ -47,7 +47,9 @@ async def get_proxy_config(request: web.Request, context: Context, mesh: str, na
     context.access.authorize_inspection(user_of(request, context), "VIEW_CONFIG_DUMP", proxy)
     if context.config.mode == "global":
         raise Problem(
-            405, "Method not allowed", "the control plane of its zone configures a proxy; ask it instead"
+            405,
+            "Method not allowed",
+            "a proxy is configured by its zone's control plane; send the request there",
         )
     shadow, includes = shadow_of(request), _includes(request)
     view = effective(await view_for(request, context))

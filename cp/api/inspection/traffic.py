@@ -57,11 +57,11 @@ class _DerivationLock(asyncio.Lock):
     ),
     parameters=(
         *_OF_SERVICE,
-        query("window", DURATION, "of the means, at most 1h (default: 1m); below 1m: the newest reports"),
+        query("window", DURATION, "of the means, at most 1h (default: 1m); below 1m: the latest reports"),
         query("at", TIME, "the end of the window, within the last hour"),
         query("series", FLAG, "add the rates of each minute of the last hour"),
         query("live", FLAG, "make proxies report more often for a minute"),
-        query("diagnostics", FLAG, "add the calls that fail or are denied, in the form of `/troubles`"),
+        query("diagnostics", FLAG, "include failing and denied calls, in the format of `/troubles`"),
     ),
 )
 async def get_rates(request: web.Request, context: Context) -> Json:

@@ -43,7 +43,7 @@ def to_problem(error: Exception, request: web.Request) -> Problem:
     if isinstance(error, web.HTTPException):
         return _of_http(error, request)
     if isinstance(error, TimeoutError):
-        return Problem(408, "Request Timeout", "the request's body did not arrive in time")
+        return Problem(408, "Request Timeout", "timed out reading the request body")
     incident = secrets.token_hex(6)
     log.exception("incident %s: %s %s", incident, request.method, request.path, exc_info=error)
     return Problem(

@@ -62,7 +62,7 @@ def not_local(request: web.Request) -> str:
     if request.version < HttpVersion11:
         return "it uses HTTP/1.0, as nginx does by default for forwarded requests"
     if request.headers.get("Sec-Fetch-Site", "none") not in ("none", "same-origin") or _is_foreign(request):
-        return "a page of another site sent it"
+        return "a page on another site sent it"
     if not _is_loopback(_host(request)):
         return f"it is addressed to {request.host[:80]!r}, which is not a loopback name"
     return ""
@@ -99,7 +99,7 @@ def foreign_page(request: web.Request, names: Container[str], is_allowed: Callab
     if _is_foreign(request):
         return f"it comes from a page of {str(origin)[:80]!r} (allow it with apiServer.corsAllowedDomains)"
     if request.headers.get("Sec-Fetch-Site", "none") not in ("none", "same-origin"):
-        return "it comes from a page of another site"
+        return "it comes from a page on another site"
     host = _host(request)
     is_known = request.secure or host in names or _is_own(host)  # with TLS, the name fits the certificate
     if not is_known:

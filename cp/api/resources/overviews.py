@@ -37,8 +37,8 @@ _SERVICE = obj(
 _SERVICES = (
     *READ,
     *PAGES,
-    query("name", TEXT, "a part of the name"),
-    query("type", TEXT, "internal, external, gateway_delegated, gateway_builtin; several with commas"),
+    query("name", TEXT, "a substring of the name"),
+    query("type", TEXT, "comma-separated list of: internal, external, gateway_delegated, gateway_builtin"),
 )
 
 

@@ -42,7 +42,7 @@ _WAY_BACK = "use `raftmesh mesh migrate-identity` or `rotate-ca`, with --abort i
     tag="summaries",
     response=obj({"operations": array(ANYTHING), "warnings": array(TEXT)}),
     parameters=[
-        query("to", MOMENT, "the moment to restore"),
+        query("to", MOMENT, "the point in time to restore"),
         query("labels", TEXT, "only resources with these labels: a=1,b=2"),
         *SELECTION,
         query("undo", NUMBER, "instead of the above: the index of one commit to undo"),
@@ -79,7 +79,7 @@ async def _undo(request: web.Request, context: Context, now: View) -> Found:
         raise Problem(404, TITLE, f"the history has no commit with index {index}")
     if in_transition(entries[0].commit):
         raise Problem(
-            409, TITLE, f"commit {index} is a step of a change of identities or authorities; {_WAY_BACK}"
+            409, TITLE, f"commit {index} is a step of an identity migration or CA rotation; {_WAY_BACK}"
         )
     then = history.at(index - 1)
     keys = to_undo(then, now, entries[0].commit)
@@ -87,7 +87,7 @@ async def _undo(request: web.Request, context: Context, now: View) -> Found:
     return (
         then,
         keys,
-        [f"{key.kind} {key.name} was changed again later; that is undone, too" for key in later],
+        [f"{key.kind} {key.name} was changed again later; that change is also undone" for key in later],
     )
 
 
@@ -112,9 +112,7 @@ async def _restore(request: web.Request, context: Context, now: View) -> Found:
     meshes = {key.mesh or key.name for key in keys if key.kind in _OF_TRANSITIONS}
     if meshes:
         meshes &= await asyncio.to_thread(lambda: {mesh for each in commits for mesh in in_transition(each)})
-    warning = (
-        f"has changed its identities or authorities since, so requests may fail; to go back, {_WAY_BACK}"
-    )
+    warning = f"has changed its identities or CAs since, so requests may fail; to go back, {_WAY_BACK}"
     return then, keys, [f"mesh {mesh} {warning}" for mesh in sorted(meshes)]
 
 
@@ -124,7 +122,7 @@ def _selection(request: web.Request) -> Selection:
         raise bad_parameter("type", f"unknown kind {query['type'][:60]!r}")
     pairs = [part.partition("=") for part in query.get("labels", "").split(",") if part]
     if not all(name and value for name, _, value in pairs):
-        raise bad_parameter("labels", "must be label=value, several with commas")
+        raise bad_parameter("labels", "must be a comma-separated list of label=value")
     labels = {name: value for name, _, value in pairs}
     return Selection(query.get("type", ""), query.get("name", ""), query.get("mesh", ""), labels)
 

@@ -34,7 +34,7 @@ from mesh.view import View
     right=Right.READ_RESOURCES,
     tag="summaries",
     response=obj({"total": NUMBER, "items": array(obj({"type": TEXT, "mesh": TEXT, "name": TEXT}))}),
-    parameters=[query("mesh", TEXT, "the mesh; without it: default"), *READ],
+    parameters=[query("mesh", TEXT, "the mesh (default: default)"), *READ],
 )
 async def get_inventory(request: web.Request, context: Context) -> Json:
     """The resources of a mesh and those of global scope, except proxies."""

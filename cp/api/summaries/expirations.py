@@ -141,7 +141,7 @@ def diagnose_expirations(found: Iterable[Expiration], now_s: float) -> Iterator[
                 "authority-expired" if is_over else "authority-expiring", subject, f"has a CA that {state}"
             )
         else:
-            why = "was not renewed" if each.renews else "does not renew itself"
+            why = "was not renewed" if each.renews else "is not renewed automatically"
             code = "token-expired" if is_over else "token-expiring"
             yield diagnostic(code, subject, f"has a token that {why}, and {state}")
 

@@ -155,7 +155,7 @@ async def lasting_rise(read: Callable[[], Awaitable[Failures | None]]) -> Failur
 def _diagnostic(proxy: ProxySummary, rise: Failures) -> Diagnostic:
     listener = max(rise, key=rise.__getitem__)
     message = (
-        f"turns away clients without a certificate of the mesh: {rise[listener]} TLS handshakes at {listener} "
-        f"failed in {PAUSES * PAUSE_S:g} s"
+        f"is rejecting clients without a mesh certificate: {rise[listener]} TLS handshakes at {listener} failed in "
+        f"{PAUSES * PAUSE_S:g} s"
     )
     return diagnostic("clients-turned-away", (proxy.type, proxy.mesh, proxy.name, proxy.zone), message)

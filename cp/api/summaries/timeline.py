@@ -56,7 +56,7 @@ _COMMIT = obj(
 _EVENTS = (
     *SELECTION,
     query("actor", TEXT, "only changes by this user"),
-    query("search", TEXT, "a part of the kind, name, actor or reason"),
+    query("search", TEXT, "a substring of the kind, name, actor or reason"),
 )
 
 
@@ -66,7 +66,7 @@ _EVENTS = (
     tag="summaries",
     response=obj({"items": array(_COMMIT), "older": {"type": ["integer", "null"]}}),
     parameters=[
-        query("automatic", FLAG, "false: without what the control plane and proxies wrote"),
+        query("automatic", FLAG, "false: omit changes made by the control plane and proxies"),
         *(each for each in PAGES if each["name"] == "size"),
         *_EVENTS,
         *READ,
@@ -141,7 +141,7 @@ async def get_history_summary(request: web.Request, context: Context) -> Json:
     tag="summaries",
     response=obj(_RESULTS),
     parameters=[
-        query("from", MOMENT, "the moment to compare `at` with") | {"required": True},
+        query("from", MOMENT, "the point in time to compare `at` with") | {"required": True},
         *_EVENTS,
         *READ,
     ],

@@ -56,7 +56,7 @@ def _signed_claims(settings: Oidc, id_token: str, key_set: Mapping[str, Any]) ->
             return jwt.decode(
                 id_token, key, [header["alg"]], options, audience=settings.client_id, issuer=settings.issuer
             )
-    raise ValueError("none of the provider's keys signed it")
+    raise ValueError("it is not signed by any of the provider's keys")
 
 
 def _keys_for(header: Mapping[str, Any], key_set: Mapping[str, Any]) -> Iterator[jwt.PyJWK]:
@@ -83,8 +83,8 @@ def mapped_user(settings: Oidc, claims: Mapping[str, Any]) -> User:
     name = claims.get(settings.username_claim)
     if not isinstance(name, str) or not 0 < len(name) <= NAME_CHARS_MAX or not name.isprintable():
         raise LoginRefused(
-            f"the provider's claim {settings.username_claim!r} is missing or is no name; "
-            "check apiServer.authn.oidc.usernameClaim and apiServer.authn.oidc.scopes"
+            f"the provider's claim {settings.username_claim!r} is missing or is not a valid name; check "
+            "apiServer.authn.oidc.usernameClaim and apiServer.authn.oidc.scopes"
         )
     if settings.username_claim == "email" and claims.get("email_verified") not in (True, "true"):
         raise LoginRefused(

@@ -87,7 +87,7 @@ class LocalAdmin:
         """The token for the browser that presents a code. Raises InvalidLink, and OSError (of the disk)."""
         content = _decrypted(self._links, code)
         if content is None:
-            raise InvalidLink("the link is not of this replica, or the replica was restarted")
+            raise InvalidLink("the link was not issued by this replica, or the replica was restarted")
         link = msgspec.json.decode(content, type=_Link)
         if now_s >= link.expires_s:
             raise InvalidLink("the link has expired")

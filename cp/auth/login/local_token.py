@@ -93,7 +93,10 @@ def find_token(
     except OSError:
         token = ""
     if not token or not hmac.compare_digest(proof(token, nonce, client, server).encode(), given.encode()):
-        remedy = "if the replica is in a container or behind a tunnel, run this command beside it, or use a user token"
+        remedy = (
+            "if the replica is in a container or behind a tunnel, run this command on its host or in its container, "
+            "or use a user token"
+        )
         return LocalAccess(url, problem=f"{path} does not hold the local token of this server; {remedy}")
     if parts.scheme == "https" and (tls is None or tls.check_hostname):
         return LocalAccess(url, token)

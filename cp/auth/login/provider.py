@@ -103,7 +103,7 @@ class Provider:
         if endpoints.userinfo_endpoint and not is_complete(settings, claims):
             info = await self._get(endpoints.userinfo_endpoint, f"Bearer {tokens.access_token}")
             if info.get("sub") != claims["sub"]:
-                raise LoginRefused("the provider's user info is that of another user than its ID token")
+                raise LoginRefused("the provider's user info and its ID token refer to different users")
             if info.get("email") != claims.get("email", info.get("email")):
                 info.pop("email_verified", None)  # it is about another address
             claims = info | claims
@@ -115,7 +115,7 @@ class Provider:
             found = _convert(url, await self._get(url), _Endpoints)
             if found.issuer != self._settings.issuer:
                 raise ProviderFailed(
-                    f"apiServer.authn.oidc.issuer: the provider calls itself {found.issuer[:200]!r}"
+                    f"apiServer.authn.oidc.issuer: the provider reports its issuer as {found.issuer[:200]!r}"
                 )
             self._discovered = found, time.monotonic() + DISCOVERY_KEPT_S
         return self._discovered[0]
@@ -155,8 +155,8 @@ class Provider:
 def _convert(url: str, body: Mapping[str, Any], form: type[T]) -> T:
     """Raises ProviderFailed, which quotes only the code of an error: its description may repeat the request."""
     if "error" in body:
-        raise ProviderFailed(f"{url}: the provider refuses the request: {str(body['error'])[:80]!r}")
+        raise ProviderFailed(f"{url}: the provider rejected the request: {str(body['error'])[:80]!r}")
     try:
         return msgspec.convert(body, form, strict=False)
     except msgspec.ValidationError as error:
-        raise ProviderFailed(f"{url}: the response does not fit the device flow: {error}") from None
+        raise ProviderFailed(f"{url}: invalid device flow response: {error}") from None

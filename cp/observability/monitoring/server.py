@@ -94,7 +94,7 @@ class MonitoringAssignments:
             client, version = _client(await read_json(request, REQUEST_BYTES_MAX))
             if self._waiting >= WAITING_MAX:
                 raise Problem(
-                    503, "Service Unavailable", f"{WAITING_MAX} clients wait already; ask again later"
+                    503, "Service Unavailable", f"{WAITING_MAX} clients are already waiting; retry later"
                 )
         except TimeoutError:
             return error_response(_TOO_SLOW.body(), _TOO_SLOW.status)

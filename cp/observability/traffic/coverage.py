@@ -44,7 +44,7 @@ def gaps(summary: Summary, view: View, meshes: Collection[str], zone: str) -> It
     if briefly := [f"{each.name} ({period(s)})" for each, s in seconds.items() if 0 < s < observed_s / 2]:
         yield f"some callers were observed for less than half of that time: {format_names(briefly)}"
     if silent := [each.name for each in proxies if seconds[each] and summary.proxies[each] < proxies[each]]:
-        yield f"not all proxies of {format_names(silent)} report now"
+        yield f"not all proxies of {format_names(silent)} are currently reporting"
     zones = {zone_of_proxy(each) for each in view.list("ZoneIngress")}
     zones |= {each.zone for mesh in meshes for each in view.list("MeshService", mesh)}
     if others := zones - {"", zone}:

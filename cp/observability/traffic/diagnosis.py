@@ -35,7 +35,7 @@ def failing_calls(summary: Summary) -> list[Diagnostic]:
                 *("Service", mesh, name, zone),
                 message=f"fails: {_short(100 * error_rate / (rate or error_rate))}% of {_short(rate)}/s",
                 detail="",
-                remedy="open the call for the reason, and for what changed before",
+                remedy="open the call to see the reason and the changes that preceded it",
                 caller=source.name,
                 caller_mesh=source.mesh,
                 error_rate=error_rate,

@@ -106,7 +106,9 @@ class Traffic:
             try:
                 await asyncio.to_thread(self._write, encode_part(part))
             except OSError as error:
-                log.warning("traffic: cannot write %s; a restart forgets recent calls: %s", self._file, error)
+                log.warning(
+                    "traffic: cannot write %s; recent calls will be lost on restart: %s", self._file, error
+                )
 
     async def copy_calls(self) -> None:
         """Learn the calls that the other workers know, as far as they answer."""

@@ -61,7 +61,7 @@ def reachable_backends(summary: Summary, reach: Reachability, mesh: str) -> Sugg
                 if not found:
                     lost.append(f"{source.name} to {target}")
             items.append(_limited(dataplane, sorted(filter(None, wanted)), reach.view))
-    notes = [f"left out, because they are not reachable now: calls from {format_names(lost)}"] if lost else []
+    notes = [f"omitted because they are not reachable now: calls from {format_names(lost)}"] if lost else []
     if items:
         notes.append(
             "a proxy that runs with --dataplane-file registers that file again: change it there, too"
@@ -135,17 +135,16 @@ def _permission_notes(
     reach: Reachability, mesh: str, own: Mapping[str, object], denied: list[str], unknown: list[str]
 ) -> Iterator[str]:
     if denied:
-        yield f"left out, because they are denied now, for some proxies or all: calls from {format_names(denied)}"
+        yield f"omitted because they are denied now, for some proxies or all: calls from {format_names(denied)}"
     if unknown:
         yield (
-            "left out, because one side has no ready sidecar in this zone and mesh: calls from "
-            f"{format_names(unknown)}"
+            f"omitted because one side has no ready sidecar in this zone and mesh: calls from {format_names(unknown)}"
         )
     if not any(each.uris for each in reach.paths.callers.values()):
         yield f"permissions have no effect until mTLS is enabled in mesh {mesh!r}"
     others = [each for each in reach.view.list(PERMISSION, mesh) if own and each.name not in own]
     if staying := [each.name for each in others if each.spec.rules]:
-        yield f"what these permissions allow stays allowed until they are deleted: {format_names(staying)}"
+        yield f"these permissions continue to allow traffic until they are deleted: {format_names(staying)}"
     if replaced := [each.name for each in others if not each.spec.rules]:
         yield (
             "these permissions use `from`, and lose their effect where a suggested one applies: "

@@ -94,7 +94,7 @@ def summarise(query: Query, answers: Mapping[str, Sequence[bytes]], now: float) 
             answered, workers = answered + 1, part.workers
         if answered < workers:
             which = f"{workers - answered} of {workers} workers of replica" if answered else "replica"
-            summary.warnings.append(f"{which} {replica} did not answer: traffic reported there is missing")
+            summary.warnings.append(f"{which} {replica} did not respond: traffic reported there is missing")
     if query.window_s:  # only now: an edge that is new to one worker may be old to another
         end = query.at or now
         for values in summary.edges.values():

@@ -198,7 +198,7 @@ class Issuer:
                 log.warning("cannot issue certificates for mesh %s: %s", issuer, error)
             self._problems[issuer] = str(error)
         except Exception as error:  # it must not keep other meshes from their certificates
-            log.exception("the authority of mesh %s cannot be used", issuer)
+            log.exception("the CA of mesh %s cannot be used", issuer)
             self._problems[issuer] = repr(error)
 
     def _follow_rotation(self, view: View, issuer: str) -> None:

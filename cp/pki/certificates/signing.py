@@ -69,7 +69,7 @@ class Signing:
                 lambda: authority.issue(now_s, lifetime_s, begin_s=begin_s, uris=uris, key=key),
             )
         if self._remotely is None:
-            raise ValueError("this process has no external authorities")
+            raise ValueError("this process has no external CAs")
         return await self._remotely(
             authority, Order(mesh, now_s, lifetime_s, uris, key, self._clock.offset_s())
         )

@@ -80,9 +80,9 @@ class Ca:
         except (ValueError, UnsupportedAlgorithm) as error:
             raise InvalidCa(f"a certificate and its private key are required, both PEM: {error}") from None
         if key.public_key() != certified:
-            raise InvalidCa("the private key does not belong to the certificate")
+            raise InvalidCa("the private key does not match the certificate")
         if not _may_sign(self.certificate):
-            raise InvalidCa("the certificate is not one of a certificate authority (basic constraints)")
+            raise InvalidCa("the certificate is not a CA certificate (basic constraints)")
         self._key = key
         # Whether signing is so slow that it must not delay others.
         self.slow = isinstance(key, rsa.RSAPrivateKey) and key.key_size > RSA_BITS_FAST_MAX

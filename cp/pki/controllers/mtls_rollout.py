@@ -51,7 +51,7 @@ def step_writes(view: View, name: str) -> Writes | None:
         put = put_of(replace(MTLS_STEP.resource(step, name), labels=record.labels))
         return Writes((put,), guards, CAUSE, is_progress=True)
     end = Delete(Key(*record.key)), Delete(Key(*MTLS_SKIPPED.key(name)))
-    done = partial(log.info, "mesh %s: all proxies follow the mode of mTLS", name)
+    done = partial(log.info, "mesh %s: all proxies have applied the mTLS mode", name)
     return Writes(end, guards, CAUSE, is_progress=True, on_applied=done)
 
 
@@ -85,8 +85,8 @@ def waiting_message(view: View, mesh: str) -> str:
     for name, reason in awaited_proxies(view, mesh).items():
         by_reason.setdefault(reason, []).append(name)
     who = "; ".join(f"{some_of(names)} ({reason})" for reason, names in by_reason.items())
-    remedy = f"to go on without them, run `raftmesh mesh skip-proxies --mesh {mesh}`"
-    return who and f"mesh {mesh} accepts plain text while the switch of mTLS waits for {who}; {remedy}"
+    remedy = f"to continue without them, run `raftmesh mesh skip-proxies --mesh {mesh}`"
+    return who and f"mesh {mesh} accepts plaintext while the mTLS rollout waits for {who}; {remedy}"
 
 
 def skip_document(view: View, mesh: str, names: Iterable[str]) -> dict[str, Any]:

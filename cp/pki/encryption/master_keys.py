@@ -81,7 +81,7 @@ class TransitKey:
             async with asyncio.timeout(VAULT_TIMEOUT_S):
                 return await vault.call(f"{settings.mount}/{operation}/{settings.key_name}", body, shape)
         except TimeoutError:
-            raise KeyProblem(f"encryption.vault: no answer within {VAULT_TIMEOUT_S:g} s") from None
+            raise KeyProblem(f"encryption.vault: no response within {VAULT_TIMEOUT_S:g} s") from None
         except ExternalError as error:
             raise KeyProblem(f"encryption.vault: {error}") from None
         finally:
@@ -104,7 +104,7 @@ async def master_key(settings: Encryption, wanted: str = "") -> MasterKey:
     found = keys.get(wanted or next(iter(keys), ""))
     if found is None:
         raise KeyProblem(
-            f"{f'master key {wanted}' if wanted else 'a master key'} is needed, but the settings have "
+            f"{f'master key {wanted}' if wanted else 'a master key'} is required, but the settings have "
             f"{', '.join(keys) or 'none'}; add it to encryption.keyFile, encryption.key or encryption.vault"
         )
     return found

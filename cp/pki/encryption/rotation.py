@@ -93,12 +93,12 @@ async def rotate(store: EncryptedStore, key_id: str = "", *, force: bool = False
         )
     previous, unchanged = store.inventory.keyring, store.inventory.keyring_unchanged()
     if previous is not None and len(previous.wrapped) >= DATA_KEYS_MAX:
-        raise KeyProblem("earlier rotations have not ended; see `raftmesh encryption status`")
+        raise KeyProblem("earlier rotations have not finished; see `raftmesh encryption status`")
     keyring = await store.keys.next_keyring(previous, master)
     outcome = await store.submit(Txn((keyring.put(),), (unchanged,), actor=ACTOR))
     await store.reach(outcome.index)
     if not outcome.applied:
-        raise KeyProblem("the keys were changed at the same time; retry")
+        raise KeyProblem("the keys were changed concurrently; retry")
     log.info("secrets are now encrypted with data key %s, under master key %s", keyring.active, master.id)
 
 

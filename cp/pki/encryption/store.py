@@ -104,7 +104,7 @@ class EncryptedStore:
             if is_plain:  # it had no effect, but its entry is in the log
                 await self.inner.submit(Txn((Put(purging.REQUEST, b""),)), timeout_s=timeout_s)
             await self.reach(outcome.index)
-        raise Overloaded("the keys of the encryption keep changing; retry")
+        raise Overloaded("the encryption keys keep changing; retry")
 
     def lock(self, reason: str) -> None:
         """Refuse all further writes and feeds; the worker stops."""

@@ -33,11 +33,11 @@ def signing_request(key: PrivateKey, uris: Sequence[str]) -> bytes:
 
 def roots_of(chain: bytes, now_s: float) -> bytes:
     """PEM of the top of an authority's chain: what is below may be renewed freely. Raises ExternalError."""
-    found = _parsed(chain, "the authority's chain")
+    found = _parsed(chain, "the CA's chain")
     roots = [each for each in found if is_issued_by(each, each)] or found[-1:]
     usable = [each for each in roots if _may_sign(each, 0) and _is_valid(each, now_s)]
     if not usable:
-        raise ExternalError("the authority's chain does not end with a valid certificate of a CA")
+        raise ExternalError("the CA's chain does not end with a valid CA certificate")
     return _pem(usable)
 
 
@@ -45,16 +45,14 @@ def verify_chain(answer: bytes, key: PrivateKey, uris: Sequence[str], roots: byt
     """The certificate with its intermediates, valid while all of them are. Raises ExternalError with the remedy."""
     leaf, *others = _parsed(answer, "the answer")
     if leaf.public_key() != key.public_key():
-        raise ExternalError("the certificate is for another key than the request")
+        raise ExternalError("the certificate's key does not match the request")
     names = _extension(leaf, x509.SubjectAlternativeName)
     given = names.get_values_for_type(x509.UniformResourceIdentifier) if names else []
     if different := sorted(set(given) ^ set(uris)):
-        raise ExternalError(
-            f"the authority must copy the URIs of the request; these differ: {', '.join(different)}"
-        )
+        raise ExternalError(f"the CA must copy the URIs of the request; these differ: {', '.join(different)}")
     constraints = _extension(leaf, x509.BasicConstraints)
     if constraints is not None and constraints.ca:
-        raise ExternalError("the certificate is that of a CA; the authority must issue leaf certificates")
+        raise ExternalError("the certificate is a CA certificate; the CA must issue leaf certificates")
     usages, usage = _extension(leaf, x509.ExtendedKeyUsage), _extension(leaf, x509.KeyUsage)
     if (usages is not None and not set(usages) >= _USAGES) or (
         usage is not None and not usage.digital_signature
@@ -62,7 +60,7 @@ def verify_chain(answer: bytes, key: PrivateKey, uris: Sequence[str], roots: byt
         raise ExternalError("the certificate must allow digitalSignature, serverAuth and clientAuth")
     if not _is_valid(leaf, now_s):
         period = f"{leaf.not_valid_before_utc} to {leaf.not_valid_after_utc}"
-        raise ExternalError(f"the certificate is valid from {period}, and not now; check the clocks")
+        raise ExternalError(f"the certificate is valid only from {period}; check the clocks")
     path = _path(leaf, others, _parsed(roots, "what the mesh trusts (conf.cert)"), now_s)
     return Leaf(
         Pair(_pem(path[:-1]), private_pem(key, is_traditional=True)),
@@ -84,8 +82,8 @@ def _path(
         issuer = next(issuers, None)
         if issuer is None:
             raise ExternalError(
-                "the certificate does not lead to a valid root that the mesh trusts; "
-                "if the authority has a new root, change to it with `raftmesh mesh rotate-ca`"
+                "the certificate does not chain to a valid root that the mesh trusts; if the CA has a new root, "
+                "switch to it with `raftmesh mesh rotate-ca`"
             )
         path.append(issuer)
         if issuer in roots:
@@ -96,7 +94,7 @@ def _parsed(pem: bytes, what: str) -> list[x509.Certificate]:
     try:
         found = x509.load_pem_x509_certificates(pem)
     except ValueError:
-        raise ExternalError(f"{what} contains no certificates in PEM") from None
+        raise ExternalError(f"{what} contains no PEM certificates") from None
     if len(found) > CHAIN_LENGTH_MAX:
         raise ExternalError(f"{what} contains more than {CHAIN_LENGTH_MAX} certificates")
     return found

@@ -135,21 +135,21 @@ class ExternalCas:
                 yield self._clients[name]
         except Exception as error:  # whatever an answer causes, the authority has failed
             if not has_started:
-                raise NotSigned(throttle.failure(clock()) or f"authority {name} is busy") from None
+                raise NotSigned(throttle.failure(clock()) or f"CA {name} is busy") from None
             reason = (
-                f"no answer within {external.timeout_s:g} s"
+                f"no response within {external.timeout_s:g} s"
                 if isinstance(error, TimeoutError)
                 else str(error)
             )
             self._requests.labels(name, mesh, "failed").inc()
             if throttle.failed(clock(), reason):
                 log.error(
-                    "authority %s of mesh %s fails: %s; proxies keep their certificates", name, mesh, reason
+                    "CA %s of mesh %s is failing: %s; proxies keep their certificates", name, mesh, reason
                 )
             raise NotSigned(reason) from error
         self._requests.labels(name, mesh, "ok").inc()
         if throttle.succeeded():
-            log.info("authority %s of mesh %s works again", name, mesh)
+            log.info("CA %s of mesh %s has recovered", name, mesh)
 
     def _lane(self, name: str, mesh: str) -> tuple[Throttle, asyncio.Semaphore]:
         if (name, mesh) not in self._lanes:

@@ -67,11 +67,11 @@ class Removal:
         for mesh in sorted(self._held.keys() | before.keys()):
             where = f"mesh {mesh!r}" if mesh else "zone proxies"
             if mesh not in self._held:
-                log.info("%s: no removal of a silent proxy is held any more", where)
+                log.info("%s: removals of silent proxies are no longer held", where)
             elif self._held[mesh] > before.get(mesh, 0):
                 log.warning(
-                    "%s: the removal of %d silent proxies is held, because they are many or the last of their "
-                    "service; `raftmesh doctor` lists them",
+                    "%s: the removal of %d silent proxies is held, because there are many of them or they are the "
+                    "last of their service; `raftmesh doctor` lists them",
                     where,
                     self._held[mesh],
                 )

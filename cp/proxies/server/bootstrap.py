@@ -64,8 +64,8 @@ TOKEN_REQUIRED = (
     "--dataplane-token-file=FILE"
 )
 NOT_A_CA = (
-    "caCert: is not the certificate of a CA (its basic constraints have CA: false); set --ca-cert-file of the proxy "
-    "to the CA that signed the control plane's certificate"
+    "caCert: is not a CA certificate (its basic constraints have CA: false); set --ca-cert-file of the proxy to the "
+    "CA that signed the control plane's certificate"
 )
 
 # Finds a stored resource by kind, mesh and name.

@@ -248,9 +248,9 @@ def _unreachable(target: AdminTarget) -> Problem:
     return Problem(
         502,
         "Could not reach the admin interface of the proxy",
-        f"port {target.port} of {', '.join((target.host, *target.others))}: did not respond, or did not prove "
-        f"that it is {target.proxy.kind} {target.proxy.name!r}; check that the proxy runs, and that firewalls and "
-        "NAT let this replica reach its networking.address or advertisedAddress at that port",
+        f"port {target.port} of {', '.join((target.host, *target.others))}: did not respond, or did not prove that it "
+        f"is {target.proxy.kind} {target.proxy.name!r}; check that the proxy is running, and that firewalls and NAT "
+        "let this replica reach its networking.address or advertisedAddress at that port",
     )
 
 

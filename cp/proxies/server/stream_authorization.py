@@ -160,8 +160,9 @@ class TokenAdmission:
         for field, address in local_addresses(self._live.view, sent):
             raise StreamRefused(
                 "INVALID_ARGUMENT",
-                f"{field}: {address[:253]!r} is a local address, which would lead other proxies to their own machine; "
-                f"use an address of the proxy's machine, which connects from {source} (see dpServer.localAddresses)",
+                f"{field}: {address[:253]!r} is a local address, which would direct other proxies to their own "
+                f"machine; use an address of the proxy's machine, which connects from {source} (see "
+                "dpServer.localAddresses)",
             )
 
     def token_id(self, headers: Mapping[str, str]) -> str | None:

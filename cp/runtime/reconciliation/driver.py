@@ -145,7 +145,7 @@ class ReconcilerDriver(Generic[K]):
             log.debug("%s: not written yet: %s", attempt.txn.cause, error)
             self._reconciler.failed(attempt, error, self._loop.time())
         except Exception as error:
-            log.exception("%s: unexpected error of the store; trying again", attempt.txn.cause)
+            log.exception("%s: unexpected store error; retrying", attempt.txn.cause)
             self._reconciler.failed(attempt, UnknownOutcome(str(error)), self._loop.time())
         else:
             self._reconciler.completed(attempt, outcome, self._loop.time())

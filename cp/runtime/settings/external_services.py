@@ -95,7 +95,7 @@ def _check_ca(path: str, authority: AuthoritySettings) -> Iterator[str]:
     if not authority.meshes:
         yield f"{path}.meshes: must list the meshes that may use it, or '*' for all"
     if authority.command and not Path(authority.command[0]).is_absolute():
-        yield f"{path}.command: must begin with the absolute path of a program"
+        yield f"{path}.command: must begin with the absolute path of an executable"
     if authority.vault is not None:
         yield from _check_vault(f"{path}.vault", authority.vault)
         if not authority.vault.role:

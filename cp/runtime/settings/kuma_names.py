@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 _LIMITS = "raftmesh's own limits are in apiServer.limits and dpServer.limits"
-_EVENTS = "raftmesh acts on events, not on a timer"
+_EVENTS = "raftmesh is event-driven and does not poll"
 _LOG = "resources are stored in raftmesh's replicated log"
 _KUBERNETES = "raftmesh runs in Universal mode"
 _OTHER_SERVERS = "TLS is configured in general, apiServer.https and dpServer"
@@ -17,13 +17,13 @@ MISSING = "raftmesh does not have this setting"
 
 # Path prefix -> reason.
 WITHOUT_EFFECT: Mapping[str, str] = {
-    "apiServer.https.tlsCaFile": "the certificates of clients are in apiServer.auth.clientCertsDir",
+    "apiServer.https.tlsCaFile": "client certificates are in apiServer.auth.clientCertsDir",
     "apiServer.idleTimeout": _LIMITS,
     "apiServer.readHeaderTimeout": _LIMITS,
     "apiServer.readTimeout": _LIMITS,
     "apiServer.writeTimeout": _LIMITS,
     "bootstrapServer.params.corefileTemplatePath": MISSING,
-    "bootstrapServer.params.readinessPort": "runners choose the port of their readiness",
+    "bootstrapServer.params.readinessPort": "runners choose their own readiness port",
     "bootstrapServer.params.xdsGrpcMaxReceiveMessageBytes": MISSING,
     "coreResources": "all kinds are always enabled, and their status is updated on events",
     "defaults.createMeshRoutingResources": "raftmesh does not have the legacy kinds that it creates",
@@ -31,7 +31,7 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "diagnostics.debugEndpoints": MISSING,
     "diagnostics.tlsCertFile": _OTHER_SERVERS,
     "diagnostics.tlsCipherSuites": _OTHER_SERVERS,
-    "diagnostics.tlsEnabled": "the diagnostics port listens on localhost; put a proxy with TLS before it",
+    "diagnostics.tlsEnabled": "the diagnostics port listens on localhost; put a TLS-terminating proxy in front of it",
     "diagnostics.tlsKeyFile": _OTHER_SERVERS,
     "diagnostics.tlsMaxVersion": _OTHER_SERVERS,
     "diagnostics.tlsMinVersion": _OTHER_SERVERS,
@@ -61,8 +61,8 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "multizone.global.kds.eventBasedWatchdog": _EVENTS,
     "multizone.global.kds.labels": MISSING,
     "multizone.global.kds.logPayloads": "raftmesh zone status shows what is not copied, and why",
-    "multizone.global.kds.msgSendTimeout": "a zone that does not respond is found by pings within 30 s",
-    "multizone.global.kds.nackBackoff": "rejected resources are sent again when they change, as by Kuma",
+    "multizone.global.kds.msgSendTimeout": "an unresponsive zone is detected by pings within 30 s",
+    "multizone.global.kds.nackBackoff": "rejected resources are sent again when they change, as in Kuma",
     "multizone.global.kds.refreshInterval": _EVENTS,
     "multizone.global.kds.responseBackoff": "raftmesh acknowledges when the changes are in its log",
     "multizone.global.kds.tracing": MISSING,
@@ -71,8 +71,8 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "multizone.zone.kds.eventBasedWatchdog": _EVENTS,
     "multizone.zone.kds.labels": MISSING,
     "multizone.zone.kds.logPayloads": "`raftmesh zone status` shows what is not copied, and why",
-    "multizone.zone.kds.msgSendTimeout": "a Global that does not respond is detected by pings",
-    "multizone.zone.kds.nackBackoff": "rejected resources are sent again when they change, as by Kuma",
+    "multizone.zone.kds.msgSendTimeout": "an unresponsive Global is detected by pings",
+    "multizone.zone.kds.nackBackoff": "rejected resources are sent again when they change, as in Kuma",
     "multizone.zone.kds.refreshInterval": _EVENTS,
     "multizone.zone.kds.responseBackoff": "a message is acknowledged when its changes are in the log",
     "policies": "all policies are always enabled",
@@ -90,7 +90,7 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "store.upsert": "the replicated log resolves conflicting writes",
     "vault": MISSING,
     "xdsServer.dataplaneConfigurationRefreshInterval": _EVENTS,
-    "xdsServer.nackBackoff": "rejected resources are sent again when they change, and after growing pauses",
+    "xdsServer.nackBackoff": "rejected resources are sent again when they change, and with exponential backoff",
     "xdsServer.policyMatchingCacheSize": MISSING,
 }
 

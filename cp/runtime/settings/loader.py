@@ -73,7 +73,7 @@ def _read_file(file: Path) -> str:
     try:
         if file.stat().st_size > FILE_BYTES_MAX:
             raise SettingsError(
-                [f"{file}: exceeds the limit of {FILE_BYTES_MAX} bytes; check whether this is the right file"]
+                [f"{file}: exceeds the limit of {FILE_BYTES_MAX} bytes; check that this is the correct file"]
             )
         return file.read_text()
     except OSError as error:

@@ -104,9 +104,9 @@ class Clock:
         if self._has_majority:
             return f"{text} the other replicas, whose time is used for certificates and tokens; synchronise it (NTP)"
         return (
-            f"{text} another replica, the log, or its own time before a jump, and no majority tells which is right; "
-            "certificates and tokens are valid at both times; synchronise the clocks (NTP), or restart the replica if "
-            "its clock is right"
+            f"{text} another replica, the log, or its own time before a jump, and there is no majority to determine "
+            "which is correct; certificates and tokens are valid at both times; synchronise the clocks (NTP), or "
+            "restart the replica if its clock is correct"
         )
 
     def observe(self, others: Sequence[Reading], asked_at: float) -> None:
@@ -128,7 +128,7 @@ class Clock:
         if problem and not self._was_off:
             log.warning("clock: %s", problem)
         elif self._was_off and not problem:
-            log.info("clock: the system clock is right again")
+            log.info("clock: the system clock is back in sync")
         self._was_off = bool(problem)
 
     def _settle(self, agreed: float) -> None:

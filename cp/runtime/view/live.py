@@ -214,7 +214,7 @@ class LiveView:
                 self.ready = False
                 continue
             except (StoreError, OSError, EOFError) as error:
-                log.warning("the feed broke at index %d: %s; resuming", self.index, error)
+                log.warning("the feed was interrupted at index %d: %s; resuming", self.index, error)
             if self.metrics:
                 self.metrics.feed_reconnects.inc()
             if self.index > before:

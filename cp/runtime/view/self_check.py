@@ -118,7 +118,7 @@ class ViewCheck:
         report = await self._compared()
         if not report.consistent:
             log.error(
-                "the view differs from the store at index %d, which is a bug of raftmesh; repairing it from a "
+                "the view differs from the store at index %d, which is a bug in raftmesh; repairing it from a "
                 "snapshot: %s",
                 report.index,
                 _names(report.differences),

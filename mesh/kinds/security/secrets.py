@@ -50,7 +50,7 @@ def in_use(secret: Resource, reader: Reader) -> Errors:
     for identity in reader.list("MeshIdentity", secret.mesh):
         if secret.name in ca_secret_names(identity):
             yield FieldError(
-                "name", f'holds the authority of MeshIdentity "{identity.display_name}"; delete that first'
+                "name", f'holds the CA of MeshIdentity "{identity.display_name}"; delete that first'
             )
     mesh = reader.get("Mesh", "", secret.mesh)
     backend = mesh.spec.enabled_ca if mesh is not None else None

@@ -70,7 +70,7 @@ async def test_the_questions_about_a_broken_mesh(user: Visitor, shop: Shop, brow
         await user.sees(user.problems, "backend-2 rejects its configuration.*unable to open file")
     async with user.asks("Why do calls from A to B fail? What changed before?", clicks=1):
         await user.click("edge → catalog")
-        await user.sees("Failure reasons", r"injected on purpose \(MeshFaultInjection\)")
+        await user.sees("Failure reasons", r"a fault was injected \(MeshFaultInjection\)")
         await user.sees(
             "Changes before the errors began", "chris.*resilience drill.*MeshFaultInjection drill"
         )
@@ -116,7 +116,11 @@ VIEWS = {
 
 
 async def every_view_fits_a_phone(user: Visitor, shop: Shop, browser: Browser) -> None:
-    others = {"call?from=web&to=backend": "9s", "timeline": "chris", "edit?example=Retries": "would be reconfigured"}
+    others = {
+        "call?from=web&to=backend": "9s",
+        "timeline": "chris",
+        "edit?example=Retries": "would be reconfigured",
+    }
     async with visit(browser, shop.url, color_scheme="dark", **PHONE) as phone:
         for address, text in (VIEWS | others | {"overview": "4 problems"}).items():
             await phone.open(address)
@@ -283,7 +287,7 @@ async def test_refused_calls_are_a_problem_although_envoy_reports_no_error(user:
         await user.sees("Clients allowed to call catalog", "spiffe://default/edgedeny")
 
         await user.open()
-        await user.sees(user.problems, "web turns away clients without a certificate", "Permissive")
+        await user.sees(user.problems, "web is rejecting clients without a mesh certificate", "Permissive")
         await expect(user.on_map("web")).to_contain_class("error")
         await user.click("web", user.problems)
         await user.sees(user.main.get_by_role("heading", level=1), "Rejecting clients")

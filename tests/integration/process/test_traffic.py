@@ -244,7 +244,7 @@ async def calls_outlive_all_replicas(world: World) -> None:
     replicas = world.cluster.replicas
     before = await world.answer("/traffic/calls", lambda found: set(by_names(found["calls"])) == CALLS)
     await asyncio.gather(*(each.process.stop() for each in replicas[1:]))
-    await world.answer("/traffic", lambda found: "replica n3 did not answer" in str(found["warnings"]))
+    await world.answer("/traffic", lambda found: "replica n3 did not respond" in str(found["warnings"]))
     await replicas[0].process.stop()
     for replica in replicas:
         await replica.process.start()

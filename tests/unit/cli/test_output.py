@@ -103,7 +103,7 @@ def test_documents_keep_their_values(value: str, capsys: pytest.CaptureFixture[s
 
 def test_doctor_fits_a_terminal(terminal: tuple[TextIO, int]) -> None:
     stream, seen = terminal
-    message = "cp-1 does not reach cp-3; " + "check its process and the network " * 6
+    message = "cp-1 cannot reach cp-3; " + "check its process and the network " * 6
     results = [
         CheckResult("cp-1", "replicas", "error", message),
         *(CheckResult("cp-1", name, "ok", "all is well " * 30) for name in ("disk", "clock")),

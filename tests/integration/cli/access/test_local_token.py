@@ -315,7 +315,7 @@ async def test_certificate_errors_name_the_remedy(
     monkeypatch.setenv("RAFTMESH_CP_CA_CERT_FILE", replica.ca)
     assert (await cli("get", "meshes", *address)).status == 0
     ran = await cli("get", "meshes", "--cp-address", f"https://127.1:{replica.https}")
-    assert "use an address that the certificate names" in ran.err
+    assert "use an address that the certificate is valid for" in ran.err
     ran = await cli("get", "meshes", "--cp-address", replica.url, "--ca-cert-file", replica.ca)
     assert ran.status == 1 and "has no TLS" in ran.err
 

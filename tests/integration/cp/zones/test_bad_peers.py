@@ -91,7 +91,7 @@ async def test_a_peer_that_never_answers_is_disconnected(api: Api, monkeypatch: 
         assert parse(DeltaResponse, await call.read()).resources
         await api.mesh("second")
         assert (await call.code()).name == "DEADLINE_EXCEEDED"
-        assert "has not answered" in await call.details()
+        assert "has not acknowledged" in await call.details()
 
 
 async def test_only_the_newest_of_many_streams_is_served(api: Api) -> None:

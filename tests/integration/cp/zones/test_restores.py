@@ -231,7 +231,7 @@ async def test_a_name_stays_with_its_cluster_until_the_operator_gives_it_to_anot
 
     await stopped(real)
     copy = await clusters.zone("east")
-    await eventually(lambda: "is another one" in waiting_rival(view(top), "east"))
+    await eventually(lambda: "is a different cluster" in waiting_rival(view(top), "east"))
     await stopped(copy)
     successor = await clusters.zone("east", restored(backup))
     await allow(top, "for-guests")

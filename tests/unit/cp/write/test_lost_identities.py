@@ -49,7 +49,7 @@ def refusal(stored: list[Document], operation: Operation) -> str:
     ],
 )
 def test_plain_text_has_to_be_allowed(stored: list[Document], operation: Operation) -> None:
-    assert ": api would have no identity, and use plain text" in refusal(stored, operation)
+    assert ": api would have no identity, and would use plaintext" in refusal(stored, operation)
     assert refusal([*stored, PERMISSIVE | {"labels": {"kuma.io/effect": "shadow"}}], operation)
     assert "plain text for api: " in warned(planned(stored, operation, PutOp(PERMISSIVE)))
 
@@ -84,14 +84,16 @@ def test_only_the_older_line_lets_templates_change() -> None:
 
 def test_the_secrets_of_identities_are_protected() -> None:
     key = secret("main-private-key", b"key")
-    assert "holds the authority" in refusal([mesh(), identity(), key], DeleteOp(resource(key).key))
+    assert "holds the CA" in refusal([mesh(), identity(), key], DeleteOp(resource(key).key))
     assert "is reserved" in refusal([mesh()], PutOp(secret("identity-transition", b"other")))
 
 
 def test_advice() -> None:
     assert "migrate-identity" in warned(planned([mesh(**MTLS), API], PutOp(identity())))
     empty = b"-----BEGIN CERTIFICATE-----\nMA==\n-----END CERTIFICATE-----"
-    assert "caBundles[0].pem.value: is no certificate" in warned(planned([mesh()], PutOp(trust("a", empty))))
+    assert "caBundles[0].pem.value: is not a certificate" in warned(
+        planned([mesh()], PutOp(trust("a", empty)))
+    )
 
 
 @pytest.mark.parametrize(("name", "is_refused"), [("a-strict", True), ("z-strict", False)])

@@ -64,7 +64,7 @@ def test_all_errors_of_a_file_are_reported_with_its_name() -> None:
         read_file("{redirect: {inbond: {}}, wait: long, ebpf: {enabled: true}}", "a.yaml")
     assert str(raised.value).splitlines() == [
         "redirect.inbond: no such setting; did you mean redirect.inbound? (from a.yaml)",
-        "wait: 'long' is not allowed; allowed: a whole number (from a.yaml)",
+        "wait: 'long' is not allowed; allowed: an integer (from a.yaml)",
     ]
 
 

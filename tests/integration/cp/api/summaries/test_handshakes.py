@@ -142,7 +142,7 @@ async def test_doctor_names_lasting_refusals_but_no_scan_or_health_check(
 
     client = plain_request
     (error,) = await errors()
-    assert "web turns away clients without a certificate" in error and "mode Permissive" in error
+    assert "web is rejecting clients without a mesh certificate" in error and "Permissive mode" in error
 
     async def is_let_in() -> bool:
         return (await world.request(port)).status == 200

@@ -53,7 +53,7 @@ async def test_undoing_a_commit_leaves_other_resources_and_warns_of_later_change
     [operation] = undo["operations"]
     assert operation["resource"]["spec"]["to"] == timeout("a", "1s")["spec"]["to"]
     assert operation["ifVersion"] == last
-    assert undo["warnings"] == ["MeshTimeout a was changed again later; that is undone, too"]
+    assert undo["warnings"] == ["MeshTimeout a was changed again later; that change is also undone"]
 
 
 async def test_the_steps_of_a_migration_cannot_be_undone(api: Api) -> None:

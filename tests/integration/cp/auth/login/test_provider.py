@@ -139,7 +139,7 @@ async def test_a_public_client_and_a_provider_without_groups(
     ("changed", "named"),
     [
         ({"CA_CERT_FILE": ""}, "CERTIFICATE_VERIFY_FAILED"),
-        ({"CLIENT_SECRET": "another"}, "refuses the request"),
+        ({"CLIENT_SECRET": "another"}, "rejected the request"),
         ({"ISSUER": "https://127.0.0.1:1"}, "Connection refused"),
     ],
 )

@@ -123,5 +123,5 @@ def test_coverage_names_what_was_not_observed() -> None:
         "traffic was observed for only 5m of the last 10m",
         "the calls of db are unknown: no proxy has reported them",
         "some callers were observed for less than half of that time: job (1m)",
-        "not all proxies of job report now",
+        "not all proxies of job are currently reporting",
     ]

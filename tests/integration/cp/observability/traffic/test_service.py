@@ -89,7 +89,7 @@ async def test_a_replica_of_an_older_release_is_not_asked(cluster: Cluster) -> N
     transport = replicas.running["n1"].transport
     assert transport is not None
     transport._links["n2"].answers_queries = False
-    assert (await workers[0].summary(NOW)).warnings[0].startswith("replica n2 did not answer")
+    assert (await workers[0].summary(NOW)).warnings[0].startswith("replica n2 did not respond")
 
 
 async def test_calls_outlive_their_replica_and_downtime_is_not_observed(

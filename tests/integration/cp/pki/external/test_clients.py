@@ -105,7 +105,7 @@ async def test_the_timeouts_of_a_mesh_apply(make_api: ApiFactory) -> None:
     api = await make_api(**environ_with(corp={"command": ["/bin/sh", "-c", "exec sleep 30"]}))
     answer = await api.put("/meshes/default", mesh_with("command", rootChain={"requestTimeout": "0.2s"}))
     assert answer.status == 201 and "no effect" not in answer.text
-    await doctor_says(api, "no answer within 0.2 s")
+    await doctor_says(api, "no response within 0.2 s")
 
 
 def test_many_proxies_cause_few_requests_and_one_log_line(caplog: pytest.LogCaptureFixture) -> None:

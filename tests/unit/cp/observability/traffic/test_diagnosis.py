@@ -68,5 +68,5 @@ def test_nothing_is_denied_if_the_difference_has_another_explanation() -> None:
     assert denied(traffic(call(10, protocol="tcp"))) == []
     assert denied(traffic(call(10)), connected=3) == [], "a proxy does not report"
     incomplete = traffic(call(10))
-    incomplete.warnings.append("replica cp-2 did not answer")
+    incomplete.warnings.append("replica cp-2 did not respond")
     assert denied(incomplete) == []

@@ -24,7 +24,7 @@ def test_permissions_allow_exactly_what_was_seen(more: list[Json]) -> None:
     zone = Zone(*more)
     zone.report(web=[load(API), load(DB)], job=[load(DB)])
     found = permissions(zone.summary(), zone.reachability(), "default")
-    assert found.notes == ["what these permissions allow stays allowed until they are deleted: all"]
+    assert found.notes == ["these permissions continue to allow traffic until they are deleted: all"]
     zone.report(job=[load(API)])
     assert zone.ended_by(*found.items, ("MeshTrafficPermission", "all")) == {"job api denied"}
 

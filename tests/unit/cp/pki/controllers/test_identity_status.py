@@ -101,7 +101,7 @@ def test_without_a_provider_it_only_announces() -> None:
     ("documents", "text"),
     [
         ([identity(bundled=inline(ROOT) | {"insecureAllowSelfSigned": False})], "is self-signed"),
-        ([identity(bundled=inline(Pair(ROOT.certificate, root().key)))], "does not belong"),
+        ([identity(bundled=inline(Pair(ROOT.certificate, root().key)))], "does not match"),
         ([identity(bundled=inline(root(age_s=3 * DAY_S)))], "has expired"),
         ([identity(bundled=inline(intermediate(with_root=False)))], "up to the root"),
         ([identity()], "'main-root-ca' does not exist"),

@@ -44,15 +44,15 @@ WRONG = {
     "key": (made("other", "root", names(URI)), "another key"),
     "no names": (made("leaf", "root"), URI),
     "more names": (made("leaf", "root", names(URI, "spiffe://default/db")), "default/db"),
-    "CA": (made("leaf", "root", names(URI), CA), "that of a CA"),
+    "CA": (made("leaf", "root", names(URI), CA), "is a CA certificate"),
     "server": (made("leaf", "root", names(URI), ONLY_SERVERS), "clientAuth"),
     "usage": (made("leaf", "root", names(URI), key_usage("key_agreement")), "digitalSignature"),
     "expired": (made("leaf", "root", names(URI), end=-1), "clocks"),
     "future": (made("leaf", "root", names(URI), begin=60), "clocks"),
-    "gap": (LEAF, "does not lead"),
-    "other root": (made("leaf", "other", names(URI)) + made("other", "other", CA), "does not lead"),
-    "expired intermediate": (LEAF + made("middle", "root", CA, end=-1), "does not lead"),
-    "intermediate is a leaf": (LEAF + made("middle", "root"), "does not lead"),
+    "gap": (LEAF, "does not chain"),
+    "other root": (made("leaf", "other", names(URI)) + made("other", "other", CA), "does not chain"),
+    "expired intermediate": (LEAF + made("middle", "root", CA, end=-1), "does not chain"),
+    "intermediate is a leaf": (LEAF + made("middle", "root"), "does not chain"),
     "long": (LEAF + MIDDLE * 10, "more than 10"),
 }
 
@@ -71,7 +71,7 @@ def test_what_is_refused(case: str) -> None:
 
 
 def test_a_root_may_forbid_intermediates() -> None:
-    with pytest.raises(ExternalError, match="does not lead"):
+    with pytest.raises(ExternalError, match="does not chain"):
         verify_chain(
             LEAF + MIDDLE, KEYS["leaf"], [URI], made("root", "root", x509.BasicConstraints(True, 0)), NOW
         )
@@ -80,5 +80,5 @@ def test_a_root_may_forbid_intermediates() -> None:
 def test_the_top_of_a_chain_is_trusted() -> None:
     assert roots_of(MIDDLE + ROOT, NOW) == roots_of(ROOT + MIDDLE, NOW) == ROOT
     assert roots_of(MIDDLE, NOW) == MIDDLE
-    with pytest.raises(ExternalError, match="certificate of a CA"):
+    with pytest.raises(ExternalError, match="valid CA certificate"):
         roots_of(LEAF, NOW)

@@ -66,11 +66,11 @@ def test_all_problems_at_once_each_with_path_value_and_remedy(tmp_path: Path) ->
     text = "mode: zne\nworkers: many\nraft: {electionTimeout: 5 parsecs}\napiServer: {http: {port: 99999}}\n"
     assert problems(tmp_path, text, {"KUMA_DP_SERVER_PORT": "x"}) == [
         "mode: 'zne' is not allowed; allowed: zone, global (from FILE)",
-        "workers: 'many' is not allowed; allowed: a whole number from 1 to 64 (from FILE)",
+        "workers: 'many' is not allowed; allowed: an integer from 1 to 64 (from FILE)",
         "raft.electionTimeout: '5 parsecs' is not allowed; allowed: a duration from 100ms to 1m0s, "
         "such as 500ms, 10s, 5m or 72h (from FILE)",
-        "apiServer.http.port: 99999 is not allowed; allowed: a whole number from 0 to 65535 (from FILE)",
-        "dpServer.port: 'x' is not allowed; allowed: a whole number from 0 to 65535 (from KUMA_DP_SERVER_PORT)",
+        "apiServer.http.port: 99999 is not allowed; allowed: an integer from 0 to 65535 (from FILE)",
+        "dpServer.port: 'x' is not allowed; allowed: an integer from 0 to 65535 (from KUMA_DP_SERVER_PORT)",
     ]
 
 
